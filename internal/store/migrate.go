@@ -166,3 +166,20 @@ func (db *DB) Ready(ctx context.Context) error {
 		return db.ProbeWrites(ctx, tx)
 	})
 }
+
+// Migrator creates an engine's tables.
+type Migrator interface {
+	// Migrations returns all versions of the tables, each with the statements that lead to it from the one before. They can
+	// be repeated. With ranges, the ledger is created with these partitions.
+	Migrations(t Tables, ranges []Range) ([][]string, error)
+	// LockMigrations keeps other processes from migrating until the transaction ends.
+	LockMigrations(ctx context.Context, tx *Tx) error
+	// Applied returns the version of the tables, 0 if there are none, and whether all of them exist.
+	Applied(ctx context.Context, tx *Tx) (version int, complete bool, err error)
+	// Probe fails unless the tables have all columns and keys. It neither writes nor waits for writers.
+	Probe(ctx context.Context, tx *Tx) error
+	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
+	ProbeWrites(ctx context.Context, tx *Tx) error
+	// Inboxes returns the names of all inboxes in the database, in the form of [ParseTables].
+	Inboxes(ctx context.Context, tx *Tx) ([]string, error)
+}

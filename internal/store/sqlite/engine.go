@@ -4,15 +4,9 @@ package sqlite
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"embed"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"reflect"
 	"strings"
-	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -58,26 +52,6 @@ func (Engine) Prepared() []string {
 	}
 }
 
-// Meaning goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing table, which is
-// the only reason why a statement of the inbox could be wrong.
-func (Engine) Meaning(err error) store.Meaning {
-	var coded interface{ Code() int }
-	if !errors.As(err, &coded) {
-		return store.Other
-	}
-
-	switch coded.Code() & 0xff {
-	case 1: // SQLITE_ERROR
-		return store.Missing
-	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
-		return store.Conflict
-	case 10, 13, 14: // SQLITE_IOERR, SQLITE_FULL, SQLITE_CANTOPEN
-		return store.Outage
-	default:
-		return store.Other
-	}
-}
-
 // Supports returns true for every level, since all transactions of SQLite are serializable.
 func (Engine) Supports(level sql.IsolationLevel) bool {
 	return level >= sql.LevelDefault && level <= sql.LevelLinearizable
@@ -85,12 +59,6 @@ func (Engine) Supports(level sql.IsolationLevel) bool {
 
 // OneWriter returns true.
 func (Engine) OneWriter() bool { return true }
-
-// WaitsForServer returns false: the database is in the same process.
-func (Engine) WaitsForServer(driver.Driver) bool { return false }
-
-// Interrupter returns nil.
-func (Engine) Interrupter(any) io.Closer { return nil }
 
 // defaultBusyTimeout, in milliseconds, is also the default of mattn/go-sqlite3 and Python's sqlite3 module.
 const defaultBusyTimeout = 5000
@@ -120,33 +88,6 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 	}
 
 	return err
-}
-
-// refuseCommits has SQLite roll back instead of committing on a connection, unless the inbox commits. SQLite ends a transaction by
-// itself if the context of a write ends while it runs. What a handler then wrote would be committed at once, at each delivery.
-//
-// modernc.org/sqlite has a method for the hook, https://www.sqlite.org/c3ref/commit_hook.html, with a function type of its own. That of
-// mattn/go-sqlite3 keeps each function until the connection is closed.
-func refuseCommits(driverConn any, except *atomic.Bool) {
-	conn := reflect.ValueOf(driverConn)
-	if conn.Kind() != reflect.Pointer || conn.Type().Elem().PkgPath() != "modernc.org/sqlite" {
-		return
-	}
-
-	register := conn.MethodByName("RegisterCommitHook")
-	if !register.IsValid() { // before v1.40
-		return
-	}
-
-	hook := register.Type().In(0)
-	register.Call([]reflect.Value{reflect.MakeFunc(hook, func([]reflect.Value) []reflect.Value {
-		refuses := 1
-		if except.Load() {
-			refuses = 0
-		}
-
-		return []reflect.Value{reflect.ValueOf(refuses).Convert(hook.Out(0))}
-	})})
 }
 
 func busyTimeout(ctx context.Context, tx *store.Tx) (milliseconds int64, err error) {
@@ -184,90 +125,4 @@ func list[T any](rows []T, row func(T) []string) any {
 
 func keyList(keys []identity.Key) any {
 	return list(keys, func(key identity.Key) []string { return []string{key.Hex()} })
-}
-
-//go:embed migrations/*.sql
-var files embed.FS
-
-// Migrations returns those in the files.
-func (Engine) Migrations(t store.Tables, _ []store.Range) ([][]string, error) {
-	return store.ReadMigrations(files, "migrations", t.Fill)
-}
-
-// LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait that has
-// read, so it begins again.
-func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
-	all, err := e.Migrations(tx.Tables, nil)
-	if err != nil {
-		return err
-	}
-
-	version, complete, err := e.Applied(ctx, tx)
-	if err == nil && (version < len(all) || !complete) {
-		_, err = tx.Exec(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
-	}
-
-	return err
-}
-
-// Applied looks in the schema table first.
-func (Engine) Applied(ctx context.Context, tx *store.Tx) (version int, complete bool, err error) {
-	var versions bool
-
-	all := tx.Tables.All()
-	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&complete, &versions) },
-		`SELECT count(*) = ?2, COALESCE(max(name = ?3 COLLATE NOCASE), false) FROM {schema}.sqlite_master
-		WHERE type = 'table' AND name COLLATE NOCASE IN (SELECT {0} FROM json_each(?1) AS r)`,
-		list(all, func(name string) []string { return []string{name} }), len(all), all[len(all)-1])
-	if err == nil && versions {
-		version, err = store.Get[int](ctx, tx, `SELECT COALESCE(max(version), 0) FROM {migrations}`)
-	}
-
-	return version, complete, err
-}
-
-// Probe has every table planned with all of its columns and its key.
-func (Engine) Probe(ctx context.Context, tx *store.Tx) error {
-	for _, table := range [][3]string{
-		{"{ledger}", "key", "received_at, processed_at, consumer, source, event_id, event_type"},
-		{"{outputs}", "key", "messages"},
-		{"{payloads}", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message"},
-		{"{steps}", "key, step", "result, made_at"},
-		{"{upkeep}", "duty", "owner, ends_at, succeeded_at, failed_at, last_error"},
-	} {
-		_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO %[1]s (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM %[1]s WHERE true ON CONFLICT (%[2]s) DO NOTHING`,
-			table[0], table[1], table[2]))
-		if err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// ProbeWrites does not wait for another writer, which proves that writing works.
-func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
-	before, err := busyTimeout(ctx, tx)
-	if err != nil {
-		return err
-	}
-
-	if err = setBusyTimeout(ctx, tx, 1); err == nil {
-		_, err = tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
-	}
-
-	if e.Meaning(err) == store.Conflict {
-		err = nil
-	}
-
-	return errors.Join(err, setBusyTimeout(context.WithoutCancel(ctx), tx, before))
-}
-
-// Inboxes looks for tables with a side table for the upkeep, in the main database.
-func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
-	names, err := store.Get[string](ctx, tx, `SELECT COALESCE(group_concat(name, ' '), '') FROM (SELECT name FROM sqlite_master AS t
-		WHERE type = 'table' AND EXISTS (SELECT 1 FROM sqlite_master AS s WHERE s.type = 'table' AND s.name = t.name || '_upkeep')
-		ORDER BY name)`)
-
-	return strings.Fields(names), err
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"sync/atomic"
 	"time"
@@ -15,40 +14,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/sony/gobreaker"
 )
-
-// Transactions that collided pause for a random time before they are repeated, so that they do not collide again. The
-// longest pause grows from RetryPause to maxRetryPause ("full jitter",
-// https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
-const (
-	RetryPause    = 2 * time.Millisecond
-	maxRetryPause = 100 * time.Millisecond
-
-	// maxRetries is how often a transaction is repeated. Two that always collide end up in order long before.
-	maxRetries = 10
-)
-
-// Retry repeats a transaction after conflicts with others, up to maxRetries times. It calls beforeRetry, if not nil, with
-// the error. No transaction is open during the pauses.
-func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
-	pause := RetryPause
-
-	for retry := 0; ; retry++ {
-		err := transaction()
-		transient := errors.Is(err, errRerouted) || err != nil && db.Meaning(err) == Conflict && !errors.Is(err, ErrInFlight)
-
-		if !transient || retry == maxRetries {
-			return err
-		}
-
-		if beforeRetry != nil {
-			beforeRetry(err)
-		}
-
-		time.Sleep(rand.N(pause))
-
-		pause = min(2*pause, maxRetryPause)
-	}
-}
 
 // IsBlameless reports that a handler failed because of its surroundings, so that the attempt does not count: the database
 // was away, locked or too busy, or a circuit breaker refused a call. Watermill's own breaker is gobreaker's.
@@ -192,17 +157,6 @@ func (o *outage) mayLog() bool {
 	}
 
 	return due
-}
-
-// Sleep returns after d, or when ctx ends.
-func Sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }
 
 // Failure is the error of a transaction in which a function of the user ran. So the function may have caused it.

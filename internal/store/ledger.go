@@ -1,0 +1,60 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by
+// key, and rows are written and locked in that order, so that two such transactions never deadlock.
+type Ledger interface {
+	// Claim records events as processed, unless they are on record, and returns the keys of those that were not. It waits for
+	// other transactions that have claimed one of them; in a batch, not for long, since all others wait too.
+	Claim(ctx context.Context, tx *Tx, events []Event) (Keys, error)
+	// ClaimLeased does so for events whose messages are stored, and locks the messages. It returns the keys of those that were
+	// leased with this token and not processed.
+	ClaimLeased(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
+	// ClaimOrphan records an unprocessed event as processed if its message is gone: no worker would handle it.
+	ClaimOrphan(ctx context.Context, tx *Tx, key identity.Key) (bool, error)
+	// IsOpen reports whether the transaction that has claimed an event is still open: a handler may have ended it with a
+	// statement, which database/sql does not notice. If thorough, it also detects another transaction in its place.
+	IsOpen(ctx context.Context, tx *Tx, claimed identity.Key, thorough bool) (bool, error)
+	// Unclaim makes events unprocessed that the batch with this stamp has claimed. They can be claimed again, see ClaimOrphan.
+	Unclaim(ctx context.Context, tx *Tx, stamp string, keys []identity.Key) error
+
+	// Processed returns those of the keys whose events are processed.
+	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Record returns what is on record about an event, with its outputs if wanted.
+	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
+	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
+	StoreOutputs(ctx context.Context, tx *Tx, key identity.Key, messages []byte) (bool, error)
+	// DeleteMessages deletes stored messages that the transaction has locked.
+	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
+}
+
+// Keys is a set of keys.
+type Keys map[identity.Key]bool
+
+// Event is an event with its key.
+type Event struct {
+	identity.Event
+	Key identity.Key
+}
+
+// Record is what the ledger has on an event. It is zero if the event is not on record.
+type Record struct {
+	Known     bool
+	Processed bool
+	Outputs   []byte // encoded; nil if there are none, or if they were not wanted
+}
+
+// Step is what an external call has returned, see inbox.Once.
+type Step struct {
+	Name   string
+	Result []byte
+}
+
+// ScanStep reads the columns name and result.
+func ScanStep(rows *sql.Rows, s *Step) error { return rows.Scan(&s.Name, &s.Result) }

@@ -1,0 +1,65 @@
+package mysql
+
+import (
+	"database/sql/driver"
+	"io"
+	"reflect"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
+var meanings = map[store.Meaning][]uint64{
+	store.Conflict:  {1020, 1213, 3101},       // changed since the last read; a deadlock, also as Galera's refusal; group replication's
+	store.Locked:    {1205, 3572},             // only the statement was rolled back
+	store.Missing:   {1046, 1049, 1054, 1146}, // database, column or table
+	store.Forbidden: {1142, 1143},             // a table or a column
+	store.Outage: {
+		1290, 1792, 1836, // read-only, as after a failover
+		1021, 1026, 1030, 1037, 1041, 1114, // no disk space or memory
+		1040, 1203, 1226, 1461, // no connections or prepared statements
+		1047, 1053, 1927, 3168, 4031, // the server starts or ends, or has ended the connection
+	},
+}
+
+// Meaning goes by the number of the error.
+func (Engine) Meaning(err error) store.Meaning {
+	n := number(err)
+	for meaning, numbers := range meanings {
+		if slices.Contains(numbers, n) {
+			return meaning
+		}
+	}
+
+	return store.Other
+}
+
+// number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is found
+// by reflection, so that this package does not depend on the driver.
+func number(err error) uint64 {
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+		if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
+			return v.FieldByIndex(field.Index).Uint()
+		}
+	}
+
+	switch err := err.(type) { //nolint:errorlint // this is what unwraps
+	case interface{ Unwrap() error }:
+		return number(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, err := range err.Unwrap() {
+			if n := number(err); n != 0 {
+				return n
+			}
+		}
+	}
+
+	return 0
+}
+
+// WaitsForServer returns false: the driver closes the connection when the context ends.
+func (Engine) WaitsForServer(driver.Driver) bool { return false }
+
+// Interrupter returns nil: the driver does not give its socket away.
+func (Engine) Interrupter(any) io.Closer { return nil }

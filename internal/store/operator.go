@@ -1,0 +1,117 @@
+package store
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Operator has what people need, at the command line or by [inbox.Inbox].
+type Operator interface {
+	// OrderingKeys returns the ordering keys of stored messages.
+	OrderingKeys(ctx context.Context, tx *Tx, keys []identity.Key) ([]OrderingKey, error)
+	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.
+	Requeue(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
+	Discard(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (Keys, error)
+	// Steps returns the results that are kept of an event's steps, the oldest first. KeepStep keeps one, unless there is one.
+	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
+	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
+	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
+	// ordered by name. It is in the table of the upkeep.
+	Pause(ctx context.Context, tx *Tx, consumer string, paused bool) error
+	Paused(ctx context.Context, tx *Tx) ([]string, error)
+	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
+	Forget(ctx context.Context, tx *Tx, key identity.Key, steps bool) (bool, error)
+
+	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.
+	CopyStatements(part Part) CopyStatements
+
+	// Page returns the positions of the next events of a listing.
+	Page(ctx context.Context, tx *Tx, l Listing, after Position, limit int) ([]Position, error)
+	// Search returns the keys of events with a printable id, from one key to another. It reads all events between them.
+	Search(ctx context.Context, tx *Tx, id string, lowest, highest identity.Key) ([]identity.Key, error)
+	// Entries returns what is on record about events, in any order, with their messages if wanted.
+	Entries(ctx context.Context, tx *Tx, keys []identity.Key, messages bool) ([]Entry, error)
+	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time, in the
+	// order of these times, and as many that have none, in the order in which they were processed.
+	Counts(ctx context.Context, tx *Tx, spans []Span, limit int) ([]Count, error)
+	// Stats counts unfinished messages and dead letters by consumer. Of each kind it counts up to limit, divided among the queues,
+	// but up to leastOfQueue of each in any case.
+	Stats(ctx context.Context, tx *Tx, limit, leastOfQueue int) ([]ConsumerStats, error)
+	// Size returns the size of all tables on disk.
+	Size(ctx context.Context, tx *Tx) (Size, error)
+}
+
+// RequeueAll makes dead letters due again, with their full number of attempts, and messages that wait for their next
+// attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
+// wait, but not before one that is leased.
+func (db *DB) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
+	if len(keys) == 0 {
+		return 0, nil
+	}
+
+	err = db.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := db.OrderingKeys(ctx, tx, keys)
+		if err != nil {
+			return err
+		}
+
+		if order, err = db.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		requeued, err := db.Requeue(ctx, tx, keys)
+		if err != nil {
+			return err
+		}
+
+		n = int64(len(requeued))
+
+		if len(order) > 0 {
+			if err := db.MakeNotDue(ctx, tx, order, db.bounds.of(order)); err != nil {
+				return err
+			}
+		}
+
+		return db.makeNextDue(ctx, tx, order, active)
+	})
+
+	return n, err
+}
+
+// DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
+func (db *DB) DiscardAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
+	err = db.Write(ctx, func(tx *Tx) error {
+		discarded, err := db.Discard(ctx, tx, keys, Never)
+		n = int64(len(discarded))
+
+		return err
+	})
+
+	return n, err
+}
+
+// ForgetEvent deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
+// handling the event, so the lock of the ordering key comes afterwards: others need it. All others take it first, and if that
+// ends in a deadlock, one of them begins again.
+func (db *DB) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
+	err = db.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := db.OrderingKeys(ctx, tx, []identity.Key{key})
+		if err != nil {
+			return err
+		}
+
+		if known, err = db.Forget(ctx, tx, key, true); err != nil {
+			return err
+		}
+
+		if order, err = db.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		return db.makeNextDue(ctx, tx, order, active)
+	})
+
+	return known, err
+}

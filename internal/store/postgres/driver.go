@@ -1,0 +1,131 @@
+package postgres
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"reflect"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// SQLSTATE codes, https://www.postgresql.org/docs/current/errcodes-appendix.html.
+var meanings = map[string]store.Meaning{
+	"40001": store.Conflict,  // serialization_failure
+	"40P01": store.Conflict,  // deadlock_detected
+	"55P03": store.Locked,    // lock_not_available
+	"57014": store.Canceled,  // query_canceled
+	"23514": store.Rerouted,  // check_violation; the inbox's tables have no constraints except the bounds of partitions
+	"42501": store.Forbidden, // insufficient_privilege
+	"42P01": store.Missing,   // undefined_table
+	"42703": store.Missing,   // undefined_column
+	"3F000": store.Missing,   // invalid_schema_name
+	"08P01": store.Other,     // protocol_violation: the statement has another number of parameters, or PgBouncer has ended the connection
+	"53400": store.Other,     // configuration_limit_exceeded: the statement itself needs too much, such as temporary files
+	"25006": store.Outage,    // read_only_sql_transaction: the server is the primary no longer, or not yet
+
+	// Classes: connection exception, insufficient resources, operator intervention (such as a shutdown), system error.
+	"08": store.Outage, "53": store.Outage, "57": store.Outage, "58": store.Outage,
+}
+
+// Meaning goes by the SQLSTATE, which the errors of lib/pq and pgx provide.
+func (Engine) Meaning(err error) store.Meaning {
+	var coded interface{ SQLState() string }
+	if !errors.As(err, &coded) || len(coded.SQLState()) != 5 {
+		return store.Other
+	}
+
+	state := coded.SQLState()
+	if meaning, ok := meanings[state]; ok {
+		return meaning
+	}
+
+	return meanings[state[:2]]
+}
+
+// WaitsForServer returns true for lib/pq.
+func (Engine) WaitsForServer(d driver.Driver) bool {
+	return reflect.Indirect(reflect.ValueOf(d)).Type().PkgPath() == libPQ
+}
+
+const libPQ = "github.com/lib/pq"
+
+// Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the statement.
+func (Engine) Interrupter(driverConn any) io.Closer {
+	v := reflect.ValueOf(driverConn)
+	if reflect.Indirect(v).Type().PkgPath() != libPQ {
+		if v = pgConnOf(v); v.IsValid() {
+			v = call(v.MethodByName("Conn"))
+		}
+	}
+
+	if !v.IsValid() {
+		return nil
+	}
+
+	closer, _ := v.Interface().(io.Closer)
+
+	return closer
+}
+
+// idle is the status outside of a transaction, see ReadyForQuery in
+// https://www.postgresql.org/docs/current/protocol-message-formats.html.
+const idle = 'I'
+
+// statusOf returns a function that reads the transaction status which the server sent with its last answer from the driver's
+// connection, or nil if the driver is neither lib/pq nor pgx, for example one that wraps another for tracing. lib/pq checks
+// the status in Commit, but pgx does not: it takes a COMMIT outside of a transaction, which only causes a warning, for a
+// success.
+//
+// It uses reflection, so that this package depends on no driver. lib/pq has the status in a field. pgx's connection has
+// methods that return types of its own. Their names must be constants here: with a variable name, the linker would keep all
+// exported methods of the whole program.
+func statusOf(driverConn any) func() byte {
+	v := reflect.ValueOf(driverConn)
+	if reflect.Indirect(v).Type().PkgPath() == libPQ {
+		if status := reflect.Indirect(v).FieldByName("txnStatus"); status.Kind() == reflect.Uint8 {
+			return func() byte { return byte(status.Uint()) }
+		}
+
+		return nil
+	}
+
+	if v = pgConnOf(v); v.IsValid() {
+		if conn, ok := v.Interface().(interface{ TxStatus() byte }); ok {
+			return conn.TxStatus
+		}
+	}
+
+	return nil
+}
+
+// pgConnOf returns pgx's connection to the server, or the zero Value if the driver is another one.
+func pgConnOf(driverConn reflect.Value) reflect.Value {
+	v := call(driverConn.MethodByName("Conn"))
+	if v.IsValid() {
+		v = call(v.MethodByName("PgConn"))
+	}
+
+	return v
+}
+
+// HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out again.
+func (Engine) HangUp(ctx context.Context, driverConn any) {
+	if v := call(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
+		if conn, ok := v.Interface().(interface {
+			Close(ctx context.Context) error
+		}); ok {
+			_ = conn.Close(ctx)
+		}
+	}
+}
+
+// call returns the result of a method without parameters, or the zero Value if the method has another signature.
+func call(method reflect.Value) (result reflect.Value) {
+	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
+		return result
+	}
+
+	return method.Call(nil)[0]
+}

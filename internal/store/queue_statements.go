@@ -1,0 +1,53 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Messages has what workers need. Everything that they write about a leased message is fenced by its [Token].
+type Messages interface {
+	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
+	// another transaction that is processing one of them.
+	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)
+	// Unfinished returns those of the keys whose message is not stored, but has to be: the event is unprocessed, or has outputs
+	// that are not published.
+	Unfinished(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one piece, because
+	// drivers and servers are slow with lists of long values.
+	StoreMessages(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)
+	// RepairNumbering has new messages follow those that are there, after the numbering has started again.
+	RepairNumbering(ctx context.Context, tx *Tx) error
+	// Largest returns how many bytes a message may have, and the setting of the server that says so. 0: any size.
+	Largest(ctx context.Context, tx *Tx) (bytes int, setting string, err error)
+	// Fetch leases up to limit messages of a queue that are due, the oldest first, from a cursor on. This counts as an attempt, unless
+	// it takes over a lease that had ended before the end of the last outage: its owner could not renew it.
+	Fetch(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, from Cursor, limit int) (Fetched, error)
+	// Due returns those of the queues that have a message which is due.
+	Due(ctx context.Context, tx *Tx, queues []identity.Key) (Keys, error)
+	// Renew extends leases, and returns the keys of those that the owner still has. It does not wait for messages that a
+	// transaction has locked: nobody else can lease them.
+	Renew(ctx context.Context, tx *Tx, tokens []Token, d time.Duration) (Keys, error)
+	// Owned returns the keys of messages that are still leased with this token, even if the lease has expired.
+	Owned(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
+	// Lock is Owned, and locks the messages. It waits for the transaction of a handler that is still committing, so that the next
+	// statement sees what that has done.
+	Lock(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
+	// Finish deletes messages, records their events as processed, and returns their keys. It also deletes the outputs of those
+	// that are published.
+	Finish(ctx context.Context, tx *Tx, tokens []Token, published []identity.Key) (Keys, error)
+	// Release ends leases with an outcome other than [Done], and returns the keys of the messages.
+	Release(ctx context.Context, tx *Tx, completions []Completion) (Keys, error)
+
+	// LockOrder keeps others from changing which message of an ordering key is due. There are fewer locks than keys. It
+	// returns which server this is and since when it runs, or "" if the engine needs neither locks nor bounds.
+	LockOrder(ctx context.Context, tx *Tx, locks []int) (server string, err error)
+	// MakeDue makes the first message of each ordering key due, unless one is, and returns the seq of those that are due, or 0
+	// for requeued ones. bounds has a seq for each ordering key: its messages before that are dead letters
+	// or requeued.
+	MakeDue(ctx context.Context, tx *Tx, order []OrderingKey, bounds []int64) (map[OrderingKey]int64, error)
+	// MakeNotDue makes the messages of ordering keys that are due wait again, unless they are leased.
+	MakeNotDue(ctx context.Context, tx *Tx, order []OrderingKey, bounds []int64) error
+}

@@ -1,0 +1,110 @@
+package store
+
+import (
+	"context"
+	"maps"
+	"time"
+)
+
+// Minutes is how many minutes Rates looks back.
+const Minutes = 60
+
+// maxRated limits the events that are read of a minute, which keeps an hour below 100 ms at any rate.
+const maxRated = 250
+
+// Rate has the fields of inbox.Rate, which documents them.
+type Rate struct {
+	Minutes   [Minutes]int64
+	Estimated bool
+}
+
+// Rates returns the number of events of each consumer in each of the last minutes, the oldest first. If only some minutes have more
+// than maxRated, it reads again, and they share what the others leave: a burst among quiet minutes is counted. If most have more,
+// the others of each are estimated from how long it took until there were so many, which is right to a few per cent if they come
+// evenly, and may be wrong by far if not.
+func (db *DB) Rates(ctx context.Context) (map[string]*Rate, error) {
+	var (
+		limit  int
+		spans  = make([]Span, Minutes)
+		counts []Count
+	)
+
+	err := db.Read(ctx, func(tx *Tx) error {
+		now, err := db.Clock(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		const minute = Time(time.Minute / time.Microsecond)
+
+		for i := range spans {
+			to := now - Time(Minutes-1-i)*minute
+			spans[i] = Span{to - minute, to}
+		}
+
+		limit = maxRated
+		counts, err = db.Counts(ctx, tx, spans, limit)
+
+		if busy := len(lastOfFull(counts, limit)); err == nil && busy > 0 && busy <= Minutes/2 {
+			limit = Minutes * maxRated / busy
+			counts, err = db.Counts(ctx, tx, spans, limit)
+		}
+
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	rates, full := make(map[string]*Rate), lastOfFull(counts, limit)
+
+	for _, c := range counts {
+		r := rates[c.Consumer]
+		if r == nil {
+			r = &Rate{Estimated: len(full) > 0} // a consumer may also be missing in what was read
+			rates[c.Consumer] = r
+		}
+
+		if last, ok := full[spanPart{c.Span, c.Timed}]; ok {
+			span := spans[c.Span]
+			c.Events = c.Events * int64(span.To-span.From) / max(int64(last-span.From), 1)
+		}
+
+		r.Minutes[c.Span] += c.Events
+	}
+
+	return rates, nil
+}
+
+// spanPart is the part of a span that has a limit of its own.
+type spanPart struct {
+	span  int
+	timed bool
+}
+
+// lastOfFull returns the parts of which as many events were read as the limit allows, with the time of the last.
+func lastOfFull(counts []Count, limit int) map[spanPart]Time {
+	read, last := make(map[spanPart]int), make(map[spanPart]Time)
+
+	for _, c := range counts {
+		p := spanPart{c.Span, c.Timed}
+		read[p] += int(c.Events)
+		last[p] = max(last[p], c.Last)
+	}
+
+	maps.DeleteFunc(last, func(p spanPart, _ Time) bool { return read[p] < limit })
+
+	return last
+}
+
+// Span is a span of time; To is not part of it.
+type Span struct{ From, To Time }
+
+// Count is the number of a consumer's events that were read of a span.
+type Count struct {
+	Span     int // its position in the list
+	Timed    bool
+	Consumer string
+	Events   int64
+	Last     Time // of the last of these events
+}

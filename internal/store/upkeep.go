@@ -1,0 +1,55 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Upkeep has what the maintenance of the tables needs.
+type Upkeep interface {
+	// Clock returns the time.
+	Clock(ctx context.Context, tx *Tx) (Time, error)
+	// Lead takes or extends the right to do the upkeep, for a duration from now on, and locks it until the transaction ends.
+	// It returns false if another owner has it.
+	Lead(ctx context.Context, tx *Tx, owner identity.Key, d time.Duration) (bool, error)
+	// RecordPass records that a duty was done or, with the text of an error, has failed. Duties tells when each duty last did either.
+	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
+	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
+
+	// Timed reads events with a time, in the order of their keys, from a table that has rows of the ledger. It returns the
+	// last key and the number of keys, and those that may be deleted: processed before the cutoff, and without a message.
+	Timed(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) (old []identity.Key, last identity.Key, read int, err error)
+	// Untimed returns events without a time that were processed before the cutoff, in the order in which they were.
+	Untimed(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)
+	// Purge deletes those of the events that may be deleted, with all that belongs to them, and returns their number.
+	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
+	// PurgeSteps deletes up to limit steps that were kept before the cutoff, and whose events are not on record: they never
+	// succeeded.
+	PurgeSteps(ctx context.Context, tx *Tx, before Time, limit int) (int64, error)
+}
+
+// Partitioner is an engine that can keep the ledger in partitions. Work is done in several transactions, each of which
+// leaves a consistent state, so that another process can continue. run runs one, and again when it did not get its locks.
+type Partitioner interface {
+	// HasLedger reports whether the ledger exists.
+	HasLedger(ctx context.Context, tx *Tx) (bool, error)
+	// Partitions returns the partitions of the ledger ordered by key, the default one last, and none if it is not partitioned.
+	Partitions(ctx context.Context, tx *Tx) ([]Partition, error)
+	// Describe tells whether a partition, one of all, has unprocessed events, and when one was last processed.
+	Describe(ctx context.Context, tx *Tx, p Partition, all []Partition) (unprocessed bool, newest Time, err error)
+	// Attach makes a ledger that is one table the default partition of a partitioned one.
+	Attach(ctx context.Context, run Run) error
+	// MakePartitions makes the partitions of these ranges, which are in order, except for those that exist, and for those of
+	// which the default one has events. Until it is done, events of a range that has no partition may be refused.
+	MakePartitions(ctx context.Context, run Run, ranges []Range) error
+	// EmptyPartition deletes all events of a partition at once, and then their outputs, if all of them were processed
+	// before the cutoff. It reports whether it has. From then on, a redelivered event is a new one.
+	EmptyPartition(ctx context.Context, run Run, p Partition, before Time) (emptied bool, err error)
+	// DropPartition drops a partition if it is empty.
+	DropPartition(ctx context.Context, run Run, p Partition) error
+}
+
+// Run runs a transaction within limits.
+type Run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error
