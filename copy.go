@@ -15,7 +15,7 @@ func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(eve
 		progress = func(int64) {}
 	}
 
-	if err := ib.db.CopyProcessed(ctx, to.db, progress); err != nil {
+	if err := ib.db.Operator.CopyProcessed(ctx, to.db, progress); err != nil {
 		return fmt.Errorf("inbox: copying processed events: %w", err)
 	}
 
@@ -28,7 +28,7 @@ func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(eve
 // First stop all services that use the inbox, and call CopyProcessed once more after that. What they do afterwards is missing in
 // the copy, and messages are handled in both databases. Leases that have not ended are an error.
 func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, err error) {
-	if events, err = ib.db.CopyUnfinished(ctx, to.db); err != nil {
+	if events, err = ib.db.Operator.CopyUnfinished(ctx, to.db); err != nil {
 		return 0, fmt.Errorf("inbox: copying unfinished events: %w", err)
 	}
 

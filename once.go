@@ -54,12 +54,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	switch {
 	case tx != nil:
 		db, event, isNew = tx.DB(), tx.Work.Event, tx.AddOnceName(step)
-		kept, err = db.Steps(ctx, tx.StoreTx(), event.Key)
+		kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)
 	case d != nil:
 		db, event, isNew = d.DB(), d.Event(), d.AddOnceName(step)
-		err = db.Hold(ctx, func() error {
+		err = db.Outages.Hold(ctx, func() error {
 			return db.Read(ctx, func(tx *store.Tx) (err error) {
-				kept, err = db.Steps(ctx, tx, event.Key)
+				kept, err = db.Ledger.Steps(ctx, tx, event.Key)
 
 				return err
 			})

@@ -38,7 +38,7 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 		return nil, nil
 	}
 
-	stored, err := ib.db.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, wire.AppendMessages(nil, outputs...))
+	stored, err := ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, wire.AppendMessages(nil, outputs...))
 	if err == nil && !stored {
 		err = errors.New("the event's row is gone: the handler ended the transaction")
 	}

@@ -151,33 +151,33 @@ func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool
 
 	switch {
 	case f.Keys != nil:
-		entries, err = ib.db.Find(ctx, identityKeys(f.Keys), f.Brief)
+		entries, err = ib.db.Operator.Find(ctx, identityKeys(f.Keys), f.Brief)
 	case f.EventID != "":
-		entries, err = ib.db.FindID(ctx, f.EventID, f.Brief)
+		entries, err = ib.db.Operator.FindID(ctx, f.EventID, f.Brief)
 	case f.Newest:
 		from := store.Position{At: store.Time(time.Now().Add(-f.OlderThan).UnixMicro()), Seq: math.MaxInt64}
 		if f.OlderThan == 0 {
 			from.At = store.Never
 		}
 
-		return ib.db.Each(ctx, store.NewestDeadLetters, from, f.Brief, each)
+		return ib.db.Operator.Each(ctx, store.NewestDeadLetters, from, f.Brief, each)
 	case f.State == StateDead:
-		return ib.db.Each(ctx, store.DeadLetters, store.Position{}, f.Brief, each)
+		return ib.db.Operator.Each(ctx, store.DeadLetters, store.Position{}, f.Brief, each)
 	case f.State == StateReceived, f.State == StateLeased, f.State == StateWaiting, f.State == StateUnprocessed:
 		more := true
 
-		err = ib.db.Each(ctx, store.Unprocessed, store.Position{}, f.Brief, func(e store.Entry) bool {
+		err = ib.db.Operator.Each(ctx, store.Unprocessed, store.Position{}, f.Brief, func(e store.Entry) bool {
 			more = each(e)
 
 			return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan) // those that follow are younger
 		})
 		if err == nil && more {
-			err = ib.db.Each(ctx, store.Unpublished, store.Position{}, f.Brief, each)
+			err = ib.db.Operator.Each(ctx, store.Unpublished, store.Position{}, f.Brief, each)
 		}
 
 		return err
 	default:
-		return ib.db.Each(ctx, store.All, store.Position{}, f.Brief, each)
+		return ib.db.Operator.Each(ctx, store.All, store.Position{}, f.Brief, each)
 	}
 
 	if err != nil {
@@ -198,7 +198,7 @@ func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool
 // and topic: at once in this process, and within a second in others. A dead letter with an ordering key is the next of its
 // key.
 func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := ib.db.RequeueAll(ctx, identityKeys(keys))
+	n, err := ib.db.Operator.RequeueAll(ctx, identityKeys(keys))
 	if err != nil {
 		return 0, fmt.Errorf("inbox: requeueing: %w", err)
 	}
@@ -211,7 +211,7 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 // Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events stay on
 // record as processed, so a redelivery is a duplicate.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := ib.db.DiscardAll(ctx, identityKeys(keys))
+	n, err := ib.db.Operator.DiscardAll(ctx, identityKeys(keys))
 	if err != nil {
 		return 0, fmt.Errorf("inbox: discarding: %w", err)
 	}
@@ -239,7 +239,7 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error 
 		return fmt.Errorf("inbox: %w: %q is no name of a subscriber", ErrNoConsumer, identity.Printable(consumer))
 	}
 
-	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return ib.db.Pause(ctx, tx, consumer, paused) }); err != nil {
+	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return ib.db.Operator.Pause(ctx, tx, consumer, paused) }); err != nil {
 		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
 	}
 
@@ -260,7 +260,7 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoConsumer, ev)
 	}
 
-	known, err := ib.db.ForgetEvent(ctx, identity.Key(KeyOf(ev)))
+	known, err := ib.db.Operator.ForgetEvent(ctx, identity.Key(KeyOf(ev)))
 	if err != nil {
 		return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
 	}
@@ -315,7 +315,7 @@ type UpkeepStats struct {
 // Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it can be called
 // every few seconds. Only on SQLite it reads all unfinished messages.
 func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
-	r, err := ib.db.Report(ctx)
+	r, err := ib.db.Operator.Report(ctx)
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
 	}
@@ -350,7 +350,7 @@ type Rate struct {
 // Rates returns how many events there were in the last hour, for each consumer that had any, ordered by name. It reads some
 // thousand events, and estimates the others if there are more, see [Rate].Estimated. So its cost does not depend on the rate.
 func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
-	found, err := ib.db.Rates(ctx)
+	found, err := ib.db.Operator.Rates(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: counting recent events: %w", err)
 	}
@@ -404,7 +404,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, details bool)
 		return e, nil
 	}
 
-	outputs, steps, err := ib.db.Details(ctx, f.Key)
+	outputs, steps, err := ib.db.Operator.Details(ctx, f.Key)
 	if err == nil {
 		e.Outputs, err = wire.DecodeMessages(outputs)
 	}

@@ -91,7 +91,7 @@ func (ib *Inbox) warnOfNoUpkeep() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	r, err := ib.db.Report(ctx)
+	r, err := ib.db.Operator.Report(ctx)
 	if err != nil { // there may be no tables yet, or no database any more
 		return
 	}

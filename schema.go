@@ -34,7 +34,7 @@ func Schema(dialect Dialect, opts ...Option) (string, error) {
 // It is meant for readiness probes, and costs one short transaction that writes nothing. It waits for a free connection
 // of the pool; limit that with ctx.
 func (ib *Inbox) Ready(ctx context.Context) error {
-	if err := ib.db.Ready(ctx); err != nil {
+	if err := ib.db.Schema.Ready(ctx); err != nil {
 		return fmt.Errorf("inbox: %s is not ready: %w", ib.tables.Ledger, err)
 	}
 
@@ -56,7 +56,7 @@ type Migrations struct {
 
 // Migrations returns what [Inbox.Migrate] would do. It changes nothing.
 func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
-	m.Applied, m.Known, m.Pending, err = ib.db.Pending(ctx)
+	m.Applied, m.Known, m.Pending, err = ib.db.Schema.Pending(ctx)
 	if err != nil {
 		return m, fmt.Errorf("inbox: looking at the migrations of %s: %w", ib.tables.Ledger, err)
 	}
@@ -73,7 +73,7 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 	}
 
 	if m.Applied == 0 {
-		if m.Others, err = ib.db.InboxNames(ctx); err != nil {
+		if m.Others, err = ib.db.Schema.InboxNames(ctx); err != nil {
 			return m, fmt.Errorf("inbox: looking for inboxes beside %s: %w", ib.tables.Ledger, err)
 		}
 	}
@@ -86,7 +86,7 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 // next. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no privilege to create
 // tables.
 func (ib *Inbox) Migrate(ctx context.Context) error {
-	first, err := ib.db.Migrate(ctx)
+	first, err := ib.db.Schema.Migrate(ctx)
 	if err != nil {
 		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
 	}
@@ -106,7 +106,7 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 
 // tellOfOthers logs that there are other inboxes in the database, in case this one was meant to be one of them.
 func (ib *Inbox) tellOfOthers(ctx context.Context) {
-	if all, err := ib.db.InboxNames(ctx); err == nil && len(all) > 1 {
+	if all, err := ib.db.Schema.InboxNames(ctx); err == nil && len(all) > 1 {
 		ib.logger.Info("Inbox has made new tables, which know none of the events that other inboxes in the database have on record", watermill.LogFields{
 			"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
 		})

@@ -62,7 +62,7 @@ func (b *Batches) slots() int {
 	connections := b.p.DB.Pool.Stats().MaxOpenConnections
 
 	switch {
-	case b.p.DB.OneWriter():
+	case b.p.DB.Engine.OneWriter():
 		return 1
 	case connections > 0:
 		return min(mostSlots, connections)
@@ -391,7 +391,7 @@ func (r *batch) end(err error) {
 	switch {
 	case err == nil:
 		b.cooldown.success()
-	case b.p.DB.Meaning(err) == store.Conflict:
+	case b.p.DB.Engine.ClassifyError(err) == store.Conflict:
 		b.cooldown.conflict()
 	}
 

@@ -23,7 +23,7 @@ func (t *transaction) claim(ctx context.Context) (err error) {
 	w := t.works[0]
 
 	err = t.claimOne(ctx, w)
-	if err != nil && t.p.DB.Meaning(err) == store.Locked {
+	if err != nil && t.p.DB.Engine.ClassifyError(err) == store.Locked {
 		err = fmt.Errorf("%w: %w", store.ErrInFlight, err)
 	}
 
@@ -50,12 +50,12 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 		}
 
 		if w.Lease != nil {
-			if owned, err := t.p.DB.Owned(ctx, t.tx, []store.Token{w.Lease.Token()}); err != nil || !owned[w.Key] {
+			if owned, err := t.p.DB.Queue.Owned(ctx, t.tx, []store.Token{w.Lease.Token()}); err != nil || !owned[w.Key] {
 				return errors.Join(err, store.ErrLeaseLost)
 			}
 		}
 
-		w.Record, err = t.p.DB.Record(ctx, t.tx, w.Key, w.MayHaveOutputs)
+		w.Record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, w.MayHaveOutputs)
 
 		switch {
 		case err != nil:
@@ -67,7 +67,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 		case w.Record.Known:
 			return t.claimStored(ctx, w)
 		case w.Lease != nil: // its record was purged while the message was stored, so it is new
-			fresh, err = t.p.DB.Claim(ctx, t.tx, []store.Event{w.Event})
+			fresh, err = t.p.DB.Ledger.Claim(ctx, t.tx, []store.Event{w.Event})
 			if err != nil {
 				return err
 			}
@@ -100,12 +100,12 @@ func (t *transaction) claimNew(ctx context.Context, works []*Work) (fresh store.
 	}
 
 	if len(tokens) > 0 {
-		if fresh, err = t.p.DB.ClaimLeased(ctx, t.tx, tokens); err != nil || len(events) == 0 {
+		if fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, tokens); err != nil || len(events) == 0 {
 			return fresh, err
 		}
 	}
 
-	inserted, err := t.p.DB.Claim(ctx, t.tx, events)
+	inserted, err := t.p.DB.Ledger.Claim(ctx, t.tx, events)
 	if err == nil {
 		maps.Copy(inserted, fresh)
 	}
@@ -121,10 +121,10 @@ func (t *transaction) claimStored(ctx context.Context, w *Work) (err error) {
 	if w.Elsewhere != nil {
 		var fresh store.Keys
 
-		fresh, err = t.p.DB.ClaimLeased(ctx, t.tx, []store.Token{w.Elsewhere.Token()})
+		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, []store.Token{w.Elsewhere.Token()})
 		isClaimed = fresh[w.Key]
 	} else {
-		isClaimed, err = t.p.DB.ClaimOrphan(ctx, t.tx, w.Key)
+		isClaimed, err = t.p.DB.Ledger.ClaimOrphan(ctx, t.tx, w.Key)
 	}
 
 	w.State = Stored
@@ -159,7 +159,7 @@ func (t *transaction) claimAll(ctx context.Context) error {
 		return nil
 	}
 
-	processed, err := t.p.DB.Processed(ctx, t.tx, others)
+	processed, err := t.p.DB.Ledger.Processed(ctx, t.tx, others)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (t *transaction) claimAll(ctx context.Context) error {
 
 		w.Record = store.Record{Known: true, Processed: true}
 		if w.MayHaveOutputs {
-			if w.Record, err = t.p.DB.Record(ctx, t.tx, w.Key, true); err != nil {
+			if w.Record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true); err != nil {
 				return err
 			}
 		}

@@ -95,7 +95,7 @@ func (p *Processor) Process(w *Work, b *Batches) error {
 		return nil
 	}
 
-	return p.DB.Hold(w.Context, func() error {
+	return p.DB.Outages.Hold(w.Context, func() error {
 		if b == nil || w.Parent != nil { // a handler inside another one must not wait for a slot that the other holds
 			return p.alone(w)
 		}
@@ -313,7 +313,7 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 		return nil
 	}
 
-	if err := t.p.DB.DeleteMessages(ctx, t.tx, keys); err != nil {
+	if err := t.p.DB.Ledger.DeleteMessages(ctx, t.tx, keys); err != nil {
 		return t.deleted[0].Wrap(ctx, "completing", err)
 	}
 
@@ -362,7 +362,7 @@ func (t *transaction) check(ctx context.Context, w *Work, thorough bool) error {
 		return err
 	}
 
-	open, err := t.p.DB.IsOpen(ctx, t.tx, w.Key, thorough)
+	open, err := t.p.DB.Ledger.IsOpen(ctx, t.tx, w.Key, thorough)
 	if err == nil && !open {
 		err = sql.ErrTxDone
 	}
@@ -456,7 +456,7 @@ func (t *transaction) unclaim() error {
 	ctx, cancel := context.WithTimeout(context.Background(), unclaimTimeout)
 	defer cancel()
 
-	err := t.p.DB.Write(ctx, func(tx *store.Tx) error { return t.p.DB.Unclaim(ctx, tx, t.tx.Stamp, keys) })
+	err := t.p.DB.Write(ctx, func(tx *store.Tx) error { return t.p.DB.Ledger.Unclaim(ctx, tx, t.tx.Stamp, keys) })
 	if err != nil {
 		return fmt.Errorf("undoing claims: %w", err)
 	}

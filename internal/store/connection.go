@@ -58,10 +58,10 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 	tx = &Tx{Conn: conn, Tables: db.Tables, db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
 
 	if tx.SQL, err = conn.BeginTxx(ctx, opts); err == nil {
-		err = db.SetUpTx(ctx, tx, limits)
+		err = db.Engine.SetUpTx(ctx, tx, limits)
 	}
 
-	switch meaning := db.Meaning(err); {
+	switch meaning := db.Engine.ClassifyError(err); {
 	case err == nil:
 		return tx, nil
 	case errors.Is(err, ErrNotMigrated):
@@ -75,8 +75,8 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 	case tx.SQL != nil:
 		_ = tx.SQL.Rollback()
 
-		if !db.isAway(err) && ctx.Err() == nil {
-			err = fmt.Errorf("the server does not know the dialect %s: %w", db.Name(), err)
+		if !db.Outages.isAway(err) && ctx.Err() == nil {
+			err = fmt.Errorf("the server does not know the dialect %s: %w", db.Engine.Name(), err)
 		}
 	}
 
@@ -126,7 +126,7 @@ func (tx *Tx) End(err error) (lost bool) {
 	tx.endsOnce.Do(func() {
 		_ = tx.SQL.Rollback()
 
-		if tx.db.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
+		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
 			_ = tx.OnConn(func(any) error {
 				tx.MayCommit.Store(true)
 
@@ -137,7 +137,7 @@ func (tx *Tx) End(err error) (lost bool) {
 		// Some drivers close the connection at the end of a statement's context, which is no loss.
 		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && isBroken(tx.Conn)
 
-		if tx.Altered.Load() || err != nil && (errors.Is(err, errReadOnly) || tx.db.Meaning(err) == Outage) { // after a failover, a new connection may reach the new server
+		if tx.Altered.Load() || err != nil && (errors.Is(err, errReadOnly) || tx.db.Engine.ClassifyError(err) == Outage) { // after a failover, a new connection may reach the new server
 			tx.db.discard(tx.Conn)
 		} else {
 			_ = tx.Conn.Close()
@@ -195,7 +195,7 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 	var interrupter io.Closer
 
 	_ = conn.Raw(func(driverConn any) error {
-		interrupter = db.Interrupter(driverConn)
+		interrupter = db.Engine.Interrupter(driverConn)
 
 		return nil
 	})

@@ -90,14 +90,14 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 
 // eachChunk calls write for all rows of a part, some at a time. It reads in a transaction as handlers have: in the
 // inbox's own, PostgreSQL would use an index.
-func (db *DB) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
-	tx, err := db.Begin(ctx, nil)
+func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
+	tx, err := o.db.Begin(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.End(nil)
 
-	if err := db.Unlimit(ctx, tx); err != nil {
+	if err := o.db.Engine.Unlimit(ctx, tx); err != nil {
 		return err
 	}
 
@@ -111,7 +111,7 @@ func (db *DB) eachChunk(ctx context.Context, part Part, write func(r *chunk) err
 		}
 
 		return err
-	}, db.CopyStatements(part).Read)
+	}, o.CopyStatements(part).Read)
 	if err == nil && r.n > 0 {
 		err = write(r)
 	}
@@ -120,8 +120,8 @@ func (db *DB) eachChunk(ctx context.Context, part Part, write func(r *chunk) err
 }
 
 // insert inserts rows that are not there, and returns their number.
-func (db *DB) insert(ctx context.Context, tx *Tx, part Part, r *chunk) (int64, error) {
-	c := db.CopyStatements(part)
+func (o *Operator) insert(ctx context.Context, tx *Tx, part Part, r *chunk) (int64, error) {
+	c := o.CopyStatements(part)
 
 	return tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+c.OnConflict), r.values...)
 }
@@ -129,19 +129,19 @@ func (db *DB) insert(ctx context.Context, tx *Tx, part Part, r *chunk) (int64, e
 // CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are there. It
 // calls progress with the number of events that are copied. The outputs are read after the events, so that no event is
 // copied without its outputs.
-func (db *DB) CopyProcessed(ctx context.Context, to *DB, progress func(events int64)) error {
-	if err := db.checkCopy(ctx, to); err != nil {
+func (o *Operator) CopyProcessed(ctx context.Context, to *DB, progress func(events int64)) error {
+	if err := o.checkCopy(ctx, to); err != nil {
 		return err
 	}
 
 	events := int64(0)
 
 	for _, part := range []Part{ProcessedEvents, Outputs, Steps} {
-		err := db.eachChunk(ctx, part, func(r *chunk) error {
+		err := o.eachChunk(ctx, part, func(r *chunk) error {
 			var n int64
 
 			err := to.Write(ctx, func(tx *Tx) (err error) {
-				n, err = to.insert(ctx, tx, part, r)
+				n, err = to.Operator.insert(ctx, tx, part, r)
 
 				return err
 			})
@@ -163,12 +163,12 @@ func (db *DB) CopyProcessed(ctx context.Context, to *DB, progress func(events in
 
 // CopyUnfinished copies the events that CopyProcessed leaves out, with all stored messages and the names of paused consumers. It
 // does so in one transaction, so that a copy which is interrupted can be made again.
-func (db *DB) CopyUnfinished(ctx context.Context, to *DB) (events int64, err error) {
-	if err := db.checkCopy(ctx, to); err != nil {
+func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, err error) {
+	if err := o.checkCopy(ctx, to); err != nil {
 		return 0, err
 	}
 
-	report, err := db.Report(ctx)
+	report, err := o.Report(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -182,13 +182,13 @@ func (db *DB) CopyUnfinished(ctx context.Context, to *DB) (events int64, err err
 	err = to.Write(ctx, func(tx *Tx) error {
 		events = 0
 
-		if err := to.Unlimit(ctx, tx); err != nil {
+		if err := to.Engine.Unlimit(ctx, tx); err != nil {
 			return err
 		}
 
 		for _, part := range []Part{UnfinishedEvents, StoredMessages} {
-			err := db.eachChunk(ctx, part, func(r *chunk) error {
-				n, err := to.insert(ctx, tx, part, r)
+			err := o.eachChunk(ctx, part, func(r *chunk) error {
+				n, err := to.Operator.insert(ctx, tx, part, r)
 				if part == UnfinishedEvents {
 					events += n
 				}
@@ -201,7 +201,7 @@ func (db *DB) CopyUnfinished(ctx context.Context, to *DB) (events int64, err err
 		}
 
 		for _, consumer := range report.Paused {
-			if err := to.Pause(ctx, tx, consumer, true); err != nil {
+			if err := to.Operator.Pause(ctx, tx, consumer, true); err != nil {
 				return err
 			}
 		}
@@ -218,9 +218,9 @@ var (
 )
 
 // checkCopy returns an error if an inbox cannot be copied there.
-func (db *DB) checkCopy(ctx context.Context, to *DB) error {
-	for _, side := range []*DB{db, to} {
-		if err := side.CheckMigrated(ctx); err != nil {
+func (o *Operator) checkCopy(ctx context.Context, to *DB) error {
+	for _, side := range []*DB{o.db, to} {
+		if err := side.Schema.CheckMigrated(ctx); err != nil {
 			return err
 		}
 	}
@@ -228,9 +228,9 @@ func (db *DB) checkCopy(ctx context.Context, to *DB) error {
 	var unfinished []Position
 
 	err := to.Read(ctx, func(tx *Tx) (err error) {
-		unfinished, err = to.Page(ctx, tx, Unprocessed, Position{}, 1)
+		unfinished, err = to.Operator.Page(ctx, tx, Unprocessed, Position{}, 1)
 		if err == nil && len(unfinished) == 0 {
-			unfinished, err = to.Page(ctx, tx, DeadLetters, Position{}, 1)
+			unfinished, err = to.Operator.Page(ctx, tx, DeadLetters, Position{}, 1)
 		}
 
 		return err
@@ -242,14 +242,14 @@ func (db *DB) checkCopy(ctx context.Context, to *DB) error {
 	// Two connection strings may lead to one database. What is written to one of them is then found in the other.
 	mark := identity.Key(uuid.New())
 
-	err = to.Write(ctx, func(tx *Tx) error { return to.KeepStep(ctx, tx, mark, "copy", []byte{}) })
+	err = to.Write(ctx, func(tx *Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
 	if err != nil {
 		return err
 	}
 
-	_, marks, err := db.Details(ctx, mark)
+	_, marks, err := o.Details(ctx, mark)
 
-	if _, err := to.ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
+	if _, err := to.Operator.ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
 		return err
 	}
 

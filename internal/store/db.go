@@ -18,19 +18,24 @@ import (
 
 // DB has the tables of one inbox, used through one connection pool. It is safe for concurrent use.
 type DB struct {
-	Engine
+	Engine   Dialect
+	Ledger   Ledger
+	Upkeep   Upkeep
+	Queue    *Queue
+	Operator *Operator
+	Schema   *Schema
+	Outages  *Outages
 
 	Pool     *sqlx.DB
 	Tables   Tables
 	Settings Settings
 
-	preparing      singleflight.Group
-	prepared       atomic.Pointer[map[string]*sql.Stmt]
-	filled         map[string]string // the SQL of the statements that run often
-	writing        sync.Mutex        // held by the inbox's own writes if the engine has one writer
-	outage         *outage
-	bounds         bounds
-	waitsForServer bool // see Engine.WaitsForServer
+	preparing       singleflight.Group
+	prepared        atomic.Pointer[map[string]*sql.Stmt]
+	filled          map[string]string // the SQL of the statements that run often
+	writing         sync.Mutex        // held by the inbox's own writes if the engine has one writer
+	queueStatements QueueStatements   // unexported because they need the ordering lock
+	waitsForServer  bool              // see Engine.WaitsForServer
 }
 
 // Settings are those of a DB.
@@ -44,14 +49,18 @@ type Settings struct {
 // New returns a DB without connecting.
 func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	db := &DB{
-		Engine: e, Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s, waitsForServer: e.WaitsForServer(pool.Driver()),
+		Engine: e, Ledger: e, Upkeep: e, queueStatements: e,
+		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s, waitsForServer: e.WaitsForServer(pool.Driver()),
 		filled: make(map[string]string),
 	}
 	for _, statement := range e.Prepared() {
 		db.filled[statement] = db.sqlOf(statement)
 	}
 
-	db.outage = newOutage(db.look, s.Logger, t.Ledger)
+	db.Queue = &Queue{LeaseStatements: e, db: db}
+	db.Operator = &Operator{OperatorStatements: e, db: db}
+	db.Schema = &Schema{Migrator: e, db: db}
+	db.Outages = newOutage(db, s.Logger, t.Ledger)
 
 	return db
 }
@@ -62,7 +71,7 @@ func (db *DB) sqlOf(statement string) string {
 		return filled
 	}
 
-	return strings.ReplaceAll(db.Fill(db.Tables, statement), "{idle_limit}", strconv.FormatInt(db.Settings.Idle.Milliseconds(), 10))
+	return strings.ReplaceAll(db.Engine.Fill(db.Tables, statement), "{idle_limit}", strconv.FormatInt(db.Settings.Idle.Milliseconds(), 10))
 }
 
 // Same reports whether both have the same tables and use the same pool.
@@ -83,7 +92,7 @@ func (db *DB) Within(ctx context.Context, l Limits, fn func(tx *Tx) error) error
 	l.Writes = true
 
 	return db.Retry(func() error {
-		if db.OneWriter() {
+		if db.Engine.OneWriter() {
 			db.writing.Lock()
 			defer db.writing.Unlock()
 		}
@@ -131,7 +140,7 @@ func (db *DB) explain(err error) error {
 		return nil
 	}
 
-	switch db.Meaning(err) {
+	switch db.Engine.ClassifyError(err) {
 	case Missing:
 		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
 	case Forbidden:

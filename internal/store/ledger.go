@@ -30,6 +30,9 @@ type Ledger interface {
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
 	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
 	StoreOutputs(ctx context.Context, tx *Tx, key identity.Key, messages []byte) (bool, error)
+	// Steps returns the results that are kept of an event's steps, the oldest first. KeepStep keeps one, unless there is one.
+	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
+	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
 	// DeleteMessages deletes stored messages that the transaction has locked.
 	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
 }

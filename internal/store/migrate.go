@@ -10,6 +10,13 @@ import (
 	"time"
 )
 
+// Schema creates, migrates and checks the tables of an inbox.
+type Schema struct {
+	Migrator
+
+	db *DB
+}
+
 // ReadMigrations reads the statements in each file NNN_name.sql of a folder. They lead from one version of the tables to the next, and
 // record that, too. Each ends with a semicolon at the end of a line; pgx refuses several at once.
 func ReadMigrations(files fs.FS, folder string, fill func(string) string) ([][]string, error) {
@@ -33,7 +40,7 @@ func ReadMigrations(files fs.FS, folder string, fill func(string) string) ([][]s
 }
 
 // migrations returns all migrations, with partitions around now if the ledger is to have them.
-func migrations(e Engine, t Tables, period time.Duration) ([][]string, error) {
+func migrations(e Migrator, t Tables, period time.Duration) ([][]string, error) {
 	if period == 0 {
 		return e.Migrations(t, nil)
 	}
@@ -62,17 +69,17 @@ func text(statements []string) string {
 }
 
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
-func (db *DB) Migrate(ctx context.Context) (first bool, err error) {
-	err = db.Read(ctx, func(tx *Tx) error { // several processes do this at once: the engine's lock is what counts
-		if err := db.Unlimit(ctx, tx); err != nil { // of a large table, a migration takes long
+func (s *Schema) Migrate(ctx context.Context) (first bool, err error) {
+	err = s.db.Read(ctx, func(tx *Tx) error { // several processes do this at once: the engine's lock is what counts
+		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // of a large table, a migration takes long
 			return err
 		}
 
-		if err := db.LockMigrations(ctx, tx); err != nil {
+		if err := s.LockMigrations(ctx, tx); err != nil {
 			return err
 		}
 
-		applied, _, pending, err := db.pendingStatements(ctx, tx)
+		applied, _, pending, err := s.pendingStatements(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -85,7 +92,7 @@ func (db *DB) Migrate(ctx context.Context) (first bool, err error) {
 			}
 		}
 
-		if err := db.Probe(ctx, tx); err != nil {
+		if err := s.Probe(ctx, tx); err != nil {
 			return fmt.Errorf("a table of that name is not an inbox's: %w", err)
 		}
 
@@ -97,10 +104,10 @@ func (db *DB) Migrate(ctx context.Context) (first bool, err error) {
 
 // pendingStatements returns the version of the tables, the newest known one, and the statements that lead there. If a table was
 // dropped, these are all statements, which can be repeated. Only a new ledger gets its partitions here.
-func (db *DB) pendingStatements(ctx context.Context, tx *Tx) (applied, known int, statements []string, err error) {
-	period := db.Settings.Period
+func (s *Schema) pendingStatements(ctx context.Context, tx *Tx) (applied, known int, statements []string, err error) {
+	period := s.db.Settings.Period
 
-	if engine, ok := db.Engine.(Partitioner); ok && period > 0 {
+	if engine, ok := s.db.Engine.(Partitioner); ok && period > 0 {
 		exists, err := engine.HasLedger(ctx, tx)
 		if err != nil {
 			return 0, 0, nil, err
@@ -111,12 +118,12 @@ func (db *DB) pendingStatements(ctx context.Context, tx *Tx) (applied, known int
 		}
 	}
 
-	all, err := migrations(db.Engine, db.Tables, period)
+	all, err := migrations(s.Migrator, s.db.Tables, period)
 	if err != nil {
 		return 0, 0, nil, err
 	}
 
-	applied, complete, err := db.Applied(ctx, tx)
+	applied, complete, err := s.Applied(ctx, tx)
 	from := applied
 
 	if !complete {
@@ -127,11 +134,11 @@ func (db *DB) pendingStatements(ctx context.Context, tx *Tx) (applied, known int
 }
 
 // Pending returns the version of the tables, the newest known one, and the SQL that leads there.
-func (db *DB) Pending(ctx context.Context) (applied, known int, pending string, err error) {
-	err = db.Read(ctx, func(tx *Tx) (err error) {
+func (s *Schema) Pending(ctx context.Context) (applied, known int, pending string, err error) {
+	err = s.db.Read(ctx, func(tx *Tx) (err error) {
 		var statements []string
 
-		applied, known, statements, err = db.pendingStatements(ctx, tx)
+		applied, known, statements, err = s.pendingStatements(ctx, tx)
 		pending = text(statements)
 
 		return err
@@ -141,9 +148,9 @@ func (db *DB) Pending(ctx context.Context) (applied, known int, pending string, 
 }
 
 // InboxNames returns the names of all inboxes in the database.
-func (db *DB) InboxNames(ctx context.Context) (names []string, err error) {
-	err = db.Read(ctx, func(tx *Tx) error {
-		names, err = db.Inboxes(ctx, tx)
+func (s *Schema) InboxNames(ctx context.Context) (names []string, err error) {
+	err = s.db.Read(ctx, func(tx *Tx) error {
+		names, err = s.Inboxes(ctx, tx)
 
 		return err
 	})
@@ -152,18 +159,18 @@ func (db *DB) InboxNames(ctx context.Context) (names []string, err error) {
 }
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
-func (db *DB) CheckMigrated(ctx context.Context) error {
-	return db.Read(ctx, func(tx *Tx) error { return db.Probe(ctx, tx) })
+func (s *Schema) CheckMigrated(ctx context.Context) error {
+	return s.db.Read(ctx, func(tx *Tx) error { return s.Probe(ctx, tx) })
 }
 
 // Ready is CheckMigrated, and also fails if the ledger cannot be written.
-func (db *DB) Ready(ctx context.Context) error {
-	return db.Read(ctx, func(tx *Tx) error {
-		if err := db.Probe(ctx, tx); err != nil {
+func (s *Schema) Ready(ctx context.Context) error {
+	return s.db.Read(ctx, func(tx *Tx) error {
+		if err := s.Probe(ctx, tx); err != nil {
 			return err
 		}
 
-		return db.ProbeWrites(ctx, tx)
+		return s.ProbeWrites(ctx, tx)
 	})
 }
 

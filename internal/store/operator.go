@@ -6,23 +6,21 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Operator has what people need, at the command line or by [inbox.Inbox].
-type Operator interface {
-	// OrderingKeys returns the ordering keys of stored messages.
-	OrderingKeys(ctx context.Context, tx *Tx, keys []identity.Key) ([]OrderingKey, error)
-	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.
-	Requeue(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+// Operator runs the queries and actions of the command line, the console and the operator API.
+type Operator struct {
+	OperatorStatements
+
+	db *DB
+}
+
+// OperatorStatements are the operator's statements that need no ordering lock.
+type OperatorStatements interface {
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
 	Discard(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (Keys, error)
-	// Steps returns the results that are kept of an event's steps, the oldest first. KeepStep keeps one, unless there is one.
-	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
-	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
 	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
 	// ordered by name. It is in the table of the upkeep.
 	Pause(ctx context.Context, tx *Tx, consumer string, paused bool) error
 	Paused(ctx context.Context, tx *Tx) ([]string, error)
-	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
-	Forget(ctx context.Context, tx *Tx, key identity.Key, steps bool) (bool, error)
 
 	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.
 	CopyStatements(part Part) CopyStatements
@@ -46,22 +44,22 @@ type Operator interface {
 // RequeueAll makes dead letters due again, with their full number of attempts, and messages that wait for their next
 // attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
 // wait, but not before one that is leased.
-func (db *DB) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
+func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
 
-	err = db.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
-		order, err := db.OrderingKeys(ctx, tx, keys)
+	err = o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := o.db.queueStatements.OrderingKeys(ctx, tx, keys)
 		if err != nil {
 			return err
 		}
 
-		if order, err = db.lockOrderingKeys(ctx, tx, order); err != nil {
+		if order, err = o.db.Queue.lockOrderingKeys(ctx, tx, order); err != nil {
 			return err
 		}
 
-		requeued, err := db.Requeue(ctx, tx, keys)
+		requeued, err := o.db.queueStatements.Requeue(ctx, tx, keys)
 		if err != nil {
 			return err
 		}
@@ -69,21 +67,21 @@ func (db *DB) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, err
 		n = int64(len(requeued))
 
 		if len(order) > 0 {
-			if err := db.MakeNotDue(ctx, tx, order, db.bounds.of(order)); err != nil {
+			if err := o.db.queueStatements.MakeNotDue(ctx, tx, order, o.db.Queue.bounds.of(order)); err != nil {
 				return err
 			}
 		}
 
-		return db.makeNextDue(ctx, tx, order, active)
+		return o.db.Queue.makeNextDue(ctx, tx, order, active)
 	})
 
 	return n, err
 }
 
 // DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
-func (db *DB) DiscardAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
-	err = db.Write(ctx, func(tx *Tx) error {
-		discarded, err := db.Discard(ctx, tx, keys, Never)
+func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
+	err = o.db.Write(ctx, func(tx *Tx) error {
+		discarded, err := o.Discard(ctx, tx, keys, Never)
 		n = int64(len(discarded))
 
 		return err
@@ -95,22 +93,22 @@ func (db *DB) DiscardAll(ctx context.Context, keys []identity.Key) (n int64, err
 // ForgetEvent deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
 // handling the event, so the lock of the ordering key comes afterwards: others need it. All others take it first, and if that
 // ends in a deadlock, one of them begins again.
-func (db *DB) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
-	err = db.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
-		order, err := db.OrderingKeys(ctx, tx, []identity.Key{key})
+func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
+	err = o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := o.db.queueStatements.OrderingKeys(ctx, tx, []identity.Key{key})
 		if err != nil {
 			return err
 		}
 
-		if known, err = db.Forget(ctx, tx, key, true); err != nil {
+		if known, err = o.db.queueStatements.Forget(ctx, tx, key, true); err != nil {
 			return err
 		}
 
-		if order, err = db.lockOrderingKeys(ctx, tx, order); err != nil {
+		if order, err = o.db.Queue.lockOrderingKeys(ctx, tx, order); err != nil {
 			return err
 		}
 
-		return db.makeNextDue(ctx, tx, order, active)
+		return o.db.Queue.makeNextDue(ctx, tx, order, active)
 	})
 
 	return known, err

@@ -33,16 +33,16 @@ func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
 type activeSeqs map[OrderingKey]int64
 
 // inOrder runs a transaction that may change which messages of ordering keys are due, and remembers what it has found.
-func (db *DB) inOrder(ctx context.Context, fn func(tx *Tx, active activeSeqs) error) error {
+func (q *Queue) inOrder(ctx context.Context, fn func(tx *Tx, active activeSeqs) error) error {
 	var active activeSeqs
 
-	err := db.Write(ctx, func(tx *Tx) error {
+	err := q.db.Write(ctx, func(tx *Tx) error {
 		active = make(activeSeqs)
 
 		return fn(tx, active)
 	})
 	if err == nil {
-		db.bounds.raise(active)
+		q.bounds.raise(active)
 	}
 
 	return err
@@ -50,7 +50,7 @@ func (db *DB) inOrder(ctx context.Context, fn func(tx *Tx, active activeSeqs) er
 
 // lockOrderingKeys locks the distinct ordering keys among those given, so that nobody else changes which of their messages is due,
 // and returns them. The locks are taken in order, to prevent deadlocks.
-func (db *DB) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKey) ([]OrderingKey, error) {
+func (q *Queue) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKey) ([]OrderingKey, error) {
 	const locks = 256
 
 	order = slices.DeleteFunc(order, func(k OrderingKey) bool { return k == 0 })
@@ -68,9 +68,9 @@ func (db *DB) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKey)
 
 	slices.Sort(needed)
 
-	server, err := db.LockOrder(ctx, tx, slices.Compact(needed))
+	server, err := q.db.queueStatements.LockOrder(ctx, tx, slices.Compact(needed))
 	if err == nil {
-		db.bounds.keepOnlyOf(server)
+		q.bounds.keepOnlyOf(server)
 	}
 
 	return order, err
@@ -78,18 +78,18 @@ func (db *DB) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKey)
 
 // makeNextDue makes the first message of each ordering key due, unless one is already. It needs the keys' locks. A message in active was
 // dispatched, so it is a bound, also if the numbering has started again and the bound that is remembered is too high.
-func (db *DB) makeNextDue(ctx context.Context, tx *Tx, order []OrderingKey, active activeSeqs) error {
+func (q *Queue) makeNextDue(ctx context.Context, tx *Tx, order []OrderingKey, active activeSeqs) error {
 	if len(order) == 0 {
 		return nil
 	}
 
-	bounds := db.bounds.of(order)
+	bounds := q.bounds.of(order)
 
 	for i, k := range order {
 		bounds[i] = cmp.Or(active[k], bounds[i])
 	}
 
-	due, err := db.MakeDue(ctx, tx, order, bounds)
+	due, err := q.db.queueStatements.MakeDue(ctx, tx, order, bounds)
 	for k, seq := range due {
 		active[k] = max(active[k], seq)
 	}
@@ -127,6 +127,9 @@ func (b *bounds) keepOnlyOf(server string) {
 		b.server, b.seqs = server, nil
 	}
 }
+
+// reset forgets all bounds.
+func (b *bounds) reset() { b.keepOnlyOf("") }
 
 func (b *bounds) of(order []OrderingKey) []int64 {
 	b.mu.Lock()

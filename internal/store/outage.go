@@ -17,26 +17,26 @@ import (
 
 // IsBlameless reports that a handler failed because of its surroundings, so that the attempt does not count: the database
 // was away, locked or too busy, or a circuit breaker refused a call. Watermill's own breaker is gobreaker's.
-func (db *DB) IsBlameless(err error) bool {
+func (o *Outages) IsBlameless(err error) bool {
 	for _, refusal := range []error{gobreaker.ErrOpenState, gobreaker.ErrTooManyRequests, errNoTransaction, errHeld, errReadOnly} {
 		if errors.Is(err, refusal) {
 			return true
 		}
 	}
 
-	meaning := db.Meaning(err)
+	meaning := o.db.Engine.ClassifyError(err)
 	handlersFault := errors.As(err, new(*Failure)) // the handler has broken its connection, or changed its role
 
 	return meaning == Conflict || meaning == Locked || !handlersFault && (meaning == Outage || errors.Is(err, errForbidden))
 }
 
-// outage lets everybody who needs the database wait while it is away. One of them looks whether it is back, with growing
+// Outages lets everybody who needs the database wait while it is away. One of them looks whether it is back, with growing
 // pauses, and the others wait for that one.
 //
 // Messages are held like this and not nacked: a broker would deliver them again at once, log each time, and drop them
 // after a number of deliveries.
-type outage struct {
-	look   func(ctx context.Context) error // returns why the database is away, or nil
+type Outages struct {
+	db     *DB
 	logger watermill.LoggerAdapter
 	fields watermill.LogFields
 
@@ -63,15 +63,15 @@ const (
 	LongestHold = 25 * time.Minute
 )
 
-func newOutage(look func(context.Context) error, logger watermill.LoggerAdapter, t Table) *outage {
-	return &outage{
-		look: look, logger: logger, fields: watermill.LogFields{"table": t.String()},
+func newOutage(db *DB, logger watermill.LoggerAdapter, t Table) *Outages {
+	return &Outages{
+		db: db, logger: logger, fields: watermill.LogFields{"table": t.String()},
 		looking: make(chan struct{}, 1), pause: firstLookPause,
 	}
 }
 
 // wait returns when the database was seen after a failure, and when it last came back.
-func (o *outage) wait(ctx context.Context, failed time.Time) (back time.Time, err error) {
+func (o *Outages) wait(ctx context.Context, failed time.Time) (back time.Time, err error) {
 	select {
 	case o.looking <- struct{}{}:
 		defer func() { <-o.looking }()
@@ -102,7 +102,7 @@ func (o *outage) wait(ctx context.Context, failed time.Time) (back time.Time, er
 	return o.back, nil
 }
 
-func (o *outage) markSeen(at time.Time) {
+func (o *Outages) markSeen(at time.Time) {
 	if !o.since.IsZero() {
 		o.back = time.Now()
 		o.ended.Store(o.back.UnixMilli())
@@ -119,11 +119,11 @@ func (o *outage) markSeen(at time.Time) {
 
 // SinceOutage returns how long ago the last outage has ended for all processes, which notice that at different times. If there was
 // none, it is many years.
-func (db *DB) SinceOutage() time.Duration {
-	return time.Since(time.UnixMilli(db.outage.ended.Load())) - lookTimeout - maxLookPause
+func (o *Outages) SinceOutage() time.Duration {
+	return time.Since(time.UnixMilli(o.ended.Load())) - lookTimeout - maxLookPause
 }
 
-func (o *outage) markAway(err error) {
+func (o *Outages) markAway(err error) {
 	if o.since.IsZero() {
 		o.since, o.logged = time.Now(), time.Time{}
 	}
@@ -136,7 +136,7 @@ func (o *outage) markAway(err error) {
 	}
 }
 
-func (o *outage) logRefusal(err error) {
+func (o *Outages) logRefusal(err error) {
 	select {
 	case o.looking <- struct{}{}:
 		defer func() { <-o.looking }()
@@ -150,7 +150,7 @@ func (o *outage) logRefusal(err error) {
 }
 
 // mayLog reports whether to log, once a minute.
-func (o *outage) mayLog() bool {
+func (o *Outages) mayLog() bool {
 	due := time.Since(o.logged) >= logEvery
 	if due {
 		o.logged = time.Now()
@@ -178,11 +178,11 @@ var errHeld = fmt.Errorf("the database has been away, or has refused the work, f
 // Hold does work that needs the database. While the database is away it waits, and then does the work again, until ctx
 // ends or LongestHold is over. Other errors are returned at once. A [Failure] is unwrapped, unless the database is there and only the
 // connection broke.
-func (db *DB) Hold(ctx context.Context, work func() error) error {
-	h := hold{db: db, until: time.Now().Add(LongestHold), pause: RetryPause}
+func (o *Outages) Hold(ctx context.Context, work func() error) error {
+	h := hold{db: o.db, until: time.Now().Add(LongestHold), pause: RetryPause}
 
 	for {
-		if db.outage.doubted.Load() {
+		if o.doubted.Load() {
 			if _, err := h.wait(ctx, time.Now()); err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func (h *hold) wait(ctx context.Context, failed time.Time) (back time.Time, err 
 	ctx, cancel := context.WithDeadlineCause(ctx, h.until, errHeld)
 	defer cancel()
 
-	return h.db.outage.wait(ctx, failed)
+	return h.db.Outages.wait(ctx, failed)
 }
 
 // again decides whether to do the work again after an error, and when. Otherwise it returns the error to return.
@@ -229,18 +229,18 @@ func (h *hold) again(ctx context.Context, began time.Time, err error) (bool, err
 
 		switch {
 		case errors.Is(err, context.DeadlineExceeded): // the server may have fallen silent
-			h.db.outage.doubted.Store(true)
+			h.db.Outages.doubted.Store(true)
 
 			return false, err
 		case f.Lost && h.reruns == maxReruns:
 			return false, f
-		case errors.Is(err, errForbidden) && h.db.Ready(ctx) == nil: // it has changed its role, since that of the inbox may do it
+		case errors.Is(err, errForbidden) && h.db.Schema.Ready(ctx) == nil: // it has changed its role, since that of the inbox may do it
 			return false, f
 		}
 	}
 
-	refused := h.db.Meaning(err) == Outage || errors.Is(err, errForbidden)
-	away := refused || f != nil && f.Lost || f == nil && h.db.isAway(err) // other errors may be the function's own
+	refused := h.db.Engine.ClassifyError(err) == Outage || errors.Is(err, errForbidden)
+	away := refused || f != nil && f.Lost || f == nil && h.db.Outages.isAway(err) // other errors may be the function's own
 
 	if !away {
 		return false, err
@@ -263,7 +263,7 @@ func (h *hold) again(ctx context.Context, began time.Time, err error) (bool, err
 
 	// The server answers and still refuses the work or a statement of the function, for example because its disk is full.
 	if h.pause == maxLookPause {
-		h.db.outage.logRefusal(err)
+		h.db.Outages.logRefusal(err)
 	}
 
 	Sleep(ctx, h.pause)
@@ -292,7 +292,7 @@ var ErrLostConnection = errors.New("the connection broke")
 var errReadOnly = errors.New("the database is read-only, as a standby is")
 
 // isAway reports whether an error may mean that the database is away.
-func (db *DB) isAway(err error) bool {
+func (o *Outages) isAway(err error) bool {
 	if err == nil || errors.Is(err, errPoolClosed) {
 		return false
 	}
@@ -305,18 +305,18 @@ func (db *DB) isAway(err error) bool {
 
 	var network net.Error
 
-	return errors.As(err, &network) || db.Meaning(err) == Outage
+	return errors.As(err, &network) || o.db.Engine.ClassifyError(err) == Outage
 }
 
 // look returns why the database is away, or nil if a transaction can write. It gives up idle connections that cannot, and
 // waits for no locks.
-func (db *DB) look(ctx context.Context) error {
+func (o *Outages) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
 
-	for tries := db.Pool.Stats().Idle; ; tries-- {
-		err := db.inTx(ctx, Limits{}, func(tx *Tx) error {
-			writes, err := db.CanWrite(ctx, tx)
+	for tries := o.db.Pool.Stats().Idle; ; tries-- {
+		err := o.db.inTx(ctx, Limits{}, func(tx *Tx) error {
+			writes, err := o.db.Engine.CanWrite(ctx, tx)
 			if err == nil && !writes {
 				err = errReadOnly
 			}
@@ -324,8 +324,8 @@ func (db *DB) look(ctx context.Context) error {
 			return err
 		})
 
-		switch _, all := db.poolInUse(); {
-		case !db.isAway(err):
+		switch _, all := o.db.poolInUse(); {
+		case !o.isAway(err):
 			return nil
 		case all && ctx.Err() != nil: // it was never asked
 			return nil

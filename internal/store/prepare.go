@@ -44,7 +44,7 @@ func (db *DB) prepareAll(ctx context.Context) error {
 
 	stmts := make(map[string]*sql.Stmt)
 
-	for _, statement := range db.Prepared() {
+	for _, statement := range db.Engine.Prepared() {
 		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // lives as long as the pool
 		if err != nil {
 			for _, stmt := range stmts {

@@ -14,6 +14,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
+// Queue stores messages and completes their leases, and keeps messages with the same ordering key in order.
+type Queue struct {
+	LeaseStatements
+
+	db     *DB
+	bounds bounds
+}
+
 // QueueOf returns the name of the queue of a consumer's topic, which is a hash.
 func QueueOf(consumer, topic string) (name identity.Key) {
 	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, consumer), topic))
@@ -28,7 +36,7 @@ type Lease struct {
 	Owner    identity.Key
 	Number   int64
 	Duration time.Duration
-	Outage   time.Duration // how long ago the last one has ended, see [DB.SinceOutage]
+	Outage   time.Duration // how long ago the last one has ended, see [Outages.SinceOutage]
 
 	tried bool // by a Store, which may have been committed without an answer
 }
@@ -75,7 +83,7 @@ type Message struct {
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
 // the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the same lease,
 // which still has what an earlier try has stored.
-func (db *DB) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
+func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
 	events, tokens := make([]Event, len(arrivals)), make([]Token, len(arrivals))
 	for i, a := range arrivals {
 		events[i], tokens[i] = a.Event, Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
@@ -95,18 +103,18 @@ func (db *DB) Store(ctx context.Context, topic string, lease *Lease, arrivals []
 			order = append(order, a.OrderingKey)
 		}
 
-		if _, err := db.lockOrderingKeys(ctx, tx, order); err != nil {
+		if _, err := q.lockOrderingKeys(ctx, tx, order); err != nil {
 			return err
 		}
 
-		fresh, unfinished, err := db.storeNewEvents(ctx, tx, events)
+		fresh, unfinished, err := q.storeNewEvents(ctx, tx, events)
 		if err != nil {
 			return err
 		}
 
 		var leased Keys // by an earlier try
 		if again {
-			if leased, err = db.Renew(ctx, tx, tokens, lease.Duration); err != nil {
+			if leased, err = q.Renew(ctx, tx, tokens, lease.Duration); err != nil {
 				return err
 			}
 		}
@@ -148,20 +156,20 @@ func (db *DB) Store(ctx context.Context, topic string, lease *Lease, arrivals []
 			messages = append(messages, m)
 		}
 
-		last, err := db.StoreMessages(ctx, tx, QueueOf(events[0].Consumer, topic), *lease, data, messages)
+		last, err := q.db.queueStatements.StoreMessages(ctx, tx, QueueOf(events[0].Consumer, topic), *lease, data, messages)
 		if err != nil {
 			return err
 		}
 
-		return db.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
+		return q.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
 	}
 
-	err = db.inOrder(ctx, store)
+	err = q.inOrder(ctx, store)
 	if errors.Is(err, errNumbering) {
-		db.bounds.keepOnlyOf("") // of no server, so none
+		q.bounds.reset()
 
-		if err = db.Write(ctx, func(tx *Tx) error { return db.RepairNumbering(ctx, tx) }); err == nil {
-			err = db.inOrder(ctx, store)
+		if err = q.db.Write(ctx, func(tx *Tx) error { return q.db.queueStatements.RepairNumbering(ctx, tx) }); err == nil {
+			err = q.inOrder(ctx, store)
 		}
 	}
 
@@ -169,8 +177,8 @@ func (db *DB) Store(ctx context.Context, topic string, lease *Lease, arrivals []
 }
 
 // storeNewEvents returns the keys of the events whose messages have to be stored: of the new ones, and of others.
-func (db *DB) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh, unfinished Keys, err error) {
-	fresh, err = db.StoreEvents(ctx, tx, events)
+func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh, unfinished Keys, err error) {
+	fresh, err = q.db.queueStatements.StoreEvents(ctx, tx, events)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -184,7 +192,7 @@ func (db *DB) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh
 	}
 
 	if len(known) > 0 {
-		unfinished, err = db.Unfinished(ctx, tx, known)
+		unfinished, err = q.db.queueStatements.Unfinished(ctx, tx, known)
 	}
 
 	return fresh, unfinished, err
@@ -196,16 +204,16 @@ var errNumbering = errors.New("the numbering of stored messages has started agai
 
 // makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq, or 0 if the
 // engine has no use for it.
-func (db *DB) makeStoredDue(ctx context.Context, tx *Tx, order []OrderingKey, last int64, active activeSeqs) error {
+func (q *Queue) makeStoredDue(ctx context.Context, tx *Tx, order []OrderingKey, last int64, active activeSeqs) error {
 	if len(order) == 0 || last == 0 {
-		return db.makeNextDue(ctx, tx, order, active)
+		return q.makeNextDue(ctx, tx, order, active)
 	}
 
-	if slices.Max(db.bounds.of(order)) > last {
+	if slices.Max(q.bounds.of(order)) > last {
 		return errNumbering
 	}
 
-	if err := db.makeNextDue(ctx, tx, order, active); err != nil {
+	if err := q.makeNextDue(ctx, tx, order, active); err != nil {
 		return err
 	}
 
@@ -269,8 +277,8 @@ type Completion struct {
 }
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
-func (db *DB) Complete(ctx context.Context, completions []Completion) (owned Keys, err error) {
-	err = db.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned Keys, err error) {
+	err = q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
 		var (
 			order     []OrderingKey
 			done      []Token
@@ -308,13 +316,13 @@ func (db *DB) Complete(ctx context.Context, completions []Completion) (owned Key
 			}
 		}
 
-		order, err := db.lockOrderingKeys(ctx, tx, order)
+		order, err := q.lockOrderingKeys(ctx, tx, order)
 		if err != nil {
 			return err
 		}
 
 		if len(unsure) > 0 { // a transaction whose answer was lost may still be committing
-			if _, err := db.Lock(ctx, tx, unsure); err != nil {
+			if _, err := q.db.queueStatements.Lock(ctx, tx, unsure); err != nil {
 				return err
 			}
 		}
@@ -324,13 +332,13 @@ func (db *DB) Complete(ctx context.Context, completions []Completion) (owned Key
 		var committed Keys // by a transaction whose answer was lost
 
 		if len(forgotten) > 0 {
-			if committed, err = db.Processed(ctx, tx, forgotten); err != nil {
+			if committed, err = q.db.Ledger.Processed(ctx, tx, forgotten); err != nil {
 				return err
 			}
 		}
 
 		if len(done) > 0 {
-			finished, err := db.Finish(ctx, tx, done, published)
+			finished, err := q.db.queueStatements.Finish(ctx, tx, done, published)
 			if err != nil {
 				return err
 			}
@@ -340,14 +348,14 @@ func (db *DB) Complete(ctx context.Context, completions []Completion) (owned Key
 
 		for _, key := range forgotten {
 			if owned[key] && !committed[key] {
-				if _, err := db.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
+				if _, err := q.db.queueStatements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
 					return err
 				}
 			}
 		}
 
 		if len(others) > 0 {
-			released, err := db.Release(ctx, tx, others)
+			released, err := q.db.queueStatements.Release(ctx, tx, others)
 			if err != nil {
 				return err
 			}
@@ -355,7 +363,7 @@ func (db *DB) Complete(ctx context.Context, completions []Completion) (owned Key
 			maps.Copy(owned, released)
 		}
 
-		return db.makeNextDue(ctx, tx, order, active)
+		return q.makeNextDue(ctx, tx, order, active)
 	})
 
 	return owned, err

@@ -7,8 +7,25 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Messages has what workers need. Everything that they write about a leased message is fenced by its [Token].
-type Messages interface {
+// LeaseStatements are the statements on stored messages that need no ordering lock. [Queue] exposes them.
+type LeaseStatements interface {
+	// MaxMessageSize returns how many bytes a message may have, and the setting of the server that says so. 0: any size.
+	MaxMessageSize(ctx context.Context, tx *Tx) (bytes int, setting string, err error)
+	// Fetch leases up to limit messages of a queue that are due, the oldest first, from a cursor on. This counts as an attempt, unless
+	// it takes over a lease that had ended before the end of the last outage: its owner could not renew it.
+	Fetch(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, from Cursor, limit int) (Fetched, error)
+	// Due returns those of the queues that have a message which is due.
+	Due(ctx context.Context, tx *Tx, queues []identity.Key) (Keys, error)
+	// Renew extends leases, and returns the keys of those that the owner still has. It does not wait for messages that a
+	// transaction has locked: nobody else can lease them.
+	Renew(ctx context.Context, tx *Tx, tokens []Token, d time.Duration) (Keys, error)
+	// Owned returns the keys of messages that are still leased with this token, even if the lease has expired.
+	Owned(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
+}
+
+// QueueStatements add, remove and reorder stored messages. Only this package calls them, while it holds the locks of the messages'
+// ordering keys. Every write to a leased message is fenced by its [Token].
+type QueueStatements interface {
 	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
 	// another transaction that is processing one of them.
 	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)
@@ -20,18 +37,6 @@ type Messages interface {
 	StoreMessages(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)
 	// RepairNumbering has new messages follow those that are there, after the numbering has started again.
 	RepairNumbering(ctx context.Context, tx *Tx) error
-	// Largest returns how many bytes a message may have, and the setting of the server that says so. 0: any size.
-	Largest(ctx context.Context, tx *Tx) (bytes int, setting string, err error)
-	// Fetch leases up to limit messages of a queue that are due, the oldest first, from a cursor on. This counts as an attempt, unless
-	// it takes over a lease that had ended before the end of the last outage: its owner could not renew it.
-	Fetch(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, from Cursor, limit int) (Fetched, error)
-	// Due returns those of the queues that have a message which is due.
-	Due(ctx context.Context, tx *Tx, queues []identity.Key) (Keys, error)
-	// Renew extends leases, and returns the keys of those that the owner still has. It does not wait for messages that a
-	// transaction has locked: nobody else can lease them.
-	Renew(ctx context.Context, tx *Tx, tokens []Token, d time.Duration) (Keys, error)
-	// Owned returns the keys of messages that are still leased with this token, even if the lease has expired.
-	Owned(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
 	// Lock is Owned, and locks the messages. It waits for the transaction of a handler that is still committing, so that the next
 	// statement sees what that has done.
 	Lock(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
@@ -40,6 +45,12 @@ type Messages interface {
 	Finish(ctx context.Context, tx *Tx, tokens []Token, published []identity.Key) (Keys, error)
 	// Release ends leases with an outcome other than [Done], and returns the keys of the messages.
 	Release(ctx context.Context, tx *Tx, completions []Completion) (Keys, error)
+	// OrderingKeys returns the ordering keys of stored messages.
+	OrderingKeys(ctx context.Context, tx *Tx, keys []identity.Key) ([]OrderingKey, error)
+	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.
+	Requeue(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
+	Forget(ctx context.Context, tx *Tx, key identity.Key, steps bool) (bool, error)
 
 	// LockOrder keeps others from changing which message of an ordering key is due. There are fewer locks than keys. It
 	// returns which server this is and since when it runs, or "" if the engine needs neither locks nor bounds.

@@ -22,15 +22,15 @@ type Rate struct {
 // than maxRated, it reads again, and they share what the others leave: a burst among quiet minutes is counted. If most have more,
 // the others of each are estimated from how long it took until there were so many, which is right to a few per cent if they come
 // evenly, and may be wrong by far if not.
-func (db *DB) Rates(ctx context.Context) (map[string]*Rate, error) {
+func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	var (
 		limit  int
 		spans  = make([]Span, Minutes)
 		counts []Count
 	)
 
-	err := db.Read(ctx, func(tx *Tx) error {
-		now, err := db.Clock(ctx, tx)
+	err := o.db.Read(ctx, func(tx *Tx) error {
+		now, err := o.db.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -43,11 +43,11 @@ func (db *DB) Rates(ctx context.Context) (map[string]*Rate, error) {
 		}
 
 		limit = maxRated
-		counts, err = db.Counts(ctx, tx, spans, limit)
+		counts, err = o.Counts(ctx, tx, spans, limit)
 
 		if busy := len(lastOfFull(counts, limit)); err == nil && busy > 0 && busy <= Minutes/2 {
 			limit = Minutes * maxRated / busy
-			counts, err = db.Counts(ctx, tx, spans, limit)
+			counts, err = o.Counts(ctx, tx, spans, limit)
 		}
 
 		return err

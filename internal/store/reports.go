@@ -55,7 +55,7 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 
 // Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false. If brief,
 // it leaves out their messages.
-func (db *DB) Each(ctx context.Context, l Listing, after Position, brief bool, yield func(Entry) bool) error {
+func (o *Operator) Each(ctx context.Context, l Listing, after Position, brief bool, yield func(Entry) bool) error {
 	size := 20 // since a message may have 256 MB
 	if brief {
 		size = 1000
@@ -67,9 +67,9 @@ func (db *DB) Each(ctx context.Context, l Listing, after Position, brief bool, y
 			entries []Entry
 		)
 
-		err := db.Read(ctx, func(tx *Tx) (err error) {
-			if page, err = db.Page(ctx, tx, l, after, size); err == nil {
-				entries, err = db.entriesOf(ctx, tx, keysOf(page), !brief)
+		err := o.db.Read(ctx, func(tx *Tx) (err error) {
+			if page, err = o.Page(ctx, tx, l, after, size); err == nil {
+				entries, err = o.entriesOf(ctx, tx, keysOf(page), !brief)
 			}
 
 			return err
@@ -103,9 +103,9 @@ func keysOf(positions []Position) []identity.Key {
 
 // Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are messages if
 // brief.
-func (db *DB) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
-	err = db.Read(ctx, func(tx *Tx) (err error) {
-		entries, err = db.entriesOf(ctx, tx, keys, !brief)
+func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
+	err = o.db.Read(ctx, func(tx *Tx) (err error) {
+		entries, err = o.entriesOf(ctx, tx, keys, !brief)
 
 		return err
 	})
@@ -114,13 +114,13 @@ func (db *DB) Find(ctx context.Context, keys []identity.Key, brief bool) (entrie
 }
 
 // FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their messages.
-func (db *DB) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
+func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
-	err = db.Read(ctx, func(tx *Tx) error {
-		keys, err := db.Search(ctx, tx, identity.Printable(id), lowest, highest)
+	err = o.db.Read(ctx, func(tx *Tx) error {
+		keys, err := o.Search(ctx, tx, identity.Printable(id), lowest, highest)
 		if err == nil {
-			entries, err = db.entriesOf(ctx, tx, keys, !brief)
+			entries, err = o.entriesOf(ctx, tx, keys, !brief)
 		}
 
 		return err
@@ -131,7 +131,7 @@ func (db *DB) FindID(ctx context.Context, id string, brief bool) (entries []Entr
 	return entries, err
 }
 
-func (db *DB) entriesOf(ctx context.Context, tx *Tx, keys []identity.Key, messages bool) ([]Entry, error) {
+func (o *Operator) entriesOf(ctx context.Context, tx *Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
@@ -141,7 +141,7 @@ func (db *DB) entriesOf(ctx context.Context, tx *Tx, keys []identity.Key, messag
 		place[key] = i
 	}
 
-	entries, err := db.Entries(ctx, tx, slices.Collect(maps.Keys(place)), messages) // each once
+	entries, err := o.Entries(ctx, tx, slices.Collect(maps.Keys(place)), messages) // each once
 	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(place[a.Key], place[b.Key]) })
 
 	return entries, err
@@ -201,21 +201,21 @@ type Size struct {
 }
 
 // Report counts messages, and tells about the upkeep and the size of the tables.
-func (db *DB) Report(ctx context.Context) (r Report, err error) {
-	err = db.Read(ctx, func(tx *Tx) (err error) {
-		if r.Consumers, err = db.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
+func (o *Operator) Report(ctx context.Context) (r Report, err error) {
+	err = o.db.Read(ctx, func(tx *Tx) (err error) {
+		if r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
 			return err
 		}
 
-		if r.Duties, err = db.Duties(ctx, tx); err != nil {
+		if r.Duties, err = o.db.Upkeep.Duties(ctx, tx); err != nil {
 			return err
 		}
 
-		if r.Paused, err = db.Paused(ctx, tx); err != nil {
+		if r.Paused, err = o.Paused(ctx, tx); err != nil {
 			return err
 		}
 
-		r.Size, err = db.Size(ctx, tx)
+		r.Size, err = o.Size(ctx, tx)
 
 		return err
 	})
@@ -224,12 +224,12 @@ func (db *DB) Report(ctx context.Context) (r Report, err error) {
 }
 
 // Details returns the encoded outputs of an event, and the results of its steps.
-func (db *DB) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []Step, err error) {
-	err = db.Read(ctx, func(tx *Tx) error {
-		r, err := db.Record(ctx, tx, key, true)
+func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []Step, err error) {
+	err = o.db.Read(ctx, func(tx *Tx) error {
+		r, err := o.db.Ledger.Record(ctx, tx, key, true)
 		if err == nil {
 			outputs = r.Outputs
-			steps, err = db.Steps(ctx, tx, key)
+			steps, err = o.db.Ledger.Steps(ctx, tx, key)
 		}
 
 		return err

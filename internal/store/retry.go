@@ -25,7 +25,7 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 
 	for retry := 0; ; retry++ {
 		err := transaction()
-		transient := errors.Is(err, errRerouted) || err != nil && db.Meaning(err) == Conflict && !errors.Is(err, ErrInFlight)
+		transient := errors.Is(err, errRerouted) || err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
 
 		if !transient || retry == maxRetries {
 			return err

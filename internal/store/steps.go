@@ -28,8 +28,8 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 		return &StepKeeper{db: db}, nil
 	}
 
-	if db.OneWriter() {
-		return nil, fmt.Errorf("the middleware's transaction keeps others from writing to %s: use Inbox.Subscriber, and Once outside of transactions", db.Name())
+	if db.Engine.OneWriter() {
+		return nil, fmt.Errorf("the middleware's transaction keeps others from writing to %s: use Inbox.Subscriber, and Once outside of transactions", db.Engine.Name())
 	}
 
 	tooFew := errors.New("the pool has no second connection for it: allow twice as many as there are handlers at once (SetMaxOpenConns)")
@@ -58,7 +58,7 @@ func (k *StepKeeper) Keep(ctx context.Context, key identity.Key, step string, re
 		defer cancel()
 
 		return run(ctx, func(tx *Tx) error {
-			return k.db.KeepStep(ctx, tx, key, step, append([]byte{}, result...)) // never NULL
+			return k.db.Ledger.KeepStep(ctx, tx, key, step, append([]byte{}, result...)) // never NULL
 		})
 	}
 
@@ -71,7 +71,7 @@ func (k *StepKeeper) Keep(ctx context.Context, key identity.Key, step string, re
 		}
 	}
 
-	return k.db.Hold(ctx, func() error { return attempt(k.db.Write) })
+	return k.db.Outages.Hold(ctx, func() error { return attempt(k.db.Write) })
 }
 
 // writeOnConn runs a transaction on the connection, and then returns that to the pool.

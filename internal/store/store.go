@@ -16,12 +16,17 @@ import (
 // {payloads} and so on, see [Tables.Fill]. Unless said otherwise, operations work in a transaction that the caller ends.
 // All times are on the database's clock.
 type Engine interface {
+	Dialect
 	Ledger
-	Messages
-	Operator
+	LeaseStatements
+	QueueStatements
+	OperatorStatements
 	Upkeep
 	Migrator
+}
 
+// Dialect is the part of an [Engine] that deals with connections, transactions and errors.
+type Dialect interface {
 	// Name returns the engine's name in lower case, and DefaultSchema the schema of tables that are named without one.
 	Name() string
 	DefaultSchema() string
@@ -29,8 +34,8 @@ type Engine interface {
 	Fill(t Tables, statement string) string
 	// Prepared returns the statements that run often.
 	Prepared() []string
-	// Meaning tells what an error means, by its code and never by its text.
-	Meaning(err error) Meaning
+	// ClassifyError tells what an error means, by its code and never by its text.
+	ClassifyError(err error) Meaning
 
 	// Supports reports whether the engine's drivers accept an isolation level for handlers' transactions.
 	Supports(level sql.IsolationLevel) bool

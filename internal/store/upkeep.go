@@ -18,11 +18,11 @@ type Upkeep interface {
 	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
 	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
 
-	// Timed reads events with a time, in the order of their keys, from a table that has rows of the ledger. It returns the
+	// ScanExpiredByKey reads events with a time, in the order of their keys, from a table that has rows of the ledger. It returns the
 	// last key and the number of keys, and those that may be deleted: processed before the cutoff, and without a message.
-	Timed(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) (old []identity.Key, last identity.Key, read int, err error)
-	// Untimed returns events without a time that were processed before the cutoff, in the order in which they were.
-	Untimed(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)
+	ScanExpiredByKey(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) (old []identity.Key, last identity.Key, read int, err error)
+	// ScanExpiredByTime returns events without a time that were processed before the cutoff, in the order in which they were.
+	ScanExpiredByTime(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)
 	// Purge deletes those of the events that may be deleted, with all that belongs to them, and returns their number.
 	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
 	// PurgeSteps deletes up to limit steps that were kept before the cutoff, and whose events are not on record: they never

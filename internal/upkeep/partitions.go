@@ -95,7 +95,7 @@ func (u *Upkeep) dropOld(ctx context.Context) error {
 
 		if failed == nil && !busy {
 			failed = engine.DropPartition(ctx, u.patiently, p)
-			if busy = u.DB.Meaning(failed) == store.Locked; busy {
+			if busy = u.DB.Engine.ClassifyError(failed) == store.Locked; busy {
 				failed = nil
 			}
 		}
@@ -123,7 +123,7 @@ func (u *Upkeep) IsFlat(ctx context.Context) (bool, error) {
 // partitions returns the database's time and the existing partitions.
 func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []store.Partition, err error) {
 	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) (err error) {
-		if now, err = u.DB.Clock(ctx, tx); err == nil {
+		if now, err = u.DB.Upkeep.Clock(ctx, tx); err == nil {
 			partitions, err = u.DB.Engine.(store.Partitioner).Partitions(ctx, tx)
 		}
 
@@ -209,7 +209,7 @@ func (u *Upkeep) patiently(ctx context.Context, limits store.Limits, fn func(tx 
 			return err
 		}
 
-		if meaning := u.DB.Meaning(err); meaning != store.Locked && meaning != store.Canceled {
+		if meaning := u.DB.Engine.ClassifyError(err); meaning != store.Locked && meaning != store.Canceled {
 			return err
 		}
 

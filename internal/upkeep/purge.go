@@ -80,7 +80,7 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 	var tables []store.Table
 
 	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
-		now, err := u.DB.Clock(ctx, tx)
+		now, err := u.DB.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -105,7 +105,7 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 
 	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
 		err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) (err error) {
-			steps, err = u.DB.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
+			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
 
 			return err
 		})
@@ -124,7 +124,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 		)
 
 		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
-			keys, last, read, err = p.upkeep.DB.Timed(ctx, tx, table, p.cutoff, from, maxPurged)
+			keys, last, read, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
 			old = len(keys)
 
 			return keys, err
@@ -167,7 +167,7 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 		var found []store.Position
 
 		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
-			found, err = p.upkeep.DB.Untimed(ctx, tx, table, p.cutoff, from, maxPurged)
+			found, err = p.upkeep.DB.Upkeep.ScanExpiredByTime(ctx, tx, table, p.cutoff, from, maxPurged)
 			for _, position := range found {
 				keys = append(keys, position.Key)
 			}
@@ -193,7 +193,7 @@ func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identit
 	start := time.Now()
 
 	rows, err := p.upkeep.archiveAndDelete(ctx, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
-		return p.upkeep.DB.Purge(ctx, tx, keys, p.cutoff)
+		return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
 	})
 	p.rows += rows
 
@@ -225,7 +225,7 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			entries, err = u.DB.Entries(ctx, tx, keys, true)
+			entries, err = u.DB.Operator.Entries(ctx, tx, keys, true)
 			// A dead letter without its message was stored by a newer version, which has to archive it.
 			entries = slices.DeleteFunc(entries, func(e store.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
 		}
@@ -292,13 +292,13 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 		)
 
 		_, err := u.archiveAndDelete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
-			now, err := u.DB.Clock(ctx, tx)
+			now, err := u.DB.Upkeep.Clock(ctx, tx)
 			if err != nil {
 				return nil, err
 			}
 
 			before = cutoff(now, u.DeadLetterRetention)
-			dead, err = u.DB.Page(ctx, tx, store.DeadLetters, from, maxDead)
+			dead, err = u.DB.Operator.Page(ctx, tx, store.DeadLetters, from, maxDead)
 			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
 
 			for _, d := range dead {
@@ -307,7 +307,7 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 
 			return keys, err
 		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
-			gone, err := u.DB.Discard(ctx, tx, keys, before)
+			gone, err := u.DB.Operator.Discard(ctx, tx, keys, before)
 
 			return int64(len(gone)), err
 		})
@@ -332,7 +332,7 @@ const (
 func (u *Upkeep) findStale(ctx context.Context) error {
 	var entries []store.Entry
 
-	err := u.DB.Each(ctx, store.Unprocessed, store.Position{}, true, func(e store.Entry) bool {
+	err := u.DB.Operator.Each(ctx, store.Unprocessed, store.Position{}, true, func(e store.Entry) bool {
 		if time.Since(e.ReceivedAt) <= staleAge {
 			return false // and all others are younger
 		}

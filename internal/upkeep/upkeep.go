@@ -73,7 +73,7 @@ func (u *Upkeep) duties() []duty {
 // Run does the upkeep while it has the lease, and stands by otherwise, until ctx ends. If the tables are missing, it
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
-	if err := u.DB.CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
+	if err := u.DB.Schema.CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
 		u.Logger.Error("Inbox does no upkeep in this process; migrate the tables before Inbox.Run, and run it again", err, u.fields())
 
 		return err
@@ -83,13 +83,13 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	failing := false                  // to reach the database, which is logged once
 
 	for ctx.Err() == nil {
-		err := u.DB.Hold(ctx, func() error { return u.take(ctx, owner, leaseTime) })
+		err := u.DB.Outages.Hold(ctx, func() error { return u.take(ctx, owner, leaseTime) })
 
 		switch {
 		case err == nil:
 			failing = false
 			u.lead(ctx, owner)
-		case errors.Is(err, errOtherLeads), u.DB.Meaning(err) == store.Locked: // by an older attempt of another process to take the lease
+		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked: // by an older attempt of another process to take the lease
 			failing = false
 		case !failing && ctx.Err() == nil:
 			failing = true
@@ -154,7 +154,7 @@ func (u *Upkeep) recordPass(ctx context.Context, d duty, failure error) {
 		text = identity.LastError(failure)
 	}
 
-	err := u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error { return u.DB.RecordPass(ctx, tx, d.name, text) })
+	err := u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error { return u.DB.Upkeep.RecordPass(ctx, tx, d.name, text) })
 	if err != nil {
 		u.Logger.Debug("Inbox could not record the result of the upkeep", u.fields().Add(watermill.LogFields{"duty": d.name, "err": err.Error()}))
 	}

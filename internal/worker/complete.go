@@ -147,7 +147,7 @@ func (s *subscription) completeBatch(batch []completion) {
 		var owned store.Keys
 
 		err := s.hold(s.life.working, s.life.working, func(ctx context.Context) (err error) {
-			owned, err = s.host.DB.Complete(ctx, completions)
+			owned, err = s.host.DB.Queue.Complete(ctx, completions)
 
 			return err
 		})

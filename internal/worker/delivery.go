@@ -398,7 +398,7 @@ func (d *Delivery) settle(acked bool) completion {
 		c.Outcome, c.Delay = store.Postponed, d.verdict.delay
 	case ending, d.stage == lost: // not the fault of the message
 		c.Outcome = store.Returned
-	case d.sub.host.DB.IsBlameless(d.err):
+	case d.sub.host.DB.Outages.IsBlameless(d.err):
 		c.Outcome = store.Postponed
 	case d.attempts() >= d.sub.settings.MaxAttempts:
 		c.Outcome = store.Dead

@@ -131,7 +131,7 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) error {
 
 	err := s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
 		start = time.Now()
-		fetched, err = s.host.DB.Fetch(ctx, tx, s.queue, s.newLease(), from, n)
+		fetched, err = s.host.DB.Queue.Fetch(ctx, tx, s.queue, s.newLease(), from, n)
 
 		return err
 	})

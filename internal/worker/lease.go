@@ -112,7 +112,7 @@ func (s *subscription) renew(deliveries []*Delivery) {
 
 		return s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
 			start = time.Now()
-			owned, err = s.host.DB.Renew(ctx, tx, tokens, s.settings.Lease)
+			owned, err = s.host.DB.Queue.Renew(ctx, tx, tokens, s.settings.Lease)
 
 			return err
 		})

@@ -57,7 +57,7 @@ func (l *lifetime) isEnding() bool { return l.receiving.Err() != nil }
 // hold does work that needs the database, which may take up to statementTimeout. While the database is away it waits, until
 // waiting ends. Work that runs at that time may finish, until working ends.
 func (s *subscription) hold(waiting, working context.Context, work func(ctx context.Context) error) error {
-	return s.host.DB.Hold(waiting, func() error {
+	return s.host.DB.Outages.Hold(waiting, func() error {
 		ctx, cancel := context.WithTimeout(working, statementTimeout)
 		defer cancel()
 

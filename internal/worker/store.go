@@ -129,12 +129,12 @@ func (s *subscription) storeBatch(batch []*message.Message) {
 // cannot be stored, with an error of one of them.
 func (s *subscription) storeOrSplit(lease *store.Lease, arrivals []store.Arrival) (failed []store.Arrival, err error) {
 	err = s.store(lease, arrivals)
-	half, busy := len(arrivals)/2, s.host.DB.Meaning(err) == store.Locked
+	half, busy := len(arrivals)/2, s.host.DB.Engine.ClassifyError(err) == store.Locked
 
 	switch {
 	case err == nil:
 		return nil, nil
-	case s.life.isEnding(), errors.Is(err, store.ErrNotMigrated), !busy && (half == 0 || s.host.DB.IsBlameless(err)):
+	case s.life.isEnding(), errors.Is(err, store.ErrNotMigrated), !busy && (half == 0 || s.host.DB.Outages.IsBlameless(err)):
 		return arrivals, err
 	case half == 0:
 		s.storeLater(*lease, arrivals)
@@ -165,7 +165,7 @@ func (s *subscription) storeLater(lease store.Lease, arrivals []store.Arrival) {
 func (s *subscription) retryWhileLocked(waiting context.Context, work func() error) error {
 	for {
 		err := work()
-		if s.host.DB.Meaning(err) != store.Locked || waiting.Err() != nil {
+		if s.host.DB.Engine.ClassifyError(err) != store.Locked || waiting.Err() != nil {
 			return err
 		}
 
@@ -293,7 +293,7 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 
 	err := s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) (err error) {
 		asked := s.host.Processor.Timed.Now()
-		stored, start, err = s.host.DB.Store(ctx, s.topic, lease, arrivals)
+		stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, lease, arrivals)
 		reportStep(s, process.StepStore, asked, err, arrivals, func(a store.Arrival) (identity.Event, context.Context) { return a.Event.Event, a.Message.Context() })
 
 		return err

@@ -58,15 +58,15 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	)
 
 	err := s.host.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		if err = s.host.DB.Probe(ctx, tx); err != nil {
+		if err = s.host.DB.Schema.Probe(ctx, tx); err != nil {
 			return err
 		}
 
-		if paused, err = s.host.DB.Paused(ctx, tx); err != nil {
+		if paused, err = s.host.DB.Operator.Paused(ctx, tx); err != nil {
 			return err
 		}
 
-		limit.bytes, limit.setting, err = s.host.DB.Largest(ctx, tx)
+		limit.bytes, limit.setting, err = s.host.DB.Queue.MaxMessageSize(ctx, tx)
 
 		return err
 	})

@@ -106,7 +106,7 @@ func (s *subscription) run() {
 
 // newLease returns a new lease, which several messages may share.
 func (s *subscription) newLease() store.Lease {
-	return store.Lease{Owner: s.owner, Number: s.leaseNumber.Add(1), Duration: s.settings.Lease, Outage: s.host.DB.SinceOutage()}
+	return store.Lease{Owner: s.owner, Number: s.leaseNumber.Add(1), Duration: s.settings.Lease, Outage: s.host.DB.Outages.SinceOutage()}
 }
 
 // releaseSlots also has more messages fetched, if some may be due.

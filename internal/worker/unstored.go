@@ -98,7 +98,7 @@ func (s *subscription) storeOnFailure(a store.Arrival, c completion, until time.
 
 	err := s.retryWhileLocked(waiting, func() error {
 		return s.hold(waiting, s.life.messages, func(ctx context.Context) (err error) {
-			stored, _, err = s.host.DB.Store(ctx, s.topic, &lease, []store.Arrival{a})
+			stored, _, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, []store.Arrival{a})
 
 			return err
 		})

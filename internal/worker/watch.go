@@ -50,15 +50,15 @@ func (w *Workers) look(ctx context.Context, idle []identity.Key) (took time.Dura
 		paused []string
 	)
 
-	err := w.host.DB.Hold(ctx, func() (err error) {
+	err := w.host.DB.Outages.Hold(ctx, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 		defer cancel()
 
 		start := time.Now()
 		err = w.host.DB.Read(ctx, func(tx *store.Tx) (err error) {
-			paused, err = w.host.DB.Paused(ctx, tx)
+			paused, err = w.host.DB.Operator.Paused(ctx, tx)
 			if err == nil && len(idle) > 0 {
-				due, err = w.host.DB.Due(ctx, tx, idle)
+				due, err = w.host.DB.Queue.Due(ctx, tx, idle)
 			}
 
 			return err

@@ -23,8 +23,8 @@ var meanings = map[store.Meaning][]uint64{
 	},
 }
 
-// Meaning goes by the number of the error.
-func (Engine) Meaning(err error) store.Meaning {
+// ClassifyError goes by the number of the error.
+func (Engine) ClassifyError(err error) store.Meaning {
 	n := number(err)
 	for meaning, numbers := range meanings {
 		if slices.Contains(numbers, n) {

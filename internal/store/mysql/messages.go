@@ -85,9 +85,9 @@ func (e Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.
 	return 0, err
 }
 
-// Largest leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it gets a larger
+// MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it gets a larger
 // packet, which would look like an outage.
-func (Engine) Largest(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
+func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
 	bytes, err = store.Get[int](ctx, tx, `SELECT @@max_allowed_packet`)
 
 	return bytes - bytes/16, "max_allowed_packet", err
@@ -99,7 +99,7 @@ func (e Engine) fits(ctx context.Context, tx *store.Tx, value []byte) error {
 		return nil
 	}
 
-	most, setting, err := e.Largest(ctx, tx)
+	most, setting, err := e.MaxMessageSize(ctx, tx)
 	if err == nil && len(value) > most {
 		err = fmt.Errorf("%d bytes are more than the server takes: raise its %s", len(value), setting)
 	}

@@ -281,16 +281,16 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 // outputs may still be needed.
 const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`
 
-// Timed reads the primary key, in whose order the table is stored.
-func (Engine) Timed(
+// ScanExpiredByKey reads the primary key, in whose order the table is stored.
+func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) (old []identity.Key, last identity.Key, read int, err error) {
 	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
 		int64(before), after[:], limit)
 }
 
-// Untimed reads an index that has all events. Old ones with a time have left before.
-func (Engine) Untimed(
+// ScanExpiredByTime reads an index that has all events. Old ones with a time have left before.
+func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	// The seq of a position is the time at which the event was received, because the index has that before the key.

@@ -29,8 +29,8 @@ var meanings = map[string]store.Meaning{
 	"08": store.Outage, "53": store.Outage, "57": store.Outage, "58": store.Outage,
 }
 
-// Meaning goes by the SQLSTATE, which the errors of lib/pq and pgx provide.
-func (Engine) Meaning(err error) store.Meaning {
+// ClassifyError goes by the SQLSTATE, which the errors of lib/pq and pgx provide.
+func (Engine) ClassifyError(err error) store.Meaning {
 	var coded interface{ SQLState() string }
 	if !errors.As(err, &coded) || len(coded.SQLState()) != 5 {
 		return store.Other

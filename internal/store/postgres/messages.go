@@ -83,8 +83,8 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 	return nil
 }
 
-// Largest returns 0: a value may have 1 GiB.
-func (Engine) Largest(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
+// MaxMessageSize returns 0: a value may have 1 GiB.
+func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
 const (
 	// MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins now, and not with the transaction: a worker

@@ -46,17 +46,17 @@ func purgeable(before string) string {
 	return `l.processed_at < ` + at(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL`
 }
 
-// Timed reads the primary key, which begins with the time of the event.
-func (Engine) Timed(
+// ScanExpiredByKey reads the primary key, which begins with the time of the event.
+func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after identity.Key, limit int,
 ) (old []identity.Key, last identity.Key, read int, err error) {
 	return tx.OldKeys(ctx, after, fmt.Sprintf(`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`, purgeable("$1"), table),
 		int64(before), after.String(), identity.FirstUntimed.String(), limit)
 }
 
-// Untimed needs an index on processed_at, which has only these events: it makes their inserts up to 15 % slower, and costs
+// ScanExpiredByTime needs an index on processed_at, which has only these events: it makes their inserts up to 15 % slower, and costs
 // the others nothing.
-func (Engine) Untimed(
+func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, fmt.Sprintf(`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key FROM %s AS l

@@ -10,9 +10,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Meaning goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing table, which is
+// ClassifyError goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing table, which is
 // the only reason why a statement of the inbox could be wrong.
-func (Engine) Meaning(err error) store.Meaning {
+func (Engine) ClassifyError(err error) store.Meaning {
 	var coded interface{ Code() int }
 	if !errors.As(err, &coded) {
 		return store.Other

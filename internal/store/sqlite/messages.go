@@ -61,8 +61,8 @@ func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Ke
 // RepairNumbering does nothing: a new row always has the highest number.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
-// Largest returns 0: a value may have 1 GB.
-func (Engine) Largest(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
+// MaxMessageSize returns 0: a value may have 1 GB.
+func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
 const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
 		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6)

@@ -81,7 +81,7 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 		_, err = tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
 	}
 
-	if e.Meaning(err) == store.Conflict {
+	if e.ClassifyError(err) == store.Conflict {
 		err = nil
 	}
 

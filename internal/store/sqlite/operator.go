@@ -217,16 +217,16 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 // outputs may still be needed.
 const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)`
 
-// Timed reads the ledger, which is stored in the order of its keys.
-func (Engine) Timed(
+// ScanExpiredByKey reads the ledger, which is stored in the order of its keys.
+func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
 ) (old []identity.Key, last identity.Key, read int, err error) {
 	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80' ORDER BY l.key LIMIT ?3`,
 		after[:], int64(before), limit)
 }
 
-// Untimed reads the index of events without a time.
-func (Engine) Untimed(
+// ScanExpiredByTime reads the index of events without a time.
+func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l WHERE l.key >= x'80' AND l.processed_at < `+moment+`

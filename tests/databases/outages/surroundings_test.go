@@ -383,7 +383,7 @@ func TestWorkIsRepeatedWhenItsConnectionBreaks(t *testing.T) {
 			s := store.New(db.DB, postgres.Engine{}, tables, store.Settings{Unprepared: true, Logger: watermill.NopLogger{}})
 			runs := 0
 
-			require.OK(t, s.Hold(t.Context(), func() error {
+			require.OK(t, s.Outages.Hold(t.Context(), func() error {
 				return s.Write(t.Context(), func(tx *store.Tx) error {
 					_, err := tx.Exec(t.Context(), "INSERT INTO "+db.Table("effects")+" (event) VALUES ('e1')")
 

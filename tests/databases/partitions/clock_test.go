@@ -33,7 +33,7 @@ func TestADatabaseWhoseClockIsFarAhead(t *testing.T) {
 		testdb.Bury(t, ib, "billing", "orders", errors.New("no such customer"), message.NewMessage("dead", nil))
 
 		s := storeOf(t, db.DB, db)
-		s.Engine = ahead{}
+		s.Upkeep = ahead{}
 
 		passed := make(chan error, 10)
 		u := upkeepOf(s, retention)

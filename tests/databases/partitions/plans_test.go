@@ -39,6 +39,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+" (key, queue, due_at, attempts, message) VALUES ($1, $2, now(), 0, '')", queue.String(), queue.String())
 
+		e := postgres.Engine{}
 		own := func(ctx context.Context, fn func(tx *store.Tx) error) error { return s.Write(ctx, fn) }
 		handlers := func(ctx context.Context, fn func(tx *store.Tx) error) error {
 			tx, err := s.Begin(ctx, nil)
@@ -50,48 +51,48 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 		}
 
 		for name, operate := range map[string]func(ctx context.Context, tx *store.Tx) error{
-			"claim":        func(ctx context.Context, tx *store.Tx) error { _, err := s.Claim(ctx, tx, events); return err },
-			"claim leased": func(ctx context.Context, tx *store.Tx) error { _, err := s.ClaimLeased(ctx, tx, tokens); return err },
+			"claim":        func(ctx context.Context, tx *store.Tx) error { _, err := e.Claim(ctx, tx, events); return err },
+			"claim leased": func(ctx context.Context, tx *store.Tx) error { _, err := e.ClaimLeased(ctx, tx, tokens); return err },
 			"claim leased together": func(ctx context.Context, tx *store.Tx) error {
 				tx.Batch = true
-				_, err := s.ClaimLeased(ctx, tx, leased)
+				_, err := e.ClaimLeased(ctx, tx, leased)
 
 				return err
 			},
-			"processed": func(ctx context.Context, tx *store.Tx) error { _, err := s.Processed(ctx, tx, batch); return err },
-			"known":     func(ctx context.Context, tx *store.Tx) error { _, err := s.Record(ctx, tx, key, false); return err },
-			"record":    func(ctx context.Context, tx *store.Tx) error { _, err := s.Record(ctx, tx, key, true); return err },
+			"processed": func(ctx context.Context, tx *store.Tx) error { _, err := e.Processed(ctx, tx, batch); return err },
+			"known":     func(ctx context.Context, tx *store.Tx) error { _, err := e.Record(ctx, tx, key, false); return err },
+			"record":    func(ctx context.Context, tx *store.Tx) error { _, err := e.Record(ctx, tx, key, true); return err },
 			"store outputs": func(ctx context.Context, tx *store.Tx) error {
-				_, err := s.StoreOutputs(ctx, tx, key, []byte{})
+				_, err := e.StoreOutputs(ctx, tx, key, []byte{})
 				return err
 			},
-			"store events": func(ctx context.Context, tx *store.Tx) error { _, err := s.StoreEvents(ctx, tx, events); return err },
+			"store events": func(ctx context.Context, tx *store.Tx) error { _, err := e.StoreEvents(ctx, tx, events); return err },
 			"fetch": func(ctx context.Context, tx *store.Tx) error {
-				fetched, err := s.Fetch(ctx, tx, queue, store.Lease{}, store.Cursor{}, 1)
+				fetched, err := e.Fetch(ctx, tx, queue, store.Lease{}, store.Cursor{}, 1)
 				require.Equal(t, "fetched", len(fetched.Messages), 1)
 
 				return err
 			},
 			"release": func(ctx context.Context, tx *store.Tx) error {
-				_, err := s.Release(ctx, tx, []store.Completion{{Token: tokens[0], Outcome: store.Returned}})
+				_, err := e.Release(ctx, tx, []store.Completion{{Token: tokens[0], Outcome: store.Returned}})
 
 				return err
 			},
-			"stats":  func(ctx context.Context, tx *store.Tx) error { _, err := s.Stats(ctx, tx, 10, 10); return err },
-			"probe":  func(ctx context.Context, tx *store.Tx) error { return s.Probe(ctx, tx) },
-			"finish": func(ctx context.Context, tx *store.Tx) error { _, err := s.Finish(ctx, tx, tokens, nil); return err },
+			"stats":  func(ctx context.Context, tx *store.Tx) error { _, err := e.Stats(ctx, tx, 10, 10); return err },
+			"probe":  func(ctx context.Context, tx *store.Tx) error { return e.Probe(ctx, tx) },
+			"finish": func(ctx context.Context, tx *store.Tx) error { _, err := e.Finish(ctx, tx, tokens, nil); return err },
 			"discard": func(ctx context.Context, tx *store.Tx) error {
-				_, err := s.Discard(ctx, tx, keys, store.Never)
+				_, err := e.Discard(ctx, tx, keys, store.Never)
 				return err
 			},
-			"purge": func(ctx context.Context, tx *store.Tx) error { _, err := s.Purge(ctx, tx, keys, 1); return err },
+			"purge": func(ctx context.Context, tx *store.Tx) error { _, err := e.Purge(ctx, tx, keys, 1); return err },
 			"describe": func(ctx context.Context, tx *store.Tx) error {
 				p := store.Partition{Range: s.Tables.RangeOf(today(), today().Add(day)), Bounded: true}
 				_, _, err := postgres.Engine{}.Describe(ctx, tx, p, nil)
 
 				return err
 			},
-			"forget": func(ctx context.Context, tx *store.Tx) error { _, err := s.Forget(ctx, tx, key, true); return err },
+			"forget": func(ctx context.Context, tx *store.Tx) error { _, err := e.Forget(ctx, tx, key, true); return err },
 		} {
 			ctx, run := context.Background(), handlers
 			if slices.Contains([]string{"store events", "fetch", "release", "stats", "probe", "finish", "discard", "purge", "describe", "forget"}, name) {

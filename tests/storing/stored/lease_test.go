@@ -334,7 +334,7 @@ func TestALeaseBeginsWhenItIsWritten(t *testing.T) {
 
 		s := store.New(db.DB, postgres.Engine{}, tables, store.Settings{Logger: watermill.NopLogger{}})
 		ev := identity.Event{Consumer: billing, ID: "e1"}
-		_, _, err = s.Store(t.Context(), orders, &store.Lease{}, []store.Arrival{{
+		_, _, err = s.Queue.Store(t.Context(), orders, &store.Lease{}, []store.Arrival{{
 			Event: store.Event{Event: ev, Key: identity.KeyOf(ev)}, Message: delivery("e1"),
 		}})
 		require.OK(t, err)
@@ -345,7 +345,7 @@ func TestALeaseBeginsWhenItIsWritten(t *testing.T) {
 			asked, err := store.Get[int64](t.Context(), tx, `SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint FROM pg_sleep(0.1)`)
 			require.OK(t, err)
 
-			fetched, err := s.Fetch(t.Context(), tx, store.QueueOf(billing, orders), store.Lease{Number: 1, Duration: lease}, store.Cursor{}, 1)
+			fetched, err := s.Queue.Fetch(t.Context(), tx, store.QueueOf(billing, orders), store.Lease{Number: 1, Duration: lease}, store.Cursor{}, 1)
 			require.OK(t, err)
 			require.Equal(t, "fetched", len(fetched.Messages), 1)
 
