@@ -193,3 +193,22 @@ func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 func roundUp(d time.Duration) time.Duration {
 	return (min(d, math.MaxInt64-time.Millisecond) + time.Millisecond - 1).Truncate(time.Millisecond)
 }
+
+// workerHost returns the parts of the inbox that its subscribers use.
+func (ib *Inbox) workerHost() worker.Host {
+	return worker.Host{
+		DB:        ib.db,
+		Processor: ib.processor,
+		Logger:    ib.logger,
+		Batching:  ib.batching,
+		Identify: func(msg *message.Message, consumer string) (identity.Event, error) {
+			ev, err := ib.identify(msg, consumer)
+
+			return identity.Event(ev), err
+		},
+		TooOld:       ib.tooOld,
+		AfterCommit:  ib.afterCommit,
+		ReportIfLost: ib.reportIfLost,
+		Hooks:        ib.workerHooks(),
+	}
+}
