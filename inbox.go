@@ -73,21 +73,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 		ib.processor.Timed = ib.timed
 	}
 
-	ib.workers = worker.New(worker.Host{
-		DB:        db,
-		Processor: ib.processor,
-		Logger:    c.logger,
-		Batching:  c.batching,
-		Identify: func(msg *message.Message, consumer string) (identity.Event, error) {
-			ev, err := c.identify(msg, consumer)
-
-			return identity.Event(ev), err
-		},
-		TooOld:       c.tooOld,
-		AfterCommit:  ib.afterCommit,
-		ReportIfLost: ib.reportIfLost,
-		Hooks:        ib.workerHooks(),
-	})
+	ib.workers = worker.New(ib.workerHost())
 
 	ib.upkeep = ib.newUpkeep()
 
@@ -115,6 +101,8 @@ type config struct {
 
 	retention, deadLetterRetention, refuseOlderThan time.Duration // 0: off
 	archive                                         func(ctx context.Context, rows []Entry) error
+
+	rowSecurity bool // see WithRowLevelSecurity
 
 	hooks  Hooks
 	logger watermill.LoggerAdapter

@@ -26,6 +26,7 @@ var floors = [][]string{
 	{"internal/store"},
 	{"internal/wire"},
 	{"internal/identity", "internal/line"},
+	{"internal/call", "internal/ordering"},
 }
 
 type pkg struct {
