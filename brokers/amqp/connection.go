@@ -16,7 +16,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// connection is a subscriber's connection to the server, which is replaced when it is lost. Watermill's
+// connection is a subscriber's or publisher's connection to the server, which is replaced when it is lost. Watermill's
 // ConnectionWrapper is not safe to use for this: it replaces its connection without a lock.
 type connection struct {
 	config wmamqp.ConnectionConfig
@@ -27,9 +27,22 @@ type connection struct {
 	closed  bool
 }
 
-// channel opens a channel. It connects first if there is no connection. While one subscription does that, others wait, and
-// do not try again if they have ended meanwhile.
-func (c *connection) channel(ctx context.Context) (*amqp.Channel, error) {
+// newConnection does not connect yet.
+func newConnection(config wmamqp.ConnectionConfig, opts []ClientOption, logger watermill.LoggerAdapter) (*connection, error) {
+	config.AmqpConfig = reusable(config) // a copy, for the options to change
+
+	if err := configureClient(config.AmqpConfig, opts); err != nil {
+		return nil, err
+	}
+
+	config.AmqpConfig = reusable(config) // the options may have added credentials
+
+	return &connection{config: config, logger: logger}, nil
+}
+
+// connect returns the current connection, and dials if there is none. Concurrent callers wait for that attempt, and do
+// not dial again if their context has ended meanwhile.
+func (c *connection) connect(ctx context.Context) (*amqp.Connection, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -51,7 +64,17 @@ func (c *connection) channel(ctx context.Context) (*amqp.Channel, error) {
 		c.logger.Info("Connected to AMQP", nil)
 	}
 
-	channel, err := c.current.Channel()
+	return c.current, nil
+}
+
+// channel opens a channel, and connects first if necessary.
+func (c *connection) channel(ctx context.Context) (*amqp.Channel, error) {
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	channel, err := conn.Channel()
 	if err != nil {
 		return nil, fmt.Errorf("opening a channel: %w", err)
 	}
@@ -96,7 +119,7 @@ func (c *connection) close() error {
 		return nil
 	}
 
-	if err := c.current.Close(); err != nil && !errors.Is(err, amqp.ErrClosed) {
+	if err := c.current.CloseDeadline(time.Now().Add(closeTimeout)); err != nil && !errors.Is(err, amqp.ErrClosed) {
 		return fmt.Errorf("amqp: closing the connection: %w", err)
 	}
 

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 var errClosed = errors.New("amqp: the subscriber is closed")
@@ -24,6 +26,7 @@ type Subscriber struct {
 	logger     watermill.LoggerAdapter
 	connection *connection
 	lifetime   *prefetch.Lifetime
+	durable    *preset.Consumer // set by NewDurableSubscriber
 }
 
 var (
@@ -38,14 +41,12 @@ var (
 // It returns an error if it cannot connect, if an option is invalid, or if a field that Subscribe needs is missing; the
 // error names it.
 func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption) (*Subscriber, error) {
-	set, err := prefetch.Configure(prefetch.Settings{}, opts, SubscriberOption.apply)
+	set, err := prefetch.Configure(settings{}, opts, SubscriberOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	if logger == nil {
-		logger = watermill.NopLogger{}
-	}
+	logger = cmp.Or[watermill.LoggerAdapter](set.logger, logger, watermill.NopLogger{})
 
 	if err := validate(config); err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
@@ -59,13 +60,16 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 		}
 	}
 
-	config.Connection.AmqpConfig = reusable(config.Connection)
+	conn, err := newConnection(config.Connection, set.client, logger)
+	if err != nil {
+		return nil, fmt.Errorf("amqp: %w", err)
+	}
 
 	s := &Subscriber{
 		config:     config,
-		settings:   set,
+		settings:   set.Settings,
 		logger:     logger,
-		connection: &connection{config: config.Connection, logger: logger},
+		connection: conn,
 		lifetime:   prefetch.NewLifetime(),
 	}
 
@@ -124,6 +128,14 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
+	if s.durable != nil {
+		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
+	}
+
+	return s.startConsumer(ctx, topic)
+}
+
+func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	c := s.newConsumer(ctx, topic)
 
 	l, err := c.open(ctx)

@@ -1,21 +1,25 @@
 package kafka
 
 import (
+	"errors"
 	"math"
 
 	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
-// SubscriberOption is an option of [NewSubscriber].
+// SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
 type SubscriberOption interface {
 	apply(*settings) error
 }
 
 type settings struct {
 	prefetch.Settings
+	logger    watermill.LoggerAdapter
+	client    []ClientOption
 	isolation sarama.IsolationLevel
 }
 
@@ -28,6 +32,8 @@ func (o option) apply(s *settings) error { return o(s) }
 //
 // Half of it is divided among the assigned partitions, at least one for each, and the other half goes to whichever has
 // records. So with WithPrefetch(1) each partition has one message in flight, like with Watermill's subscriber.
+//
+// With [NewDurableSubscriber], the default is 16.
 //
 // Set the size of the database's connection pool to the number of handlers that run at once, or use a prefetch no
 // larger than the pool.
@@ -55,4 +61,47 @@ func WithReadUncommitted() SubscriberOption {
 
 		return nil
 	})
+}
+
+// WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
+// argument for [NewSubscriber]. A nil logger is an error.
+func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
+	return option(func(s *settings) error {
+		if logger == nil {
+			return errors.New("WithLogger: the logger is nil")
+		}
+
+		s.logger = logger
+
+		return nil
+	})
+}
+
+// ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
+type ClientOption struct {
+	configure func(*sarama.Config)
+}
+
+func (o ClientOption) apply(s *settings) error {
+	s.client = append(s.client, o)
+
+	return nil
+}
+
+// WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL.
+// fn runs once, after the defaults are set. A nil fn is an error.
+func WithClientConfig(fn func(*sarama.Config)) ClientOption {
+	return ClientOption{configure: fn}
+}
+
+func configureClient(config *sarama.Config, opts []ClientOption) error {
+	for _, opt := range opts {
+		if opt.configure == nil {
+			return errors.New("WithClientConfig: the function is nil")
+		}
+
+		opt.configure(config)
+	}
+
+	return nil
 }

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 var errClosed = errors.New("kafka: the subscriber is closed")
@@ -25,7 +27,8 @@ type Subscriber struct {
 	logger   watermill.LoggerAdapter
 	plain    *wmkafka.Subscriber // creates topics, and knows their newest offsets
 	lifetime *prefetch.Lifetime
-	member   sync.Mutex // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set
+	durable  *preset.Consumer // set by NewDurableSubscriber
+	member   sync.Mutex       // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set
 }
 
 var (
@@ -50,12 +53,20 @@ func NewSubscriber(
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 
-	if logger == nil {
-		logger = watermill.NopLogger{}
-	}
+	logger = cmp.Or[watermill.LoggerAdapter](set.logger, logger, watermill.NopLogger{})
 
 	setDefaults(&config)
-	setIsolation(&config, set.isolation)
+
+	client := *config.OverwriteSaramaConfig // a copy, since the caller may share its configuration
+	config.OverwriteSaramaConfig = &client
+
+	if err := configureClient(&client, set.client); err != nil {
+		return nil, fmt.Errorf("kafka: %w", err)
+	}
+
+	if client.Version.IsAtLeast(sarama.V0_11_0_0) { // older protocol versions have no transactions
+		client.Consumer.IsolationLevel = set.isolation
+	}
 
 	if err := validate(config); err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
@@ -98,15 +109,6 @@ func setDefaults(config *wmkafka.SubscriberConfig) {
 	}
 }
 
-// setIsolation changes a copy, since others may use the same sarama configuration. Versions of the protocol before 0.11
-// have no transactions.
-func setIsolation(config *wmkafka.SubscriberConfig, level sarama.IsolationLevel) {
-	if own := *config.OverwriteSaramaConfig; own.Version.IsAtLeast(sarama.V0_11_0_0) {
-		own.Consumer.IsolationLevel = level
-		config.OverwriteSaramaConfig = &own
-	}
-}
-
 func validate(config wmkafka.SubscriberConfig) error {
 	if err := config.Validate(); err != nil {
 		return fmt.Errorf("SubscriberConfig: %w", err)
@@ -143,6 +145,14 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
+	if s.durable != nil {
+		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
+	}
+
+	return s.startConsumer(ctx, topic)
+}
+
+func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	fields := watermill.LogFields{
 		"provider":            "kafka",
 		"topic":               topic,
@@ -154,6 +164,12 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	client, err := sarama.NewClient(s.config.Brokers, s.config.OverwriteSaramaConfig)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: cannot connect: %w", err)
+	}
+
+	if s.durable != nil {
+		if err := ensureTopic(client, topic); err != nil {
+			return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
+		}
 	}
 
 	if err := check(client, topic, s.config.ConsumerGroup); err != nil {

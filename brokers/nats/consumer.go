@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
@@ -103,15 +104,15 @@ func (c *consumer) subscribe() error {
 	}
 
 	subject := c.config.SubjectCalculator(c.config.QueueGroupPrefix, c.topic)
-	opts := slices.Clone(c.config.JetStream.SubscribeOptions)
 
-	if durable := c.config.JetStream.CalculateDurableName(subject.Primary); durable != "" {
-		opts = append(opts, nats.Durable(durable))
-	} else {
-		opts = append(opts, nats.BindStream("")) // the stream is found by its subject
+	group, binding, err := c.bindConsumer(subject)
+	if err != nil {
+		return err
 	}
 
-	sub, err := c.js.QueueSubscribe(subject.Primary, subject.QueueGroup, c.receive, append(opts, nats.ManualAck())...)
+	opts := append(slices.Clone(c.config.JetStream.SubscribeOptions), binding, nats.ManualAck())
+
+	sub, err := c.js.QueueSubscribe(subject.Primary, group, c.receive, opts...)
 	if err != nil {
 		return fmt.Errorf("cannot subscribe to %q: %w", subject.Primary, c.withRefusal(err))
 	}
@@ -135,6 +136,24 @@ func (c *consumer) subscribe() error {
 	}
 
 	return nil
+}
+
+// bindConsumer returns the queue group, and the option that selects the server's consumer.
+func (c *consumer) bindConsumer(subject *wmnats.SubjectDetail) (group string, binding nats.SubOpt, err error) {
+	if c.durable != nil {
+		info, err := c.ensureConsumer(c.topic)
+		if err != nil {
+			return "", nil, c.withRefusal(err)
+		}
+
+		return info.Config.DeliverGroup, nats.Bind(info.Stream, info.Name), nil
+	}
+
+	if durable := c.config.JetStream.CalculateDurableName(subject.Primary); durable != "" {
+		return subject.QueueGroup, nats.Durable(durable), nil
+	}
+
+	return subject.QueueGroup, nats.BindStream(""), nil // the stream is found by its subject
 }
 
 // withRefusal adds the server's last answer about permissions. Without it, the client's error only says that a request

@@ -1,9 +1,11 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -12,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 var errClosed = errors.New("nats: the subscriber is closed")
@@ -26,6 +29,7 @@ type Subscriber struct {
 	js       nats.JetStreamContext
 	plain    *wmnats.Subscriber // creates streams
 	lifetime *prefetch.Lifetime
+	durable  *preset.Consumer // set by NewDurableSubscriber
 }
 
 var (
@@ -50,7 +54,7 @@ var (
 func NewSubscriber(
 	config wmnats.SubscriberConfig, logger watermill.LoggerAdapter, opts ...SubscriberOption,
 ) (*Subscriber, error) {
-	set, err := prefetch.Configure(prefetch.Settings{Prefetch: prefetch.DefaultPrefetch}, opts, SubscriberOption.apply)
+	set, err := prefetch.Configure(settings{Settings: prefetch.Settings{Prefetch: prefetch.DefaultPrefetch}}, opts, SubscriberOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
@@ -59,9 +63,7 @@ func NewSubscriber(
 		set.OrderingKey = func(*message.Message) string { return "all" }
 	}
 
-	if logger == nil {
-		logger = watermill.NopLogger{}
-	}
+	logger = cmp.Or[watermill.LoggerAdapter](set.logger, logger, watermill.NopLogger{})
 
 	if config.JetStream.Disabled {
 		return nil, errors.New("nats: SubscriberConfig.JetStream.Disabled is set: core NATS has no acks, so that a " +
@@ -70,9 +72,9 @@ func NewSubscriber(
 
 	setDefaults(&config)
 
-	conn, err := nats.Connect(config.URL, append([]nats.Option{nats.MaxReconnects(-1)}, config.NatsOptions...)...)
+	conn, err := connect(config.URL, config.NatsOptions, set.client)
 	if err != nil {
-		return nil, fmt.Errorf("nats: cannot connect: %w", err)
+		return nil, fmt.Errorf("nats: %w", err)
 	}
 
 	js, err := conn.JetStream(config.JetStream.ConnectOptions...)
@@ -91,13 +93,30 @@ func NewSubscriber(
 
 	return &Subscriber{
 		config:   config,
-		settings: set,
+		settings: set.Settings,
 		logger:   logger,
 		conn:     conn,
 		js:       js,
 		plain:    plain,
 		lifetime: prefetch.NewLifetime(),
 	}, nil
+}
+
+// connect returns a connection that reconnects without limit, unless an option sets MaxReconnects.
+func connect(servers string, opts []nats.Option, client []ClientOption) (*nats.Conn, error) {
+	opts = append([]nats.Option{nats.MaxReconnects(-1)}, opts...)
+	opts = append(opts, func(o *nats.Options) error { return configureClient(o, client) })
+
+	conn, err := nats.Connect(servers, opts...)
+	if invalid := new(url.Error); errors.As(err, &invalid) { // its text would show the password
+		return nil, errInvalidURL
+	}
+
+	if err != nil {
+		return nil, fmt.Errorf("cannot connect: %w", err)
+	}
+
+	return conn, nil
 }
 
 // setDefaults sets the defaults of Watermill's subscriber.
@@ -130,6 +149,14 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
+	if s.durable != nil {
+		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
+	}
+
+	return s.startConsumer(ctx, topic)
+}
+
+func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	c, err := s.newConsumer(ctx, topic)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
@@ -144,9 +171,18 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	return c.subscription.Messages(), nil
 }
 
-// SubscribeInitialize creates the stream for a topic if it is missing.
+// SubscribeInitialize creates the stream for a topic if it is missing. A subscriber from [NewDurableSubscriber] also
+// creates its durable consumer.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
-	return s.plain.SubscribeInitialize(topic)
+	if s.durable == nil {
+		return s.plain.SubscribeInitialize(topic)
+	}
+
+	if _, err := s.ensureConsumer(topic); err != nil {
+		return fmt.Errorf("nats: %w", err)
+	}
+
+	return nil
 }
 
 // Close ends all subscriptions, as described in the package documentation, and then closes the connection. It waits up

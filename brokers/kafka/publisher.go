@@ -1,0 +1,106 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Publisher is a Watermill publisher that succeeds only when all in-sync replicas have the record. It is safe for
+// concurrent use.
+type Publisher struct {
+	client   sarama.Client
+	producer sarama.SyncProducer
+
+	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
+}
+
+var _ message.Publisher = (*Publisher)(nil)
+
+// NewDurablePublisher connects to the brokers in url and returns the publisher that matches [NewDurableSubscriber]. It
+// sends records in Watermill's format, creates missing topics, and reconnects by itself.
+//
+// A message's metadata [MetadataRecordKey] becomes the record's key, so that messages with the same key stay in order.
+// Messages without it go to random partitions.
+func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
+	brokers, err := parseBrokers(url)
+	if err != nil {
+		return nil, fmt.Errorf("kafka: %w", err)
+	}
+
+	config := wmkafka.DefaultSaramaSyncPublisherConfig()
+	config.Producer.RequiredAcks = sarama.WaitForAll
+	config.Producer.Retry.Backoff = time.Second / 2 // so that the ten retries outlast a leader election
+	config.Metadata.Retry.Backoff = time.Second / 2
+
+	if err := configureClient(config, opts); err != nil {
+		return nil, fmt.Errorf("kafka: %w", err)
+	}
+
+	client, err := sarama.NewClient(brokers, config)
+	if err != nil {
+		return nil, fmt.Errorf("kafka: cannot connect: %w", err)
+	}
+
+	producer, err := sarama.NewSyncProducerFromClient(client)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
+	}
+
+	return &Publisher{client: client, producer: producer}, nil
+}
+
+// Publish sends the messages in order, and waits for each to be acknowledged. After an error, some of the messages may
+// have been published.
+func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+
+	if p.client.Closed() {
+		return errors.New("kafka: the publisher is closed")
+	}
+
+	if err := ensureTopic(p.client, topic); err != nil {
+		return fmt.Errorf("kafka: %w", err)
+	}
+
+	for _, msg := range messages {
+		if err := p.send(topic, msg); err != nil {
+			return fmt.Errorf("kafka: publishing to %q: %w", topic, err)
+		}
+	}
+
+	return nil
+}
+
+func (p *Publisher) send(topic string, msg *message.Message) error {
+	record, err := wmkafka.DefaultMarshaler{}.Marshal(topic, msg)
+	if err != nil {
+		return err
+	}
+
+	if key := msg.Metadata[MetadataRecordKey]; key != "" {
+		record.Key = sarama.StringEncoder(key)
+	}
+
+	_, _, err = p.producer.SendMessage(record)
+
+	return err
+}
+
+// Close waits for running Publish calls, and closes the connections.
+func (p *Publisher) Close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.client.Closed() {
+		return nil
+	}
+
+	return errors.Join(p.producer.Close(), p.client.Close())
+}

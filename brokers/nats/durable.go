@@ -1,0 +1,193 @@
+package nats
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+)
+
+const (
+	// clusterReplicas is the smallest number of replicas with which a stream survives the loss of a server.
+	clusterReplicas = 3
+	// codeNotClustered is a single server's answer to a request for replicas (JSStreamReplicasNotSupportedErr).
+	codeNotClustered nats.ErrorCode = 10074
+	// defaultMaxAckPending is the server's default.
+	defaultMaxAckPending = 1000
+
+	wildcards = "*>"
+)
+
+var errInvalidURL = errors.New("the URL must have the form nats://host:port,nats://host:port")
+
+// NewDurableSubscriber connects to url, a comma-separated list of servers, and returns a subscriber that needs no further
+// configuration. Give each handler its own consumer name. Instances of a service use the same name, and share the messages.
+//
+// The topic is a subject. Subscribe uses the stream that stores it, or creates a stream on disk, without limits, and with
+// three replicas in a cluster. It then creates the durable consumer CONSUMER_TOPIC, which starts at the oldest message and
+// has no delivery limit. If the topic already has a durable consumer named CONSUMER, as with Watermill's DurablePrefix,
+// the subscriber continues with it. An existing consumer with a MaxDeliver is an error, because it would drop messages.
+// A second subscription to a topic is an error too, because the two would split the messages.
+//
+// The subscriber keeps 16 messages in flight ([WithPrefetch]), reads messages from any producer ([Unmarshaler]),
+// reconnects without limit, and logs errors to slog.Default ([WithLogger]).
+func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subscriber, error) {
+	durable, err := preset.NewConsumer(consumer)
+	if err := errors.Join(err, validateURL(url)); err != nil {
+		return nil, fmt.Errorf("nats: %w", err)
+	}
+
+	s, err := NewSubscriber(wmnats.SubscriberConfig{URL: url, Unmarshaler: Unmarshaler{}},
+		preset.Logger(), append([]SubscriberOption{WithPrefetch(preset.Prefetch)}, opts...)...)
+	if err != nil {
+		return nil, err
+	}
+
+	s.durable = durable
+
+	return s, nil
+}
+
+// validateURL refuses an empty list of servers, for which the client would connect to localhost.
+func validateURL(url string) error {
+	if strings.Trim(url, ", ") == "" {
+		return errInvalidURL
+	}
+
+	return nil
+}
+
+// ensureStream returns the name of the stream that stores the topic, and creates the stream if there is none.
+func ensureStream(js nats.JetStreamContext, topic string) (string, error) {
+	if topic == "" { // the lookup would match every stream
+		return "", errors.New("the topic is empty")
+	}
+
+	name, err := js.StreamNameBySubject(topic)
+	if err == nil {
+		return name, checkWildcard(js, name, topic)
+	}
+
+	if !errors.Is(err, nats.ErrNoMatchingStream) {
+		return "", fmt.Errorf("looking up the JetStream stream of %q: %w", topic, err)
+	}
+
+	config := &nats.StreamConfig{Name: escapeName(topic), Subjects: []string{topic}, Storage: nats.FileStorage, Replicas: clusterReplicas}
+
+	_, err = js.AddStream(config)
+	if refusal := new(nats.APIError); errors.As(err, &refusal) && refusal.ErrorCode == codeNotClustered {
+		config.Replicas = 1
+		_, err = js.AddStream(config)
+	}
+
+	if err != nil {
+		return "", fmt.Errorf("creating a stream for %q with %d replicas: %w", topic, config.Replicas, err)
+	}
+
+	return config.Name, nil
+}
+
+// checkWildcard refuses a wildcard topic whose stream was created by ensureStream for a single subject. The topic's other
+// subjects would get streams of their own, and the consumer would never see them.
+func checkWildcard(js nats.JetStreamContext, stream, topic string) error {
+	if !strings.ContainsAny(topic, wildcards) {
+		return nil
+	}
+
+	info, err := js.StreamInfo(stream)
+	if err != nil {
+		return fmt.Errorf("looking up stream %q: %w", stream, err)
+	}
+
+	subjects := info.Config.Subjects
+	if len(subjects) == 1 && stream == escapeName(subjects[0]) && !strings.ContainsAny(subjects[0], wildcards) {
+		return fmt.Errorf("stream %q stores only %q: change its subjects to %q", stream, subjects[0], topic)
+	}
+
+	return nil
+}
+
+// ensureConsumer returns the preset's durable consumer of the topic, and creates it and its stream if they are missing.
+func (s *Subscriber) ensureConsumer(topic string) (*nats.ConsumerInfo, error) {
+	stream, err := ensureStream(s.js, topic)
+	if err != nil {
+		return nil, err
+	}
+
+	info, err := s.findConsumer(stream, topic)
+	if errors.Is(err, nats.ErrConsumerNotFound) {
+		info, err = s.createConsumer(stream, topic)
+	}
+
+	if err != nil {
+		return nil, fmt.Errorf("consumer %q of stream %q: %w", s.durable.Name, stream, err)
+	}
+
+	if limit := info.Config.MaxDeliver; limit > 0 {
+		return nil, fmt.Errorf("consumer %q has MaxDeliver %d, so restarts and outages can drop messages: set it to -1, or use NewSubscriber",
+			info.Name, limit)
+	}
+
+	return info, nil
+}
+
+// findConsumer prefers a consumer under Watermill's name, because a new consumer would deliver the whole stream again.
+func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
+	info, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
+	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
+		return nil, err
+	}
+
+	if err == nil && (info.Config.FilterSubject == topic || info.Config.FilterSubject == "" && stream == topic) {
+		return info, nil
+	}
+
+	return s.js.ConsumerInfo(stream, s.consumerName(topic))
+}
+
+func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
+	name := s.consumerName(topic)
+
+	info, err := s.js.AddConsumer(stream, &nats.ConsumerConfig{
+		Durable:        name,
+		DeliverGroup:   name,
+		DeliverSubject: s.conn.NewInbox(),
+		FilterSubject:  topic,
+		DeliverPolicy:  nats.DeliverAllPolicy,
+		AckPolicy:      nats.AckExplicitPolicy,
+		MaxDeliver:     -1,
+		MaxAckPending:  max(defaultMaxAckPending, s.settings.Prefetch),
+	})
+	if err != nil {
+		if existing, lookupErr := s.js.ConsumerInfo(stream, name); lookupErr == nil { // another instance was faster
+			return existing, nil
+		}
+	}
+
+	return info, err
+}
+
+// consumerName includes the topic, because one stream may store several topics of a consumer.
+func (s *Subscriber) consumerName(topic string) string {
+	return escapeName(s.durable.Name + "_" + topic)
+}
+
+// escapeName writes the characters that JetStream forbids in names as "~" and two hex digits. Different inputs keep
+// different names. Servers store progress under these names, so the encoding must never change.
+func escapeName(name string) string {
+	var escaped strings.Builder
+
+	for _, b := range []byte(name) {
+		if b <= ' ' || strings.IndexByte(`.*>/\%~`, b) >= 0 {
+			fmt.Fprintf(&escaped, "~%02X", b)
+		} else {
+			escaped.WriteByte(b)
+		}
+	}
+
+	return escaped.String()
+}
