@@ -85,6 +85,11 @@ func Ensure(ctx context.Context, out io.Writer, names ...string) error {
 			return fmt.Errorf("installing MariaDB %s: %w", version, err)
 		}
 	}
+	if version := os.Getenv(MySQLVersion); version != "" && slices.Contains(names, "mariadb") {
+		if err := installConda(ctx, out, mysqlPackage, version); err != nil {
+			return fmt.Errorf("installing MySQL %s: %w", version, err)
+		}
+	}
 	if slices.Contains(names, "kafka") {
 		if err := installKafka(ctx, out); err != nil {
 			return fmt.Errorf("installing kafka: %w", err)

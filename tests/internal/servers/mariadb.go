@@ -12,6 +12,7 @@ import (
 
 // MariaDB is a MariaDB server with the user root, who needs no password, and
 // the empty database test. Like [Postgres], it does not sync commits to disk.
+// With [MySQLVersion], it is a MySQL server.
 type MariaDB struct {
 	instance
 	given []string
@@ -36,11 +37,6 @@ func (m *MariaDB) Addr() string {
 func (m *MariaDB) Start(ctx context.Context) error { return m.start(ctx, m.launch) }
 
 func (m *MariaDB) launch(ctx context.Context) error {
-	server, err := mariadbPath()
-	if err != nil {
-		return err
-	}
-	install := "mariadb-install-db"
 	args := []string{
 		"--no-defaults", "--datadir=" + m.path("data"), "--user=" + mariadbUser(),
 		// A server that starts deletes the temporary files of others there, also that which installs the tables.
@@ -49,6 +45,14 @@ func (m *MariaDB) launch(ctx context.Context) error {
 	if err := os.MkdirAll(m.path("tmp"), 0o700); err != nil {
 		return err
 	}
+	if version := os.Getenv(MySQLVersion); version != "" {
+		return m.launchMySQL(ctx, version, args)
+	}
+	server, err := mariadbPath()
+	if err != nil {
+		return err
+	}
+	install := "mariadb-install-db"
 	if version := os.Getenv(MariaDBVersion); version != "" {
 		dir, err := mariadbDir(version)
 		if err != nil {
@@ -66,6 +70,12 @@ func (m *MariaDB) launch(ctx context.Context) error {
 			return err
 		}
 	}
+	// Since 11.4 it would make a certificate first, which takes seconds.
+	return m.serve(ctx, server, append(args, "--skip-ssl"))
+}
+
+// serve runs the server program with args and the options that MariaDB and MySQL share.
+func (m *MariaDB) serve(ctx context.Context, server string, args []string) error {
 	return m.run(ctx, command{
 		path: server,
 		args: slices.Concat(args, []string{
@@ -73,8 +83,6 @@ func (m *MariaDB) launch(ctx context.Context) error {
 			// Relative to the data directory: the path of a socket is limited
 			// to 107 bytes, and temporary directories of tests can be longer.
 			"--socket=mariadb.sock",
-			// Since 11.4 it would make a certificate first, which takes seconds.
-			"--skip-ssl",
 			"--max-connections=500", "--innodb-buffer-pool-size=256M",
 			"--innodb-flush-log-at-trx-commit=2",
 		}, m.given),
