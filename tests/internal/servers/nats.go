@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 )
 
@@ -23,6 +22,22 @@ func NewNATS(dir string) *NATS {
 	return &NATS{instance: newInstance("nats", dir)}
 }
 
+// NewNATSCluster returns the servers of one cluster, a server for each directory.
+func NewNATSCluster(dirs ...string) []*NATS {
+	listeners := make([]string, len(dirs))
+	routes := ""
+	for i := range dirs {
+		listeners[i] = fmt.Sprintf("127.0.0.1:%d", reservePort())
+		routes += fmt.Sprintf("%q\n", "nats://"+listeners[i])
+	}
+	cluster := make([]*NATS, len(dirs))
+	for i, dir := range dirs {
+		cluster[i] = NewNATS(dir)
+		cluster[i].Config = fmt.Sprintf("server_name: n%d\ncluster {\nname: test\nlisten: %q\nroutes: [\n%s]\n}\n", i, listeners[i], routes)
+	}
+	return cluster
+}
+
 // Addr returns a URL.
 func (n *NATS) Addr() string { return "nats://" + n.hostPort() }
 
@@ -30,7 +45,7 @@ func (n *NATS) Addr() string { return "nats://" + n.hostPort() }
 func (n *NATS) Start(ctx context.Context) error { return n.start(ctx, n.launch) }
 
 func (n *NATS) launch(ctx context.Context) error {
-	path, err := exec.LookPath("nats-server")
+	path, err := natsPath()
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
+	"path/filepath"
 	"strconv"
 )
 
@@ -39,7 +39,7 @@ func (r *RabbitMQ) Addr() string { return fmt.Sprintf("amqp://guest:guest@%s/", 
 func (r *RabbitMQ) Start(ctx context.Context) error { return r.start(ctx, r.launch) }
 
 func (r *RabbitMQ) launch(ctx context.Context) error {
-	epmd, err := exec.LookPath("epmd")
+	script, epmd, err := rabbitmqPrograms()
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,8 @@ func (r *RabbitMQ) launch(ctx context.Context) error {
 	if err := os.MkdirAll(r.path("home"), 0o700); err != nil {
 		return err
 	}
-	return r.run(ctx, command{path: rabbitmqScript, env: r.environ(), ready: r.ping})
+	erlangFirst := "PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH")
+	return r.run(ctx, command{path: script, env: append(r.environ(), erlangFirst), ready: r.ping})
 }
 
 func (r *RabbitMQ) environ() []string {

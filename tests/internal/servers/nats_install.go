@@ -1,0 +1,37 @@
+package servers
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// NATSVersion is the environment variable that selects a NATS server version, such as 2.15.3, instead of Debian's.
+const NATSVersion = "INBOX_TEST_NATS_VERSION"
+
+// installNATS builds the version in [NATSVersion] from its Go module, unless the selected server is already there.
+func installNATS(ctx context.Context, out io.Writer) error {
+	path, err := natsPath()
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	version := os.Getenv(NATSVersion)
+	fmt.Fprintf(out, "building nats-server %s, about a minute\n", version)
+	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOBIN="+filepath.Dir(path),
+		"go", "install", "github.com/nats-io/nats-server/v2@v"+version)
+}
+
+func natsPath() (string, error) {
+	version := os.Getenv(NATSVersion)
+	if version == "" {
+		return exec.LookPath("nats-server")
+	}
+	cache, err := os.UserCacheDir()
+	return filepath.Join(cache, "watermill-inbox-tests", "nats-server-"+version, "nats-server"), err
+}
