@@ -163,12 +163,14 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Tx {
-	if tx := process.FromContext(ctx); tx.Open() {
+	if tx := process.FromContext(ctx); tx != nil && tx.Open() {
 		return tx
 	}
 
-	if tx := worker.FromContext(ctx).Transaction(); tx.Open() {
-		return tx
+	if d := worker.FromContext(ctx); d != nil {
+		if tx := d.Transaction(); tx != nil && tx.Open() {
+			return tx
+		}
 	}
 
 	return nil

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -22,7 +23,9 @@ import (
 // It returns err as it is, and has an effect only if the handler then fails. ctx is the context of a message from
 // [Inbox.Subscriber], with and without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
 func RetryAfter(ctx context.Context, d time.Duration, err error) error {
-	worker.FromContext(ctx).RetryAfter(roundUp(max(0, d)), err)
+	if delivery := worker.FromContext(ctx); delivery != nil {
+		delivery.RetryAfter(roundUp(max(0, d)), err)
+	}
 
 	return err
 }
@@ -35,7 +38,9 @@ func RetryAfter(ctx context.Context, d time.Duration, err error) error {
 // It returns err as it is, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last error,
 // and [Entry].Rejected.
 func Reject(ctx context.Context, err error) error {
-	worker.FromContext(ctx).Reject(err)
+	if delivery := worker.FromContext(ctx); delivery != nil {
+		delivery.Reject(err)
+	}
 
 	return err
 }
@@ -61,17 +66,16 @@ func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 			return nil, nil
 		}
 
-		returned := false
-		defer nackUnless(&returned, msg)
-
-		err = errEnded
-
 		d.Begin(false)
-		defer func() { d.Fail(err, false) }()
-		defer notePanic(&err)
 
-		outputs, err = h(msg)
-		returned = true
+		err = call.Observe(func() (err error) {
+			outputs, err = h(msg)
+
+			return err
+		}, func(how call.Ending, err error) {
+			d.Fail(err, false)
+			nackIfExited(how, msg)
+		})
 
 		return outputs, err
 	}

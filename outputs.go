@@ -91,7 +91,7 @@ func mayHaveOutputs(msg *message.Message) bool {
 // and the incoming message, which the handler may have returned, has its original contents back.
 func detachAll(outputs []*message.Message, tx *process.Tx) []*message.Message {
 	for i, output := range outputs {
-		if output == nil || process.Around(output.Context()) != tx {
+		if output == nil || process.InheritedTx(output.Context()) != tx {
 			continue
 		}
 

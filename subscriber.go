@@ -206,9 +206,8 @@ func (ib *Inbox) workerHost() worker.Host {
 
 			return identity.Event(ev), err
 		},
-		TooOld:       ib.tooOld,
-		AfterCommit:  ib.afterCommit,
-		ReportIfLost: ib.reportIfLost,
-		Hooks:        ib.workerHooks(),
+		TooOld:  ib.tooOld,
+		Process: ib.processAndReport,
+		Hooks:   ib.workerHooks(),
 	}
 }

@@ -12,8 +12,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -97,12 +98,12 @@ func (b *Batches) join(w *Work) (turn, error) {
 	b.mu.Unlock()
 
 	if !w.MayHaveOutputs && !b.collects.Load() { // outputs would be published in any order, and what is collected is done later
-		w.Place.DispatchNext()
+		w.Ticket.DispatchNext()
 	}
 
 	var before, ended <-chan struct{}
-	if w.Place.Waits() {
-		before = w.Place.PreviousDecided()
+	if w.Ticket.MustWait() {
+		before = w.Ticket.PredecessorDone()
 	}
 
 	if !w.InTx {
@@ -127,8 +128,8 @@ func (b *Batches) join(w *Work) (turn, error) {
 
 			switch {
 			case !b.withdraw(m):
-			case w.Place.Waits(), w.Place.PreviousFailed(): // others have used up its time
-				w.State = Refused
+			case w.Ticket.MustWait(), w.Ticket.PredecessorFailed(): // others have used up its time
+				w.result.State = Refused
 
 				return turn{done: true}, nil
 			default:
@@ -184,26 +185,26 @@ func (b *Batches) fillSlotsLocked() {
 // others with it. So does a message for that of the one before it in its line, unless that is in the same batch.
 func (b *Batches) take(mayBatch bool) (members []*member) {
 	var (
-		batch = make(map[*line.Outcome]bool) // of those in it
-		last  bool                           // nothing more is taken
+		batch = make(map[*ordering.Outcome]bool) // of those in it
+		last  bool                               // nothing more is taken
 		rest  []*member
 		i     int
 	)
 
 	for ; i < len(b.waiting) && !last; i++ {
 		m := b.waiting[i]
-		place := m.work.Place
+		ticket := m.work.Ticket
 
 		switch {
-		case place.PreviousFailed():
-			m.work.State = Refused
+		case ticket.PredecessorFailed():
+			m.work.result.State = Refused
 			m.turn <- turn{done: true}
-		case b.running[m.work.Key], place.Waits() && !batch[place.Previous()], m.alone && len(members) > 0:
+		case b.running[m.work.Key], ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
 			rest = append(rest, m)
 		case !m.alone && !mayBatch:
 			rest, last = append(rest, m), true // nothing else goes before it
 		default:
-			b.running[m.work.Key], batch[place.Own()] = true, true
+			b.running[m.work.Key], batch[ticket.Outcome()] = true, true
 			members = append(members, m)
 			last = m.alone || len(members) == b.most
 		}
@@ -221,12 +222,8 @@ type slot struct {
 }
 
 // alone processes an event with its slot, and then releases that.
-func (b *Batches) alone(w *Work, s *slot) (err error) {
-	err = errUnfinished // remains if Run panics
-
-	defer func() { b.finish(w, s, err) }()
-
-	return b.p.alone(w)
+func (b *Batches) alone(w *Work, s *slot) error {
+	return call.Observe(func() error { return b.p.alone(w) }, func(_ call.Ending, err error) { b.finish(w, s, err) })
 }
 
 // finish is called when an event has been processed alone. If that has failed, it is a suspect.
@@ -302,27 +299,19 @@ func (b *Batches) start(s *slot, members []*member) {
 }
 
 func (r *batch) run() {
-	err := errUnfinished
-	defer func() { r.end(err) }()
-
 	ctx, cancel := r.batches.p.bound(r.ctx)
 	defer cancel()
 
-	err = r.batches.p.attempt(ctx, r.works, r)
+	_ = call.Observe(func() error { return r.batches.p.attempt(ctx, r.works, r) }, func(_ call.Ending, err error) { r.end(err) })
 }
 
-// enter is called before the function of an event, and with nil before one that many events share. It returns an error if the batch
-// is given up. A lone event has no batch.
-func (r *batch) enter(w *Work) error { return r.advance(w, false) }
+// beforeRun returns an error if the batch is given up.
+func (r *batch) beforeRun(w *Work) error { return r.advance(w, false) }
 
-// commits is called before the commit. After that, the batch is no longer given up.
-func (r *batch) commits() error { return r.advance(nil, true) }
+// beforeCommit returns an error if the batch is given up. Afterwards it cannot be given up.
+func (r *batch) beforeCommit() error { return r.advance(nil, true) }
 
 func (r *batch) advance(running *Work, committing bool) error {
-	if r == nil {
-		return nil
-	}
-
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
@@ -337,7 +326,7 @@ func (r *batch) advance(running *Work, committing bool) error {
 }
 
 // giveUp ends a batch in which a function takes too long. The transaction is rolled back while that runs, and then all other
-// events are processed alone. They remain while there is no function of one event that they could wait for.
+// events are processed alone. If no per-event handler is running, members stay until the batch returns.
 func (r *batch) giveUp() {
 	running, committing := r.cancelUnlessCommitting()
 	if committing { // perhaps on a host that has vanished
@@ -412,8 +401,8 @@ func (r *batch) dismiss(i int, ended bool) {
 	r.members[i] = nil
 	delete(r.batches.running, m.work.Key)
 
-	if ended && r.works[i].State != unclaimed {
-		m.work.State, m.work.Record, m.work.Tx = r.works[i].State, r.works[i].Record, r.works[i].Tx
+	if ended && r.works[i].result.State != unclaimed {
+		m.work.result, m.work.record = r.works[i].result, r.works[i].record
 		m.turn <- turn{done: true}
 	} else {
 		m.alone = true

@@ -44,7 +44,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 		}
 
 		if fresh[w.Key] {
-			w.State = claimed
+			w.result.State = claimed
 
 			return nil
 		}
@@ -55,16 +55,16 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 			}
 		}
 
-		w.Record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, w.MayHaveOutputs)
+		w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, w.MayHaveOutputs)
 
 		switch {
 		case err != nil:
 			return err
-		case w.Record.Processed:
-			w.State = Duplicate
+		case w.record.Processed:
+			w.result.State = Duplicate
 
 			return nil
-		case w.Record.Known:
+		case w.record.Known:
 			return t.claimStored(ctx, w)
 		case w.Lease != nil: // its record was purged while the message was stored, so it is new
 			fresh, err = t.p.DB.Ledger.Claim(ctx, t.tx, []store.Event{w.Event})
@@ -73,7 +73,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 			}
 
 			if fresh[w.Key] {
-				w.State = claimed
+				w.result.State = claimed
 
 				return nil
 			}
@@ -118,18 +118,18 @@ func (t *transaction) claimNew(ctx context.Context, works []*Work) (fresh store.
 func (t *transaction) claimStored(ctx context.Context, w *Work) (err error) {
 	var isClaimed bool
 
-	if w.Elsewhere != nil {
+	if w.OtherInboxLease != nil {
 		var fresh store.Keys
 
-		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, []store.Token{w.Elsewhere.Token()})
+		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, []store.Token{w.OtherInboxLease.Token()})
 		isClaimed = fresh[w.Key]
 	} else {
 		isClaimed, err = t.p.DB.Ledger.ClaimOrphan(ctx, t.tx, w.Key)
 	}
 
-	w.State = Stored
+	w.result.State = Stored
 	if isClaimed {
-		w.State = claimed
+		w.result.State = claimed
 	}
 
 	return err
@@ -149,7 +149,7 @@ func (t *transaction) claimAll(ctx context.Context) error {
 
 	for _, w := range byKey {
 		if fresh[w.Key] {
-			w.State = claimed
+			w.result.State = claimed
 		} else if w.Lease == nil {
 			others = append(others, w.Key)
 		}
@@ -169,15 +169,15 @@ func (t *transaction) claimAll(ctx context.Context) error {
 			continue
 		}
 
-		w.Record = store.Record{Known: true, Processed: true}
+		w.record = store.Record{Known: true, Processed: true}
 		if w.MayHaveOutputs {
-			if w.Record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true); err != nil {
+			if w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true); err != nil {
 				return err
 			}
 		}
 
-		if w.Record.Processed { // unless it was purged since
-			w.State = Duplicate
+		if w.record.Processed { // unless it was purged since
+			w.result.State = Duplicate
 		}
 	}
 

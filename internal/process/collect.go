@@ -3,10 +3,10 @@ package process
 import (
 	"context"
 	"database/sql"
-	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -30,7 +30,7 @@ func (t *Tx) Collect(ctx context.Context, fn *BatchFunc, msg *message.Message) e
 		t.Work.batches.collects.Store(true)
 	}
 
-	if !t.transaction.tx.Batch || t.transaction.inLine {
+	if !t.transaction.tx.Batch || t.transaction.ordered {
 		return (*fn)(ctx, t.SQL(), []*message.Message{msg.CopyWithContext()})
 	}
 
@@ -63,7 +63,7 @@ func (c *collection) add(t *Tx, msg *message.Message) {
 // callCollected calls the functions for which messages were collected.
 func (t *transaction) callCollected(ctx context.Context) error {
 	for _, c := range t.collections {
-		if err := t.call(ctx, c); err != nil {
+		if err := t.callBatchFunc(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -71,18 +71,9 @@ func (t *transaction) callCollected(ctx context.Context) error {
 	return nil
 }
 
-// call lends the transaction to all messages again while the function runs.
-func (t *transaction) call(ctx context.Context, c *collection) (err error) {
+// callBatchFunc lends the transaction to all messages again while the function runs.
+func (t *transaction) callBatchFunc(ctx context.Context, c *collection) error {
 	start := t.steps.Now()
-	err = errUnfinished
-
-	defer func() {
-		if r := recover(); r != nil { // see run
-			err = fmt.Errorf("panic: %v", r)
-		}
-
-		t.steps.StepEnded(StepHandler, start, err)
-	}()
 
 	for _, tx := range c.txs {
 		t.setWrote(tx.Work, true)
@@ -91,5 +82,9 @@ func (t *transaction) call(ctx context.Context, c *collection) (err error) {
 		defer tx.setOpen(false)
 	}
 
-	return identity.Usable((*c.fn)(Values{Context: ctx, Of: c.messages[0].Context()}, t.tx.SQL.Tx, c.messages))
+	run := func() error {
+		return identity.Usable((*c.fn)(Values{Context: ctx, Of: c.messages[0].Context()}, t.tx.SQL.Tx, c.messages))
+	}
+
+	return call.Observe(func() error { return call.Recover(run) }, func(_ call.Ending, err error) { t.steps.StepEnded(StepHandler, start, err) })
 }

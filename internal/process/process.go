@@ -14,9 +14,11 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // ErrSkip is inbox.ErrSkip.
@@ -41,24 +43,32 @@ type Work struct {
 	Lease          Lease           // of a stored message, or nil
 	MayHaveOutputs bool            // the outputs of a duplicate are read
 	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
-	// Elsewhere is the lease of an inbox with another connection pool, which may have stored this very message in the same
+	// OtherInboxLease is the lease of an inbox with another connection pool, which may have stored this very message in the same
 	// tables, or nil.
-	Elsewhere Lease
-	Place     *line.Place // if messages of one ordering key are in flight together; or nil
+	OtherInboxLease Lease
+	Ticket          *ordering.Ticket // ordering.Unordered, unless messages of one ordering key are in flight together
 
-	// Run is called in the transaction that has claimed the event, and again after a failure. It returns whether there is
-	// something to publish after the commit.
-	Run func(ctx context.Context, t *Tx) (publishes bool, err error)
+	// Run is called in the transaction that has claimed the event, and again after a failure. It returns the messages
+	// to publish after the commit.
+	Run func(ctx context.Context, t *Tx) (outputs []*message.Message, err error)
 
-	State  State
-	Record store.Record // of a Duplicate
-	Tx     *Tx          // the last one that Run was called with
-
-	transaction *transaction // the last one
-	publishes   bool
-	wrote       bool     // its function may have written something, in a batch; guarded by the mutex of its transaction
-	batches     *Batches // or nil
+	result      Result       // of the last attempt
+	record      store.Record // of a Duplicate
+	transaction *transaction // of the last attempt
+	wrote       bool         // its function may have written something, in a batch; guarded by the mutex of its transaction
+	batches     *Batches     // or nil
 }
+
+// Result is the outcome of processing an event.
+type Result struct {
+	State   State
+	Err     error              // if Failed or Skipped
+	Outputs []*message.Message // to publish: returned by Run if Processed, read from the record of a Duplicate
+	Tx      *Tx                // the committed transaction, if Processed
+}
+
+// IsZero reports whether there is no result yet.
+func (r Result) IsZero() bool { return r.State == unclaimed }
 
 // State is how far an event has come.
 type State uint8
@@ -71,7 +81,8 @@ const (
 	Duplicate              // it had been processed before
 	Stored                 // it is stored and unfinished: the queue will handle it
 	Skipped                // Run has returned ErrSkip, and nothing is on record
-	Refused                // one before it in its line has failed, or has taken too long
+	Refused                // its predecessor has failed, or has taken too long
+	Failed                 // Run or the database has failed
 )
 
 // Lease is the lease of a stored message, which its transaction completes.
@@ -86,15 +97,31 @@ type Lease interface {
 	IsDeleted() bool
 }
 
-// Process processes an event, in a batch if there is one. It returns when State is final, or with an error. Meanwhile it
-// waits for the database if that is away, and for another transaction that is processing the event.
-func (p *Processor) Process(w *Work, b *Batches) error {
-	if w.Lease != nil && w.Lease.IsDeleted() { // an earlier call of the handler, or of InTx, has completed the message
-		w.State = Duplicate
-
-		return nil
+// Process processes an event, in a batch if there is one. Meanwhile it waits for the database if that is
+// unavailable, and for another transaction that is processing the event. A panic of Run continues in the caller.
+func (p *Processor) Process(w *Work, b *Batches) Result {
+	if w.Lease != nil && w.Lease.IsDeleted() { // an earlier call of the handler has completed the message
+		return Result{State: Duplicate}
 	}
 
+	if err := p.attemptUntilFinal(w, b); err != nil {
+		return Result{State: Failed, Err: err}
+	}
+
+	if w.result.State != Duplicate {
+		return w.result
+	}
+
+	outputs, err := wire.DecodeMessages(w.record.Outputs)
+	if err != nil {
+		return Result{State: Failed, Err: fmt.Errorf("inbox: decoding the outputs of event %s: %w", w.Event.Event, err)}
+	}
+
+	return Result{State: Duplicate, Outputs: outputs}
+}
+
+// attemptUntilFinal returns when the event's state is final, or with an error.
+func (p *Processor) attemptUntilFinal(w *Work, b *Batches) error {
 	return p.DB.Outages.Hold(w.Context, func() error {
 		if b == nil || w.Parent != nil { // a handler inside another one must not wait for a slot that the other holds
 			return p.alone(w)
@@ -119,7 +146,7 @@ func (p *Processor) alone(w *Work) error {
 		ctx, cancel := p.bound(context.WithoutCancel(w.Context))
 		defer cancel()
 
-		return p.attempt(ctx, []*Work{w}, nil)
+		return p.attempt(ctx, []*Work{w}, unbatched{})
 	}, func(err error) { p.Retried(w.Context, w.Event.Event, err) })
 }
 
@@ -134,12 +161,25 @@ func (p *Processor) bound(ctx context.Context) (context.Context, context.CancelF
 	return ctx, func() {}
 }
 
-// attempt is one transaction: claim the events, run the function of each that is new, and commit. batch is nil for a lone event.
+// progress follows an attempt, and stops it by returning an error.
+type progress interface {
+	// beforeRun is called before the function of an event, and with nil before a function that many events share.
+	beforeRun(w *Work) error
+	beforeCommit() error
+}
+
+// unbatched is the progress of a lone event, which is never stopped.
+type unbatched struct{}
+
+func (unbatched) beforeRun(*Work) error { return nil }
+func (unbatched) beforeCommit() error   { return nil }
+
+// attempt is one transaction: claim the events, run the function of each that is new, and commit.
 //
 // If it returns an error, or panics, nothing has happened to the events that were claimed.
-func (p *Processor) attempt(ctx context.Context, works []*Work, batch *batch) (err error) {
+func (p *Processor) attempt(ctx context.Context, works []*Work, progress progress) (err error) {
 	for _, w := range works {
-		w.State, w.Tx, w.publishes, w.wrote = unclaimed, nil, false, false
+		w.result, w.wrote = Result{}, false
 	}
 
 	t, err := p.begin(ctx, works)
@@ -147,25 +187,31 @@ func (p *Processor) attempt(ctx context.Context, works []*Work, batch *batch) (e
 		return err
 	}
 
-	err = errUnfinished
-	defer func() { err = t.end(ctx, err) }()
+	_ = call.Observe(
+		func() error { return t.claimRunCommit(ctx, progress) },
+		func(_ call.Ending, cause error) { err = t.end(ctx, cause) },
+	)
 
+	return err
+}
+
+func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (err error) {
 	if err = t.claim(ctx); err != nil {
 		return err
 	}
 
 	ran := 0
 
-	for _, w := range works {
-		if w.State == unclaimed && t.inLine {
+	for _, w := range t.works {
+		if w.result.State == unclaimed && t.ordered {
 			return errUnclaimed
 		}
 
-		if w.State != claimed {
+		if w.result.State != claimed {
 			continue
 		}
 
-		if err = batch.enter(w); err != nil {
+		if err = progress.beforeRun(w); err != nil {
 			return err
 		}
 
@@ -176,11 +222,11 @@ func (p *Processor) attempt(ctx context.Context, works []*Work, batch *batch) (e
 		ran++
 	}
 
-	if ran == 0 || works[0].State == Skipped {
+	if ran == 0 || t.works[0].result.State == Skipped {
 		return nil
 	}
 
-	if err = batch.enter(nil); err != nil {
+	if err = progress.beforeRun(nil); err != nil {
 		return err
 	}
 
@@ -188,7 +234,7 @@ func (p *Processor) attempt(ctx context.Context, works []*Work, batch *batch) (e
 		return err
 	}
 
-	if err = batch.commits(); err != nil {
+	if err = progress.beforeCommit(); err != nil {
 		return err
 	}
 
@@ -199,10 +245,7 @@ func (p *Processor) attempt(ctx context.Context, works []*Work, batch *batch) (e
 	return t.commit(ctx)
 }
 
-var (
-	errUnfinished = errors.New("a handler ended its goroutine")
-	errUnclaimed  = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
-)
+var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
 
 // transaction processes events.
 type transaction struct {
@@ -214,7 +257,7 @@ type transaction struct {
 	deleted     []*Work // whose stored messages are gone if it commits
 	collections []*collection
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
-	inLine      bool        // it has several messages of one ordering key
+	ordered     bool        // it has several messages of one ordering key
 
 	mu         sync.Mutex // guards Work.wrote
 	stopped    sync.Once
@@ -224,7 +267,7 @@ type transaction struct {
 
 func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, err error) {
 	t = &transaction{p: p, works: works, steps: p.Timed.stopwatch(works...)}
-	t.inLine = slices.ContainsFunc(works, func(w *Work) bool { return w.Place.Waits() }) // for one of the same batch: take lets no others in
+	t.ordered = slices.ContainsFunc(works, func(w *Work) bool { return w.Ticket.MustWait() }) // an unfinished predecessor is always in this batch; see Batches.take
 
 	for _, w := range works {
 		w.transaction = t
@@ -259,24 +302,24 @@ func (t *transaction) setWrote(w *Work, wrote bool) {
 func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	t.setWrote(w, true)
 
-	w.Tx = &Tx{
+	w.result.Tx = &Tx{
 		Work: w, transaction: t, ctx: ctx, open: true, steps: t.p.Timed.stopwatch(w),
 		topic: message.SubscribeTopicFromCtx(w.Context), handler: message.HandlerNameFromCtx(w.Context),
 	}
 	t.ranFunction = true
 
 	if w.Lease != nil {
-		w.Lease.SetTransaction(w.Tx)
+		w.Lease.SetTransaction(w.result.Tx)
 	}
 
-	defer w.Tx.Revoke()
+	defer w.result.Tx.Revoke()
 
 	if !t.tx.Batch {
-		w.publishes, err = w.Run(ctx, w.Tx)
+		w.result.Outputs, err = w.Run(ctx, w.result.Tx)
 
 		switch err = identity.Usable(err); {
 		case errors.Is(err, ErrSkip):
-			w.State, err = Skipped, nil
+			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
 		case err != nil && ctx.Err() != nil: // it may only say that the connection is closed
 			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
@@ -285,13 +328,12 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	}
 
 	// On the goroutine of the batch, a panic has nobody to recover it. It comes again when the event is processed alone.
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("panic: %v", r)
-		}
-	}()
+	err = call.Recover(func() (err error) {
+		w.result.Outputs, err = w.Run(Values{Context: ctx, Of: context.WithoutCancel(w.Context)}, w.result.Tx)
 
-	if w.publishes, err = w.Run(Values{Context: ctx, Of: context.WithoutCancel(w.Context)}, w.Tx); err != nil {
+		return err
+	})
+	if err != nil {
 		return identity.Usable(err)
 	}
 
@@ -303,7 +345,7 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 	var keys []identity.Key
 
 	for _, w := range t.works {
-		if w.State == claimed && w.Lease != nil && !w.publishes && !w.Lease.IsOrdered() {
+		if w.result.State == claimed && w.Lease != nil && len(w.result.Outputs) == 0 && !w.Lease.IsOrdered() {
 			t.deleted = append(t.deleted, w)
 			keys = append(keys, w.Key)
 		}
@@ -328,7 +370,7 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 // claimed.
 func (t *transaction) commit(ctx context.Context) (err error) {
 	var (
-		first = t.works[slices.IndexFunc(t.works, func(w *Work) bool { return w.State == claimed })]
+		first = t.works[slices.IndexFunc(t.works, func(w *Work) bool { return w.result.State == claimed })]
 		start = t.steps.Now()
 	)
 
@@ -347,8 +389,8 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	}
 
 	for _, w := range t.works {
-		if w.State == claimed {
-			w.State = Processed
+		if w.result.State == claimed {
+			w.result.State = Processed
 		}
 	}
 
@@ -358,7 +400,7 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 // check returns an error if a function has left the transaction in a state in which it must not be used by others, or
 // committed.
 func (t *transaction) check(ctx context.Context, w *Work, thorough bool) error {
-	if err := w.Tx.obstacle(); err != nil {
+	if err := w.result.Tx.obstacle(); err != nil {
 		return err
 	}
 
@@ -390,12 +432,12 @@ func (t *transaction) end(ctx context.Context, err error) error {
 	}
 
 	for _, w := range t.works {
-		if w.State == claimed {
-			w.State = unclaimed
+		if w.result.State == claimed {
+			w.result.State = unclaimed
 		}
 
-		if w.Tx != nil {
-			t.steps.add(w.Tx.steps)
+		if w.result.Tx != nil {
+			t.steps.add(w.result.Tx.steps)
 		}
 
 		if w.Lease != nil && !t.tx.Batch {
@@ -442,7 +484,7 @@ func (t *transaction) unclaim() error {
 	t.mu.Lock()
 
 	for _, w := range t.works {
-		if w.State == claimed && !w.wrote {
+		if w.result.State == claimed && !w.wrote {
 			keys = append(keys, w.Key)
 		}
 	}

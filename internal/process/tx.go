@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Tx is a transaction as the function of one event has it. The function's context leads to it.
+// Tx is one handler's view of a possibly shared transaction. The handler's context leads to it.
 type Tx struct {
 	Work *Work
 
@@ -36,8 +36,8 @@ func NewContext(ctx context.Context, t *Tx) context.Context {
 	return context.WithValue(ctx, contextKey{}, t)
 }
 
-// Around returns the transaction whose context this is, or is derived from, even if it has ended, or nil.
-func Around(ctx context.Context) *Tx {
+// InheritedTx returns the transaction whose context this is, or is derived from, even if it has ended, or nil.
+func InheritedTx(ctx context.Context) *Tx {
 	t, _ := ctx.Value(contextKey{}).(*Tx)
 
 	return t
@@ -46,7 +46,7 @@ func Around(ctx context.Context) *Tx {
 // FromContext returns the transaction that a handler's context belongs to, or nil. In-memory Pub/Subs may pass the context of a
 // published message on to its subscriber.
 func FromContext(ctx context.Context) *Tx {
-	t := Around(ctx)
+	t := InheritedTx(ctx)
 	if t == nil || t.topic != message.SubscribeTopicFromCtx(ctx) || t.handler != message.HandlerNameFromCtx(ctx) {
 		return nil
 	}
@@ -54,9 +54,9 @@ func FromContext(ctx context.Context) *Tx {
 	return t
 }
 
-// Enclosing returns the open transaction of the same inbox, this one or one around it, or nil. There is one if the
-// middleware is used inside itself.
-func (t *Tx) Enclosing(db *store.DB) *Tx {
+// FindOpenTx returns the open transaction of an inbox among t and its parents, or nil. Such a transaction exists if the
+// middleware is nested in itself.
+func FindOpenTx(t *Tx, db *store.DB) *Tx {
 	for ; t != nil; t = t.Work.Parent {
 		if t.Open() && t.transaction.p.DB.Same(db) {
 			return t
@@ -66,12 +66,8 @@ func (t *Tx) Enclosing(db *store.DB) *Tx {
 	return nil
 }
 
-// Open reports whether the function is still running. It returns false for nil.
+// Open reports whether the function is still running.
 func (t *Tx) Open() bool {
-	if t == nil {
-		return false
-	}
-
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

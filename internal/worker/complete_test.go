@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -26,10 +26,10 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 		t.Errorf("the pause after a minute is %s", pause)
 	}
 
-	place := (*line.Place)(nil).Behind()
+	ticket := ordering.Unordered.Next()
 	behind := message.NewMessage("e2", nil)
-	d := s.newDelivery(place.NewContext(t.Context(), behind, nil), store.Event{}, behind.Copy())
-	place.Refuse()
+	d := s.newDelivery(ticket.NewContext(t.Context(), behind, nil), store.Event{}, behind.Copy())
+	ticket.NackAfterPredecessor()
 	s.conclude(d, true) // the router acks the copy
 
 	if pause := s.backoff(refused); pause < 7*time.Second {

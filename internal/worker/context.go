@@ -11,8 +11,8 @@ import (
 
 type contextKey struct{}
 
-// Around returns the delivery whose context this is, or is derived from, or nil.
-func Around(ctx context.Context) *Delivery {
+// InheritedDelivery returns the delivery whose context this is, or is derived from, or nil.
+func InheritedDelivery(ctx context.Context) *Delivery {
 	d, _ := ctx.Value(contextKey{}).(*Delivery)
 
 	return d
@@ -20,7 +20,7 @@ func Around(ctx context.Context) *Delivery {
 
 // FromContext returns the delivery that a handler's context belongs to, or nil.
 func FromContext(ctx context.Context) *Delivery {
-	d := Around(ctx)
+	d := InheritedDelivery(ctx)
 	if d != nil && d.isForeign(ctx) {
 		return nil
 	}
@@ -44,7 +44,7 @@ func WithoutDelivery(ctx context.Context) context.Context {
 // HasMessage reports whether this is the delivery of a message, and of this inbox. The message may be a copy made by a
 // middleware outside.
 func (d *Delivery) HasMessage(msg *message.Message, db *store.DB) bool {
-	return d != nil && d.sub.host.DB.Same(db) && (msg == d.msg || !d.isForeign(msg.Context()) && d.isCopy(msg))
+	return d.sub.host.DB.Same(db) && (msg == d.msg || !d.isForeign(msg.Context()) && d.isCopy(msg))
 }
 
 // isCopy reports whether msg is a copy of the message and not a part of it: a middleware may turn one message into
@@ -62,4 +62,4 @@ func (d *Delivery) isCopy(msg *message.Message) bool {
 }
 
 // HasEvent reports whether the delivery is for this event, even if the message has been replaced.
-func (d *Delivery) HasEvent(key identity.Key) bool { return d != nil && d.event.Key == key }
+func (d *Delivery) HasEvent(key identity.Key) bool { return d.event.Key == key }

@@ -9,13 +9,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Delivery is a message that this process has dispatched: a stored one that it has leased or, with WithStoreOnFailure, one
-// that came straight from the broker. The context of its handler leads to it. The methods for the middleware do nothing
-// if it is nil, which stands for a message of another subscriber.
+// that came straight from the broker. The context of its handler leads to it.
 type Delivery struct {
 	sub    *subscription
 	event  store.Event
@@ -61,10 +61,6 @@ func (d *Delivery) AddOnceName(name string) bool {
 }
 
 func (d *Delivery) setVerdict(err error, v verdict) {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -142,10 +138,6 @@ func (d *Delivery) DB() *store.DB { return d.sub.host.DB }
 
 // Lease returns the lease for a transaction, or nil if the message is not stored.
 func (d *Delivery) Lease() process.Lease {
-	if d == nil {
-		return nil
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -181,10 +173,6 @@ func (d *Delivery) SetTransaction(t *process.Tx) {
 
 // TxRecorded is called when the middleware or InTx has said how its transaction has ended.
 func (d *Delivery) TxRecorded() {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -215,10 +203,6 @@ func (d *Delivery) IsDeleted() bool {
 
 // IsProcessed reports whether the event was processed before it was dispatched, so that only its outputs remain to be published.
 func (d *Delivery) IsProcessed() bool {
-	if d == nil {
-		return false
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -226,38 +210,33 @@ func (d *Delivery) IsProcessed() bool {
 }
 
 // InTx runs fn in a transaction that also completes the message.
-func (d *Delivery) InTx(ctx context.Context, fn func(t *process.Tx) error) (err error) {
+func (d *Delivery) InTx(ctx context.Context, fn func(t *process.Tx) error) error {
 	d.unskip()
-	defer d.TxRecorded()
 	defer d.SetTransaction(nil) // without a lease, nobody else does
 
 	w := &process.Work{
-		Event: d.event, Message: d.msg, Context: ctx, Parent: process.Around(ctx), Lease: d.Lease(), InTx: true,
-		Run: func(_ context.Context, t *process.Tx) (bool, error) {
-			d.SetTransaction(t) // also without a lease, so that calls inside of this one find the transaction
-			err = fn(t)
+		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true,
+		Run: func(_ context.Context, t *process.Tx) ([]*message.Message, error) {
+			d.SetTransaction(t) // also without a lease, so that nested calls find the transaction
 
-			return false, err
+			return nil, fn(t)
 		},
 	}
 
-	if failed := d.sub.host.Processor.Process(w, d.sub.batches); failed != nil {
-		d.NoteError(failed)
-		d.sub.host.ReportIfLost(d.msg, d.event.Event, failed)
+	return d.sub.host.Process(w, d, d.sub.batches).Err
+}
 
-		return failed
+// RecordResult records how a transaction of the middleware or of InTx has ended.
+func (d *Delivery) RecordResult(w *process.Work, r process.Result) {
+	switch {
+	case r.State == process.Refused:
+	case r.State != process.Failed:
+		d.SetState(r.State, len(r.Outputs) > 0)
+	case w.InTx: // the handler may still recover
+		d.NoteError(r.Err)
+	default:
+		d.Fail(r.Err, true)
 	}
-
-	d.SetState(w.State, false)
-
-	switch w.State {
-	case process.Processed:
-		d.sub.host.AfterCommit(w.Tx)
-	case process.Skipped:
-		return err
-	}
-
-	return nil
 }
 
 // unskip is called before InTx runs, perhaps again after ErrSkip.
@@ -272,10 +251,6 @@ func (d *Delivery) unskip() {
 
 // SetState records how a transaction has ended, and whether the router publishes outputs now.
 func (d *Delivery) SetState(state process.State, publishes bool) {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -292,10 +267,6 @@ func (d *Delivery) SetState(state process.State, publishes bool) {
 
 // Transaction returns the running transaction, or nil.
 func (d *Delivery) Transaction() *process.Tx {
-	if d == nil {
-		return nil
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -322,6 +293,7 @@ func (d *Delivery) awaitTransaction() bool {
 }
 
 // SetHandlerContext records the context with which a middleware calls the handler, for the steps that are reported later.
+// Released versions of otelinbox call it on nil for messages of other subscribers.
 func (d *Delivery) SetHandlerContext(ctx context.Context) {
 	if d == nil {
 		return
@@ -336,10 +308,6 @@ func (d *Delivery) SetHandlerContext(ctx context.Context) {
 // Begin is called before each call of the handler, by the middleware, which times it, and by RecordErrors. What an earlier call has
 // returned and decided no longer counts.
 func (d *Delivery) Begin(timed bool) {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
@@ -353,7 +321,7 @@ func (d *Delivery) Begin(timed bool) {
 // Fail records an error that the handler has returned, and whether the hook Failed was called with it. Without an error it changes
 // nothing: a middleware between RecordErrors and the inbox may have swallowed the one that the inbox saw.
 func (d *Delivery) Fail(err error, reported bool) {
-	if d == nil || err == nil {
+	if err == nil {
 		return
 	}
 
@@ -365,10 +333,6 @@ func (d *Delivery) Fail(err error, reported bool) {
 
 // NoteError records an error, to be stored with the message.
 func (d *Delivery) NoteError(err error) {
-	if d == nil {
-		return
-	}
-
 	d.mu.Lock()
 	defer d.mu.Unlock()
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -85,7 +85,7 @@ func (s *subscription) conclude(d *Delivery, acked bool) completion {
 	c := d.settle(acked)
 	d.cancel(errCompleted)
 
-	if c.Outcome == store.Done && !c.Forgets && !line.Around(d.ctx).Refused() {
+	if c.Outcome == store.Done && !c.Forgets && !ordering.FromContext(d.ctx).WasRefused() {
 		s.postponing.success()
 	}
 

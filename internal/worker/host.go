@@ -24,11 +24,8 @@ type Host struct {
 	Identify func(msg *message.Message, consumer string) (identity.Event, error)
 	// TooOld returns why an event is refused unless it is on record, or nil.
 	TooOld func(ev identity.Event) error
-	// AfterCommit is called when a transaction of InTx is committed. It calls the AfterCommit functions.
-	AfterCommit func(t *process.Tx)
-	// ReportIfLost is called when a handler has failed with err. If it had acked the message, the event is lost, and that
-	// is reported.
-	ReportIfLost func(msg *message.Message, ev identity.Event, err error)
+	// Process processes the event of a delivery, and reports the result, as it does for the middleware.
+	Process func(w *process.Work, d *Delivery, batches *process.Batches) process.Result
 
 	Hooks Hooks
 }

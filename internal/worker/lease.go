@@ -29,7 +29,7 @@ func (l *leases) track(d *Delivery) {
 	}
 }
 
-// forget ends that.
+// forget stops renewing the delivery's lease.
 func (l *leases) forget(d *Delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,0 +1,53 @@
+// Package call runs the user's functions, and tells a return, a panic and [runtime.Goexit] apart.
+package call
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Ending is the way in which a function has ended.
+type Ending uint8
+
+// The endings of a function.
+const (
+	Returned Ending = iota
+	Panicked
+	Exited // by runtime.Goexit, which t.FailNow calls
+)
+
+// ErrExited describes a function that called [runtime.Goexit].
+var ErrExited = errors.New("handler ended its goroutine")
+
+// Observe calls fn, and then ended, however fn ends. ended gets fn's error, or an error that describes the panic or the
+// exit. A panic continues afterwards on the same stack, so its trace still begins in fn.
+func Observe(fn func() error, ended func(how Ending, err error)) (err error) {
+	returned := false
+
+	defer func() {
+		if returned {
+			ended(Returned, err)
+		} else if value := recover(); value != nil {
+			ended(Panicked, fmt.Errorf("handler panicked: %v", value))
+			panic(value)
+		} else {
+			ended(Exited, ErrExited)
+		}
+	}()
+
+	err = fn()
+	returned = true
+
+	return err
+}
+
+// Recover calls fn, and returns a panic as an error. It is for the inbox's own goroutines, which no router protects.
+func Recover(fn func() error) (err error) {
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("panic: %v", value)
+		}
+	}()
+
+	return fn()
+}

@@ -1,0 +1,131 @@
+// Package ordering lets several messages of one ordering key be in flight together while their effects happen in order.
+// A subscriber of brokers/ gives each message a [Ticket], and dispatches the next message as soon as the inbox has this
+// message ([Ticket.DispatchNext]). The inbox then follows the outcome of the predecessor:
+//
+//	the predecessor    this message
+//	is in the inbox    waits, or is handled after it in the same transaction
+//	has succeeded      is handled
+//	has failed         is nacked without being handled
+//
+// After a nack, the subscriber dispatches no more messages of that key until all dispatched messages are acked or nacked.
+// It then starts again with the first remaining message. Unhandled messages return without a pause, and without the
+// broker knowing.
+//
+// A message only waits for predecessors that are already in the inbox. So they cannot need a resource that it holds, such
+// as a slot in an outer middleware that limits concurrency.
+package ordering
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Ticket is the position of a dispatched message among the messages of its ordering key.
+type Ticket struct {
+	predecessor, own *Outcome
+
+	msg          *message.Message
+	dispatchNext func()
+	refused      atomic.Bool
+}
+
+// Outcome records whether a message has succeeded or failed.
+type Outcome struct {
+	once   sync.Once
+	done   chan struct{}
+	failed bool // valid once done is closed
+}
+
+func newOutcome() *Outcome { return &Outcome{done: make(chan struct{})} }
+
+func (o *Outcome) record(failed bool) {
+	o.once.Do(func() {
+		o.failed = failed
+		close(o.done)
+	})
+}
+
+// Unordered is the ticket of every message without an ordering key. It never waits, and nothing waits for it.
+var Unordered = func() *Ticket {
+	succeeded := newOutcome()
+	succeeded.record(false)
+
+	return &Ticket{predecessor: succeeded, own: succeeded, dispatchNext: func() {}}
+}()
+
+// Next returns the ticket for the following message. Unordered.Next() is the first ticket of a key.
+func (t *Ticket) Next() *Ticket { return &Ticket{predecessor: t.own, own: newOutcome()} }
+
+type contextKey struct{}
+
+// NewContext assigns the ticket to a message, and returns the message's context. dispatchNext is called when the
+// following message may be dispatched.
+func (t *Ticket) NewContext(ctx context.Context, msg *message.Message, dispatchNext func()) context.Context {
+	t.msg, t.dispatchNext = msg, dispatchNext
+
+	return context.WithValue(ctx, contextKey{}, t)
+}
+
+// FromContext returns the ticket in a message's context, or [Unordered].
+func FromContext(ctx context.Context) *Ticket {
+	if t, ok := ctx.Value(contextKey{}).(*Ticket); ok {
+		return t
+	}
+
+	return Unordered
+}
+
+// BelongsTo reports whether the ticket was assigned to msg itself, and not to a message from which a middleware made msg.
+func (t *Ticket) BelongsTo(msg *message.Message) bool { return t.msg == msg }
+
+// DispatchNext lets the subscriber dispatch the following message. The caller must call RecordOutcome later.
+func (t *Ticket) DispatchNext() { t.dispatchNext() }
+
+// Outcome returns the outcome of this message.
+func (t *Ticket) Outcome() *Outcome { return t.own }
+
+// Predecessor returns the outcome of the previous message.
+func (t *Ticket) Predecessor() *Outcome { return t.predecessor }
+
+// PredecessorDone is closed once the previous message has succeeded or failed.
+func (t *Ticket) PredecessorDone() <-chan struct{} { return t.predecessor.done }
+
+// MustWait reports whether the previous message is unfinished.
+func (t *Ticket) MustWait() bool {
+	select {
+	case <-t.predecessor.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// PredecessorFailed reports whether an earlier message has failed.
+func (t *Ticket) PredecessorFailed() bool { return !t.MustWait() && t.predecessor.failed }
+
+// AwaitTurn waits for the previous message. If that has failed, AwaitTurn nacks this message and returns false.
+func (t *Ticket) AwaitTurn() bool {
+	if <-t.predecessor.done; t.predecessor.failed {
+		t.NackAfterPredecessor()
+	}
+
+	return !t.predecessor.failed
+}
+
+// RecordOutcome records whether the message has failed. Record a success only after the predecessor is done. Only the first
+// call counts: Retry may call a handler again, but the following messages have been nacked by then.
+func (t *Ticket) RecordOutcome(err error) { t.own.record(err != nil || t.PredecessorFailed()) }
+
+// NackAfterPredecessor nacks a message because an earlier message has failed. The caller returns no error to outer
+// middlewares: nothing is wrong with this message, and Retry would repeat it, or a PoisonQueue take it.
+func (t *Ticket) NackAfterPredecessor() {
+	t.own.record(true)
+	t.refused.Store(true)
+	t.msg.Nack()
+}
+
+// WasRefused reports whether NackAfterPredecessor has nacked the message.
+func (t *Ticket) WasRefused() bool { return t.refused.Load() }

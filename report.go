@@ -1,0 +1,72 @@
+package inbox
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// processAndReport processes an event for the middleware or for InTx, and reports the result, also after a panic or
+// Goexit. d is nil unless the message is from a subscriber of this inbox.
+func (ib *Inbox) processAndReport(w *process.Work, d *worker.Delivery, batches *process.Batches) (result process.Result) {
+	if d != nil {
+		defer d.TxRecorded()
+	}
+
+	_ = call.Observe(func() error {
+		result = ib.processor.Process(w, batches)
+		ib.reportResult(w, d, result) // observed too, because a hook may end the goroutine
+
+		return nil
+	}, func(how call.Ending, err error) {
+		if how != call.Returned && result.IsZero() {
+			ib.reportResult(w, d, process.Result{State: process.Failed, Err: err})
+		}
+
+		nackIfExited(how, w.Message)
+	})
+
+	return result
+}
+
+// reportResult tells the subscriber, the hooks and the next message of the ordering key what has become of an event.
+func (ib *Inbox) reportResult(w *process.Work, d *worker.Delivery, result process.Result) {
+	switch result.State {
+	case process.Refused:
+		w.Ticket.NackAfterPredecessor()
+	case process.Failed:
+		w.Ticket.RecordOutcome(result.Err)
+	default: // hooks and AfterCommit functions are in order, too
+		<-w.Ticket.PredecessorDone()
+		defer w.Ticket.RecordOutcome(nil)
+	}
+
+	if d != nil {
+		d.RecordResult(w, result)
+	}
+
+	switch ev := Event(w.Event.Event); result.State {
+	case process.Processed:
+		ib.afterCommit(result.Tx)
+	case process.Duplicate, process.Stored:
+		if w.Lease == nil { // otherwise the subscriber has dispatched it again, and not a broker
+			ib.reportDuplicate(w.Context, ev)
+		}
+	case process.Failed:
+		if !w.InTx { // after InTx the handler may still recover, so the subscriber reports its nack
+			ib.callErrorHook(w.Context, ib.hooks.Failed, ev, result.Err)
+		}
+
+		ib.reportIfLost(w.Message, w.Event.Event, result.Err)
+	}
+}
+
+// nackIfExited nacks a message whose goroutine has exited. The router does not notice that, and the broker would wait for
+// an answer for ever.
+func nackIfExited(how call.Ending, msg *message.Message) {
+	if how == call.Exited {
+		msg.Nack()
+	}
+}
