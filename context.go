@@ -198,9 +198,9 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 	msg.Metadata = maps.Clone(metadata)
 
 	return func() {
+		tx.Revoke()
 		cancel()
 
-		tx.Revoke()
 		msg.SetContext(original)
 		msg.UUID, msg.Metadata, msg.Payload = uuid, metadata, payload
 	}

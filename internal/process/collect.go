@@ -79,7 +79,7 @@ func (t *transaction) callBatchFunc(ctx context.Context, c *collection) error {
 		t.setWrote(tx.Work, true)
 		tx.setOpen(true)
 
-		defer tx.setOpen(false)
+		defer tx.Revoke()
 	}
 
 	run := func() error {

@@ -265,6 +265,22 @@ func (d *Delivery) SetState(state process.State, publishes bool) {
 	}
 }
 
+// UnderMiddleware reports whether the inbox's middleware has seen the delivery.
+func (d *Delivery) UnderMiddleware() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.timed
+}
+
+// IsOver reports whether the handler has nothing left to write: the event is complete, or this attempt has ended.
+func (d *Delivery) IsOver() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.stage != handling && d.stage != skipped
+}
+
 // Transaction returns the running transaction, or nil.
 func (d *Delivery) Transaction() *process.Tx {
 	d.mu.Lock()
