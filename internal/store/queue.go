@@ -248,7 +248,12 @@ type Leased struct {
 	Data        []byte // see wire.DecodeStored
 	Processed   bool   // only its outputs remain to be published
 	Outputs     bool
+	LastError   string // see LeaseExpired
 }
+
+// LeaseExpired is put before a message's last error by each Fetch that takes over an expired lease, unless the lease expired
+// during an outage. So the last error tells how many attempts in a row have ended without an outcome.
+const LeaseExpired = "lease expired; "
 
 // Outcome is what happens to a leased message at the end of its lease.
 type Outcome string

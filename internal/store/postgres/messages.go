@@ -96,9 +96,11 @@ const (
 		)
 		UPDATE {payloads} AS p SET owner = $2, lease = $3,
 			attempts = p.attempts + CASE WHEN p.owner IS NULL OR p.due_at > now() - $8::bigint * interval '1 ms' THEN 1 ELSE 0 END,
+			last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > now() - $8::bigint * interval '1 ms'
+				THEN '` + store.LeaseExpired + `' || left(COALESCE(p.last_error, ''), 1000) ELSE p.last_error END,
 			due_at = clock_timestamp() + $4::bigint * interval '1 ms'
 		WHERE p.key = ANY(ARRAY(SELECT key FROM due))
-		RETURNING p.key, {bound}, p.attempts, COALESCE(p.ordering_key, 0), p.message,
+		RETURNING p.key, {bound}, p.attempts, COALESCE(p.ordering_key, 0), p.message, COALESCE(p.last_error, ''),
 			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false),
 			(SELECT (extract(epoch FROM due_at) * 1000000)::bigint FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			(SELECT seq FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
@@ -112,7 +114,7 @@ const (
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (f store.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.Outputs, &f.Last.Due, &f.Last.Seq, &f.Now)
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due, &f.Last.Seq, &f.Now)
 		f.Messages = append(f.Messages, m)
 
 		return err
@@ -277,9 +279,10 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	}, makeDue, orderingKeyList(keys, bounds)...)
 }
 
-// MakeNotDue makes messages wait again that are due and not leased.
+// MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} AS w SET due_at = NULL WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
+	_, err := tx.Exec(ctx, `UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
+		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
 		AND w.seq = ANY(ARRAY(SELECT `+active("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`, orderingKeyList(keys, bounds)...)
 
 	return err

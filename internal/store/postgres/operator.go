@@ -20,8 +20,9 @@ func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Ke
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH requeued AS (
 			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
-				due_at = CASE WHEN ordering_key IS NULL OR dead_at IS NULL THEN now() END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
-			WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > now()) RETURNING key
+				due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN now() END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+			WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > now()
+				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > now()) RETURNING key
 		)
 		SELECT {keys} FROM requeued`, keyList(keys))
 }
@@ -137,11 +138,14 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highe
 		`SELECT key FROM {ledger} WHERE event_id = $1 AND key BETWEEN $2 AND $3`, id, lowest.String(), highest.String())
 }
 
+// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
+
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
 	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > now() THEN 'leased'
-				WHEN p.attempts > 0 OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+				WHEN `+attempted+` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 				WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END,
 			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
 			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
@@ -173,8 +177,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limi
 
 // stats finds the queues with an index, one after another, and counts four kinds of messages in each. Every count is
 // limited to the queue's share of the overall limit; joins, or counts without a limit, would read all messages. For
-// each kind it also looks up the message that was stored first, to get the consumer's name and the age. Those that were sent
-// with a delay, and are not due yet, have no age.
+// each kind it also looks up the message that was stored first, to get the consumer's name and the age. A delayed message
+// ages from the end of its delay.
 var stats = `WITH RECURSIVE queues (queue) AS (
 		SELECT '00000000-0000-0000-0000-000000000000'::uuid
 		UNION ALL
@@ -194,21 +198,23 @@ var stats = `WITH RECURSIVE queues (queue) AS (
 
 // statsByConsumer has the keys in an argument of their own, without which it would lock all partitions.
 const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint, sum(c.waiting)::bigint, sum(c.dead)::bigint,
-		COALESCE(max((extract(epoch FROM now() - l.received_at) * 1000)::bigint) FILTER (WHERE c.dead = 0 AND NOT c.delayed), 0), bool_or(c.cut)
+		GREATEST(max((extract(epoch FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
+			FILTER (WHERE c.dead = 0), 0), bool_or(c.cut)
 	FROM json_to_recordset($1::text::json)
-		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean, cut boolean)
+		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean, delay_end timestamptz, cut boolean)
 	JOIN {ledger} AS l ON l.key = c.key WHERE l.key = ANY($2::uuid[]) GROUP BY l.consumer ORDER BY l.consumer`
 
 func countOf(kind string) string {
-	const delayed = `COALESCE(p.not_before > now(), false)`
+	const delayed = `(p.not_before IS NOT NULL)`
 
 	return `SELECT c.*, (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` AND p.seq = c.first LIMIT 1) AS key
 		FROM queues AS q CROSS JOIN share AS s CROSS JOIN LATERAL (
-			SELECT count(*) > s.rows AS cut, COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first, bool_and(` + delayed + `) AS delayed, count(*) FILTER (WHERE p.dead_at IS NOT NULL) AS dead,
+			SELECT count(*) > s.rows AS cut, COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first, bool_and(` + delayed + `) AS delayed,
+				min(p.not_before) AS delay_end, count(*) FILTER (WHERE p.dead_at IS NOT NULL) AS dead,
 				count(*) FILTER (WHERE p.dead_at IS NULL AND p.owner IS NOT NULL AND p.due_at > now()) AS leased,
-				count(*) FILTER (WHERE p.dead_at IS NULL AND p.attempts > 0 AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE)
+				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE)
 					AS waiting,
-				count(*) FILTER (WHERE p.dead_at IS NULL AND p.attempts = 0) AS received
+				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` IS NOT TRUE) AS received
 			FROM (SELECT p.* FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` LIMIT s.rows + 1) AS p) AS c
 		WHERE q.queue IS NOT NULL AND c.first IS NOT NULL`
 }

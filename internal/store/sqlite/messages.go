@@ -65,9 +65,11 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
 const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
-		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6)
+		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
+		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
+			THEN '` + store.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
 	WHERE p.seq IN (SELECT seq FROM {payloads} WHERE queue = ?1 AND due_at <= {now} ORDER BY due_at, seq LIMIT ?5)
-	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message,
+	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message, COALESCE(last_error, ''),
 		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
@@ -75,7 +77,7 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, _ store.Cursor, limit int) (f store.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.Processed, &m.Outputs)
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs)
 		f.Messages = append(f.Messages, m)
 
 		return err
@@ -178,9 +180,10 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	return nil, err
 }
 
-// MakeNotDue makes messages wait again that are due and not leased.
+// MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET due_at = NULL WHERE due_at IS NOT NULL AND owner IS NULL
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
+		WHERE due_at IS NOT NULL AND owner IS NULL
 		AND ordering_key IN (SELECT CAST({0} AS INTEGER) FROM json_each(?1) AS r)`, orderingKeyList(keys))
 
 	return err

@@ -18,8 +18,9 @@ func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Ke
 // Requeue makes messages due that are dead or wait for their next attempt.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
-			due_at = CASE WHEN ordering_key IS NULL OR dead_at IS NULL THEN {now} END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
-		WHERE key {in_list} AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > {now}) RETURNING key`, keyList(keys))
+			due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN {now} END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+		WHERE key {in_list} AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > {now}
+				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > {now}) RETURNING key`, keyList(keys))
 }
 
 // Discard deletes the messages of dead letters.
@@ -111,8 +112,11 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highe
 
 // entryState is that of an event l with message p.
 const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
-	WHEN p.attempts > 0 OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
+
+// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
@@ -164,14 +168,14 @@ func keyAt(t store.Time) []byte {
 	return key[:]
 }
 
-// Stats reads all unfinished messages. Those that were sent with a delay, and are not due yet, have no age.
+// Stats reads all unfinished messages. A delayed message ages from the end of its delay.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []store.ConsumerStats, err error) {
 	return store.Rows(ctx, tx, store.ScanConsumer, `SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
 			count(*) FILTER (WHERE state = 'waiting'), count(*) FILTER (WHERE state = 'dead'),
-			COALESCE(max({now} - received) FILTER (WHERE state <> 'dead' AND NOT delayed), 0), false
-		FROM (SELECT l.consumer, {ms:received_at} AS received, `+entryState+` AS state, COALESCE(p.not_before > {now}, false) AS delayed
+			COALESCE(max({now} - since) FILTER (WHERE state <> 'dead' AND since <= {now}), 0), false
+		FROM (SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}) AS since, `+entryState+` AS state
 			FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.processed_at IS NULL
-			UNION ALL SELECT l.consumer, {ms:received_at}, `+entryState+`, false
+			UNION ALL SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}), `+entryState+`
 			FROM {payloads} AS p JOIN {ledger} AS l ON p.key = l.key WHERE l.processed_at IS NOT NULL)
 		GROUP BY consumer ORDER BY consumer`)
 }
