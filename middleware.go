@@ -87,7 +87,7 @@ func (ib *Inbox) identifyWork(msg *message.Message, nesting nesting) (w *process
 	switch {
 	case inherited == nil || !inherited.HasEvent(w.Key):
 	case inherited.DB().Same(ib.db): // also if an outer middleware has replaced the message
-		d, w.Lease = inherited, inherited.Lease()
+		d, w.Lease, w.HasSubscriber = inherited, inherited.Lease(), true
 	default:
 		w.OtherInboxLease = inherited.Lease()
 	}

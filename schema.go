@@ -31,10 +31,15 @@ func Schema(dialect Dialect, opts ...Option) (string, error) {
 // and the role may write to them, which fails on a standby or a read-only database. Otherwise it returns
 // [ErrNotMigrated] or the database's error.
 //
-// It is meant for readiness probes, and costs one short transaction that writes nothing. It waits for a free connection
+// It is meant for readiness probes, and costs two short transactions that leave no rows. It waits for a free connection
 // of the pool; limit that with ctx.
 func (ib *Inbox) Ready(ctx context.Context) error {
-	if err := ib.db.Schema.Ready(ctx); err != nil {
+	err := ib.db.Schema.Ready(ctx)
+	if err == nil {
+		err = ib.db.Outages.CheckWritable(ctx)
+	}
+
+	if err != nil {
 		return fmt.Errorf("inbox: %s is not ready: %w", ib.tables.Ledger, err)
 	}
 

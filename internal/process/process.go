@@ -41,6 +41,7 @@ type Work struct {
 	Context        context.Context // has the values for Run; its end stops the waiting for a transaction, but not the transaction
 	Parent         *Tx             // the transaction of a handler around this one, or nil
 	Lease          Lease           // of a stored message, or nil
+	HasSubscriber  bool            // a subscriber of the inbox stores the message if it fails
 	MayHaveOutputs bool            // the outputs of a duplicate are read
 	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
 	// OtherInboxLease is the lease of an inbox with another connection pool, which may have stored this very message in the same
@@ -412,8 +413,7 @@ func (t *transaction) check(ctx context.Context, w *Work, thorough bool) error {
 	return err
 }
 
-// end ends the transaction, if that has not happened, and returns err as a [store.Failure] if a function of the user may
-// have caused it.
+// end ends the transaction, if that has not happened, and returns err as a [store.Failure].
 func (t *transaction) end(ctx context.Context, err error) error {
 	if t.stopTimeout != nil {
 		t.stopTimeout()
@@ -461,16 +461,16 @@ func (t *transaction) stop(err error) {
 }
 
 func (t *transaction) failure(ctx context.Context, err error, lost bool) error {
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case t.ranFunction || ctx.Err() != nil:
-		return &store.Failure{Err: err, Lost: lost}
-	case lost:
-		return fmt.Errorf("%w: %w", store.ErrLostConnection, err)
-	default:
-		return err
 	}
+
+	f := &store.Failure{Err: err, Broken: lost, NoDeadLetters: !t.works[0].HasSubscriber}
+	if t.ranFunction || ctx.Err() != nil {
+		f.Origin = store.FromHandler
+	}
+
+	return f
 }
 
 // unclaimTimeout limits unclaiming, which no other deadline applies to.

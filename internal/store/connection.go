@@ -75,7 +75,7 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 	case tx.SQL != nil:
 		_ = tx.SQL.Rollback()
 
-		if !db.Outages.isAway(err) && ctx.Err() == nil {
+		if meaning == Other && !isBroken(conn) && ctx.Err() == nil {
 			err = fmt.Errorf("the server does not know the dialect %s: %w", db.Engine.Name(), err)
 		}
 	}
@@ -137,7 +137,7 @@ func (tx *Tx) End(err error) (lost bool) {
 		// Some drivers close the connection at the end of a statement's context, which is no loss.
 		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && isBroken(tx.Conn)
 
-		if tx.Altered.Load() || err != nil && (errors.Is(err, errReadOnly) || tx.db.Engine.ClassifyError(err) == Outage) { // after a failover, a new connection may reach the new server
+		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage { // after a failover, a new connection may reach the new server
 			tx.db.discard(tx.Conn)
 		} else {
 			_ = tx.Conn.Close()
@@ -226,3 +226,13 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 		}
 	}
 }
+
+// errPoolClosed is the error of a closed [sql.DB], which database/sql does not export.
+var errPoolClosed = func() error {
+	db := sql.OpenDB(noConnector{})
+	_ = db.Close()
+
+	return db.PingContext(context.Background())
+}()
+
+type noConnector struct{ driver.Connector }

@@ -60,7 +60,7 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	db.Queue = &Queue{LeaseStatements: e, db: db}
 	db.Operator = &Operator{OperatorStatements: e, db: db}
 	db.Schema = &Schema{Migrator: e, db: db}
-	db.Outages = newOutage(db, s.Logger, t.Ledger)
+	db.Outages = newOutages(db)
 
 	return db
 }
@@ -118,7 +118,7 @@ func (db *DB) inTx(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
 func (tx *Tx) do(fn func(tx *Tx) error) (err error) {
 	defer func() {
 		if lost := tx.End(err); lost {
-			err = fmt.Errorf("%w: %w", ErrLostConnection, err)
+			err = &Failure{Err: err, Broken: true}
 		}
 	}()
 
@@ -134,20 +134,25 @@ var errForbidden = errors.New("the inbox's role lacks a privilege, see docs/secu
 
 var errRerouted = errors.New("the event's partition was made meanwhile")
 
-// explain turns the many ways in which a missing table shows into ErrNotMigrated.
+var errUnprepared = errors.New("a proxy such as PgBouncer before 1.21 does not keep prepared statements: " +
+	"use inbox.WithoutPreparedStatements and, with pgx, default_query_exec_mode=exec")
+
+// explanations name the cause of a failed statement of the inbox.
+var explanations = map[Meaning]error{Missing: ErrNotMigrated, Forbidden: errForbidden, Rerouted: errRerouted, Unprepared: errUnprepared}
+
+// explain marks the error of one of the inbox's statements, and adds its cause if that is known.
 func (db *DB) explain(err error) error {
 	if err == nil {
 		return nil
 	}
 
-	switch db.Engine.ClassifyError(err) {
-	case Missing:
-		return fmt.Errorf("%w: %w", ErrNotMigrated, err)
-	case Forbidden:
-		return fmt.Errorf("%w: %w", errForbidden, err)
-	case Rerouted:
-		return fmt.Errorf("%w: %w", errRerouted, err)
-	default:
-		return err
+	if cause, ok := explanations[db.Engine.ClassifyError(err)]; ok {
+		err = fmt.Errorf("%w: %w", cause, err)
 	}
+
+	return statementError{err}
+}
+
+func (db *DB) logFields() watermill.LogFields {
+	return watermill.LogFields{"table": db.Tables.Ledger.String()}
 }

@@ -50,8 +50,6 @@ type Dialect interface {
 	SetUpTx(ctx context.Context, tx *Tx, limits *Limits) error
 	// Unlimit lifts the role's limits for how long a statement or a transaction may take, until the transaction ends.
 	Unlimit(ctx context.Context, tx *Tx) error
-	// CanWrite reports whether the database takes writes, as a standby does not. It takes no locks.
-	CanWrite(ctx context.Context, tx *Tx) (bool, error)
 }
 
 // Limits are those of the inbox's own transactions.
@@ -68,14 +66,16 @@ type Meaning uint8
 
 // The meanings of errors.
 const (
-	Other     Meaning = iota
-	Conflict          // a serialization failure, a deadlock or a busy database: the transaction may succeed when it is repeated
-	Locked            // the statement gave up waiting for a lock
-	Canceled          // the statement took too long
-	Outage            // the server failed for reasons that have nothing to do with the statement
-	Missing           // a table or a column does not exist
-	Forbidden         // the role lacks a privilege
-	Rerouted          // the row belongs to a partition that was made while the statement was waiting
+	Other      Meaning = iota
+	Conflict           // a serialization failure, a deadlock or a busy database: the transaction may succeed when it is repeated
+	Locked             // the statement gave up waiting for a lock
+	Canceled           // the statement took too long
+	Outage             // the server failed for reasons that have nothing to do with the statement
+	Missing            // a table or a column does not exist
+	Forbidden          // the role lacks a privilege
+	Rerouted           // the row belongs to a partition that was made while the statement was waiting
+	DiskFull           // the server has no space left
+	Unprepared         // the connection has other prepared statements than the driver believes
 )
 
 // IsStandard reports whether a level is one of the SQL standard, or the database's default.

@@ -42,7 +42,11 @@ type Tx struct {
 func (tx *Tx) Commit() error {
 	tx.MayCommit.Store(true)
 
-	return tx.SQL.Commit()
+	if err := tx.SQL.Commit(); err != nil {
+		return statementError{err}
+	}
+
+	return nil
 }
 
 // Exec runs a statement, and returns the number of rows affected.

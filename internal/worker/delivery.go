@@ -215,7 +215,7 @@ func (d *Delivery) InTx(ctx context.Context, fn func(t *process.Tx) error) error
 	defer d.SetTransaction(nil) // without a lease, nobody else does
 
 	w := &process.Work{
-		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true,
+		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true, HasSubscriber: true,
 		Run: func(_ context.Context, t *process.Tx) ([]*message.Message, error) {
 			d.SetTransaction(t) // also without a lease, so that nested calls find the transaction
 
@@ -358,6 +358,7 @@ func (d *Delivery) NoteError(err error) {
 // settle decides what happens to the message after its ack or nack.
 func (d *Delivery) settle(acked bool) completion {
 	ending := d.ctx.Err() != nil // its context had ended before
+	excused := !acked && !ending && d.isExcused()
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -378,7 +379,7 @@ func (d *Delivery) settle(acked bool) completion {
 		c.Outcome, c.Delay = store.Postponed, d.verdict.delay
 	case ending, d.stage == lost: // not the fault of the message
 		c.Outcome = store.Returned
-	case d.sub.host.DB.Outages.IsBlameless(d.err):
+	case excused:
 		c.Outcome = store.Postponed
 	case d.attempts() >= d.sub.settings.MaxAttempts:
 		c.Outcome = store.Dead
@@ -391,6 +392,15 @@ func (d *Delivery) settle(acked bool) completion {
 	}
 
 	return c
+}
+
+// isExcused reports whether the infrastructure has caused the handler's error. It may probe the database.
+func (d *Delivery) isExcused() bool {
+	d.mu.Lock()
+	err := d.err
+	d.mu.Unlock()
+
+	return d.sub.host.DB.Outages.Excuses(d.sub.life.messages, err)
 }
 
 func (d *Delivery) attempts() int {

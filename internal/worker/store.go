@@ -134,7 +134,7 @@ func (s *subscription) storeOrSplit(lease *store.Lease, arrivals []store.Arrival
 	switch {
 	case err == nil:
 		return nil, nil
-	case s.life.isEnding(), errors.Is(err, store.ErrNotMigrated), !busy && (half == 0 || s.host.DB.Outages.IsBlameless(err)):
+	case s.life.isEnding(), errors.Is(err, store.ErrNotMigrated), !busy && (half == 0 || store.IsExcused(err)):
 		return arrivals, err
 	case half == 0:
 		s.storeLater(*lease, arrivals)

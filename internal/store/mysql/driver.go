@@ -15,9 +15,10 @@ var meanings = map[store.Meaning][]uint64{
 	store.Locked:    {1205, 3572},             // only the statement was rolled back
 	store.Missing:   {1046, 1049, 1054, 1146}, // database, column or table
 	store.Forbidden: {1142, 1143},             // a table or a column
+	store.DiskFull:  {1021, 1026, 1030, 1114},
 	store.Outage: {
 		1290, 1792, 1836, // read-only, as after a failover
-		1021, 1026, 1030, 1037, 1041, 1114, // no disk space or memory
+		1037, 1041, // no memory
 		1040, 1203, 1226, 1461, // no connections or prepared statements
 		1047, 1053, 1927, 3168, 4031, // the server starts or ends, or has ended the connection
 	},

@@ -94,14 +94,6 @@ func briefly(ctx context.Context, tx *store.Tx, fn func() error) error {
 // Unlimit does nothing. Limits for statements are rare, and belong to the connection.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
 
-// CanWrite has the server refuse a statement that would write nothing. Variables do not tell: some users may write to a
-// server that is read-only.
-func (Engine) CanWrite(ctx context.Context, tx *store.Tx) (bool, error) {
-	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE false`)
-
-	return err == nil, err
-}
-
 // lock runs a statement that finds and locks rows, and then others with the keys that it has found.
 func lock(ctx context.Context, tx *store.Tx, find string, args []any, then ...string) (found store.Keys, err error) {
 	found, err = tx.Keys(ctx, find, args...)

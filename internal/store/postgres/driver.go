@@ -12,18 +12,21 @@ import (
 
 // SQLSTATE codes, https://www.postgresql.org/docs/current/errcodes-appendix.html.
 var meanings = map[string]store.Meaning{
-	"40001": store.Conflict,  // serialization_failure
-	"40P01": store.Conflict,  // deadlock_detected
-	"55P03": store.Locked,    // lock_not_available
-	"57014": store.Canceled,  // query_canceled
-	"23514": store.Rerouted,  // check_violation; the inbox's tables have no constraints except the bounds of partitions
-	"42501": store.Forbidden, // insufficient_privilege
-	"42P01": store.Missing,   // undefined_table
-	"42703": store.Missing,   // undefined_column
-	"3F000": store.Missing,   // invalid_schema_name
-	"08P01": store.Other,     // protocol_violation: the statement has another number of parameters, or PgBouncer has ended the connection
-	"53400": store.Other,     // configuration_limit_exceeded: the statement itself needs too much, such as temporary files
-	"25006": store.Outage,    // read_only_sql_transaction: the server is the primary no longer, or not yet
+	"40001": store.Conflict,   // serialization_failure
+	"40P01": store.Conflict,   // deadlock_detected
+	"55P03": store.Locked,     // lock_not_available
+	"57014": store.Canceled,   // query_canceled
+	"23514": store.Rerouted,   // check_violation; the inbox's tables have no constraints except the bounds of partitions
+	"42501": store.Forbidden,  // insufficient_privilege
+	"42P01": store.Missing,    // undefined_table
+	"42703": store.Missing,    // undefined_column
+	"3F000": store.Missing,    // invalid_schema_name
+	"08P01": store.Other,      // protocol_violation: the statement has another number of parameters, or PgBouncer has ended the connection
+	"53400": store.Other,      // configuration_limit_exceeded: the statement itself needs too much, such as temporary files
+	"53100": store.DiskFull,   // disk_full
+	"26000": store.Unprepared, // invalid_sql_statement_name
+	"42P05": store.Unprepared, // duplicate_prepared_statement
+	"25006": store.Outage,     // read_only_sql_transaction: the server is the primary no longer, or not yet
 
 	// Classes: connection exception, insufficient resources, operator intervention (such as a shutdown), system error.
 	"08": store.Outage, "53": store.Outage, "57": store.Outage, "58": store.Outage,

@@ -104,11 +104,6 @@ func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 	return err
 }
 
-// CanWrite returns false on a standby, and after a failover on the server that was the primary.
-func (Engine) CanWrite(ctx context.Context, tx *store.Tx) (bool, error) {
-	return store.Get[bool](ctx, tx, `SELECT current_setting('transaction_read_only') = 'off'`)
-}
-
 // escaped is for a value between double quotes, https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
 var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 

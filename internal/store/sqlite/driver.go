@@ -23,7 +23,9 @@ func (Engine) ClassifyError(err error) store.Meaning {
 		return store.Missing
 	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
 		return store.Conflict
-	case 10, 13, 14: // SQLITE_IOERR, SQLITE_FULL, SQLITE_CANTOPEN
+	case 10, 13: // SQLITE_IOERR, which a full disk also causes; SQLITE_FULL
+		return store.DiskFull
+	case 14: // SQLITE_CANTOPEN
 		return store.Outage
 	default:
 		return store.Other

@@ -104,13 +104,6 @@ func setBusyTimeout(ctx context.Context, tx *store.Tx, milliseconds int64) error
 // Unlimit does nothing, since there are no limits.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
 
-// CanWrite reads the file. Only writing would tell more, and has to wait for other writers.
-func (Engine) CanWrite(ctx context.Context, tx *store.Tx) (bool, error) {
-	_, err := store.Get[int](ctx, tx, `SELECT count(*) FROM sqlite_master`)
-
-	return true, err
-}
-
 // list returns rows as an argument, a JSON array.
 func list[T any](rows []T, row func(T) []string) any {
 	values := make([][]string, len(rows))

@@ -1,0 +1,137 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"net"
+	"slices"
+
+	"github.com/sony/gobreaker"
+)
+
+// Origin says whose code may have caused a failure.
+type Origin uint8
+
+// The origins of a failure.
+const (
+	FromInbox   Origin = iota // no user code has run
+	FromHandler               // user code has run, or has had its time
+)
+
+// health is the result of the inbox's write probe.
+type health uint8
+
+const (
+	notProbed   health = iota
+	healthy            // every probe since the work began has succeeded
+	unavailable        // a probe has failed since the work began
+)
+
+// evidence is everything that decides who is responsible for a failure.
+type evidence struct {
+	origin  Origin
+	meaning Meaning // of the error's code
+	probe   health
+	reruns  int // how often outages have already repeated the handler
+
+	ownStatement  bool // the error is from a statement or commit of the inbox
+	broken        bool // the inbox's own connection broke
+	noTransaction bool // the inbox could not begin a transaction
+	network       bool // the error is from some network connection
+	timedOut      bool
+	breakerOpen   bool // a circuit breaker refused a call
+	noDeadLetters bool // a failed message goes back to the broker, which may drop it
+}
+
+// verdict is the response to a failure.
+type verdict uint8
+
+const (
+	countAttempt  verdict = iota // return the error; the message is responsible
+	excuseAttempt                // return the error; the attempt does not count
+	probeFirst                   // probe the database, then classify again
+	holdMessage                  // repeat the work without an ack or nack
+)
+
+// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes the
+// server would do so for ever.
+const maxReruns = 3
+
+// classify is the failure policy. Only the inbox's own connection, statements and probe establish an outage. A handler's error
+// may come from a foreign table or another database, so its code is only a reason to probe.
+func classify(e evidence) verdict {
+	var (
+		refused   = e.meaning == Outage || e.meaning == DiskFull
+		contended = e.meaning == Conflict || e.meaning == Locked
+		suspect   = refused || e.broken || e.network || e.timedOut || e.noTransaction
+		own       = e.origin == FromInbox
+	)
+
+	switch {
+	case e.breakerOpen:
+		return excuseAttempt
+	case e.ownStatement && e.meaning == Missing: // a deployment mistake, reported as ErrNotMigrated
+		return countAttempt
+	case !own && e.broken && e.reruns >= maxReruns:
+		return countAttempt
+	case e.probe == notProbed && (suspect || e.ownStatement && e.meaning != Conflict):
+		return probeFirst
+	case e.probe == unavailable, own && (suspect || e.meaning == Forbidden):
+		return holdMessage
+	case e.broken && refused: // the server ended the connection, as it does in a restart
+		return holdMessage
+	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters): // the probe may fit into free pages of a full disk
+		return holdMessage
+	case own && contended, e.meaning == Locked, e.noTransaction:
+		return excuseAttempt
+	default:
+		return countAttempt
+	}
+}
+
+// Failure is the error of a transaction, with the facts that the error itself cannot tell.
+type Failure struct {
+	Err           error
+	Origin        Origin
+	Broken        bool // the transaction's connection broke
+	NoDeadLetters bool // no subscriber of the inbox would store the failed message
+}
+
+func (f *Failure) Error() string { return f.Err.Error() }
+
+func (f *Failure) Unwrap() error { return f.Err }
+
+// statementError marks the error of a statement or commit of the inbox.
+type statementError struct{ error }
+
+func (e statementError) Unwrap() error { return e.error }
+
+// excusedError marks an error for which the message is not responsible.
+type excusedError struct{ error }
+
+func (e excusedError) Unwrap() error { return e.error }
+
+// IsExcused reports whether [Outages.Hold] has found that the message is not responsible for err.
+func IsExcused(err error) bool { return errors.As(err, new(excusedError)) }
+
+// gatherEvidence reads the evidence in a failure, without probing.
+func (db *DB) gatherEvidence(f Failure) evidence {
+	isAny := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.Err, target) })
+	}
+
+	return evidence{
+		origin:        f.Origin,
+		meaning:       db.Engine.ClassifyError(f.Err),
+		ownStatement:  errors.As(f.Err, new(statementError)),
+		broken:        f.Broken,
+		noTransaction: isAny(errNoTransaction),
+		network:       isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF) || errors.As(f.Err, new(net.Error)),
+		timedOut:      isAny(context.DeadlineExceeded),
+		breakerOpen:   isAny(gobreaker.ErrOpenState, gobreaker.ErrTooManyRequests), // Watermill's circuit breaker
+		noDeadLetters: f.NoDeadLetters,
+	}
+}

@@ -1,0 +1,141 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// LongestHold limits how long a message is held. RabbitMQ closes the channel of a consumer that keeps a message for longer than
+// its consumer_timeout, 30 minutes by default, and takes back all messages of the channel.
+const LongestHold = 25 * time.Minute
+
+var errHeld = fmt.Errorf("the database has been unavailable, or has refused the work, for up to %s", LongestHold)
+
+// Hold runs work that needs the database, and repeats it after an outage, until ctx ends or LongestHold has passed. Work that
+// runs user code returns a [Failure], which Hold unwraps.
+func (o *Outages) Hold(ctx context.Context, work func() error) error {
+	h := hold{outages: o, until: time.Now().Add(LongestHold), backoff: RetryPause}
+
+	for {
+		if o.needsProbe.Load() {
+			if _, err := h.awaitRecovery(ctx); err != nil {
+				return err
+			}
+		}
+
+		began := time.Now()
+
+		err := work()
+		if err == nil {
+			return nil
+		}
+
+		if err = h.handleFailure(ctx, began, err); err != nil {
+			return err
+		}
+	}
+}
+
+// Excuses reports whether an attempt that has failed with a handler's error is free. It probes the database at most once.
+func (o *Outages) Excuses(ctx context.Context, err error) bool {
+	if IsExcused(err) {
+		return true
+	}
+
+	e := o.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
+	if classify(e) == probeFirst {
+		e.probe = o.checkHealth(ctx)
+	}
+
+	return classify(e) != countAttempt
+}
+
+// hold is the state of one call of Hold.
+type hold struct {
+	outages *Outages
+	until   time.Time
+	reruns  int           // of user code
+	backoff time.Duration // while the probe succeeds and the server still refuses the work
+}
+
+// handleFailure carries out the verdict on a failure. It returns nil when the work is to be repeated.
+func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) error {
+	db, f := h.outages.db, &Failure{Err: err}
+	errors.As(err, &f)
+
+	e := db.gatherEvidence(*f)
+	e.reruns = h.reruns
+
+	switch {
+	case e.noTransaction && errors.Is(err, errPoolClosed): // the pool never comes back
+		return excusedError{f.Err}
+	case e.origin == FromHandler && e.timedOut: // the caller's time is up, so the next transaction waits for the probe
+		h.outages.needsProbe.Store(true)
+
+		return f.Err
+	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Schema.Ready(ctx) != nil:
+		e.origin = FromInbox // the handler has not changed the role: the inbox's own role lacks the privilege
+	}
+
+	if classify(e) == probeFirst {
+		if e.meaning == DiskFull {
+			h.outages.needsSpace.Store(true)
+		}
+
+		recovered, err := h.awaitRecovery(ctx)
+		if err != nil {
+			return errors.Join(err, f.Err)
+		}
+
+		if e.probe = healthy; recovered.After(began) {
+			e.probe = unavailable
+		}
+	}
+
+	switch v := classify(e); {
+	case v == holdMessage:
+		return h.backOff(ctx, e, f.Err)
+	case v == excuseAttempt && e.origin == FromInbox:
+		return excusedError{f.Err}
+	default: // a handler's error is returned unchanged
+		return f.Err
+	}
+}
+
+func (h *hold) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
+	ctx, cancel := context.WithDeadlineCause(ctx, h.until, errHeld)
+	defer cancel()
+
+	return h.outages.awaitRecovery(ctx)
+}
+
+// backOff waits before the work is repeated. It returns an error if the message cannot be held any longer.
+func (h *hold) backOff(ctx context.Context, e evidence, cause error) error {
+	if e.origin == FromHandler && e.broken {
+		h.reruns++
+	}
+
+	if e.probe == unavailable { // the outage has just ended
+		h.backoff = RetryPause
+
+		return nil
+	}
+
+	if h.backoff == maxProbeBackoff {
+		h.outages.logRefusal(cause)
+	}
+
+	Sleep(ctx, h.backoff)
+	h.backoff = min(2*h.backoff, maxProbeBackoff)
+
+	switch {
+	case time.Now().After(h.until):
+		return excusedError{fmt.Errorf("%w: %w", errHeld, cause)}
+	case ctx.Err() != nil:
+		return excusedError{cause}
+	default:
+		return nil
+	}
+}
