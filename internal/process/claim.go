@@ -183,3 +183,28 @@ func (t *transaction) claimAll(ctx context.Context) error {
 
 	return nil
 }
+
+// confirmDuplicates ends a transaction that has claimed nothing. With synchronous replication, the records that it has found may
+// exist only on the primary, so it waits for the standby before their messages are acked.
+func (t *transaction) confirmDuplicates(ctx context.Context, progress progress) error {
+	if !t.tx.Replicated {
+		return nil
+	}
+
+	if err := progress.beforeCommit(); err != nil {
+		return err
+	}
+
+	w := t.works[0]
+
+	err := t.tx.ConfirmRecord(ctx, w.Key)
+	if err == nil {
+		err = t.tx.Commit(ctx)
+	}
+
+	if err != nil {
+		return w.Wrap(ctx, "waiting for the replication of", err)
+	}
+
+	return nil
+}

@@ -223,7 +223,11 @@ func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (er
 		ran++
 	}
 
-	if ran == 0 || t.works[0].result.State == Skipped {
+	if ran == 0 {
+		return t.confirmDuplicates(ctx, progress)
+	}
+
+	if t.works[0].result.State == Skipped {
 		return nil
 	}
 
@@ -378,7 +382,7 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	defer func() { t.steps.StepEnded(StepCommit, start, err) }()
 
 	if err = t.check(ctx, first, t.tx.Batch); err == nil {
-		err = t.tx.Commit()
+		err = t.tx.Commit(ctx)
 	}
 
 	if errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
@@ -432,7 +436,7 @@ func (t *transaction) end(ctx context.Context, err error) error {
 	}
 
 	for _, w := range t.works {
-		if w.result.State == claimed {
+		if w.result.State == claimed || err != nil && t.tx.Replicated { // a duplicate needs the commit too, see confirmDuplicates
 			w.result.State = unclaimed
 		}
 

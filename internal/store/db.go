@@ -111,11 +111,11 @@ func (db *DB) inTx(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
 		return err
 	}
 
-	return tx.do(fn)
+	return tx.do(ctx, fn)
 }
 
 // do runs fn, and commits unless that fails.
-func (tx *Tx) do(fn func(tx *Tx) error) (err error) {
+func (tx *Tx) do(ctx context.Context, fn func(tx *Tx) error) (err error) {
 	defer func() {
 		if lost := tx.End(err); lost {
 			err = &Failure{Err: err, Broken: true}
@@ -126,7 +126,7 @@ func (tx *Tx) do(fn func(tx *Tx) error) (err error) {
 		return err
 	}
 
-	return tx.Commit()
+	return tx.Commit(ctx)
 }
 
 // errForbidden is why a statement of the inbox failed. One of a handler may lack a privilege for one kind of event only.

@@ -191,8 +191,12 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fre
 		}
 	}
 
-	if len(known) > 0 {
-		unfinished, err = q.db.queueStatements.Unfinished(ctx, tx, known)
+	if len(known) == 0 {
+		return fresh, nil, nil
+	}
+
+	if unfinished, err = q.db.queueStatements.Unfinished(ctx, tx, known); err == nil {
+		err = tx.ConfirmRecord(ctx, known[0])
 	}
 
 	return fresh, unfinished, err

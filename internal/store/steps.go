@@ -81,7 +81,7 @@ func (k *StepKeeper) writeOnConn(ctx context.Context, fn func(tx *Tx) error) err
 		return err
 	}
 
-	return tx.do(fn)
+	return tx.do(ctx, fn)
 }
 
 // Close returns the connection if it was not needed.

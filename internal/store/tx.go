@@ -28,6 +28,9 @@ type Tx struct {
 	Status  func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
 	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
 
+	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
+	Replicated bool
+
 	// MayCommit is set by Commit and End. Before, an engine may refuse to commit what a handler writes or commits itself.
 	MayCommit atomic.Bool
 
@@ -36,17 +39,6 @@ type Tx struct {
 	stopInterrupter func()
 	endsOnce        sync.Once
 	lost            bool
-}
-
-// Commit commits.
-func (tx *Tx) Commit() error {
-	tx.MayCommit.Store(true)
-
-	if err := tx.SQL.Commit(); err != nil {
-		return statementError{err}
-	}
-
-	return nil
 }
 
 // Exec runs a statement, and returns the number of rows affected.

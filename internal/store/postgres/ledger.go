@@ -156,7 +156,8 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	return err
 }
 
-const processed = `SELECT {keys}, ` + restorePlanner + ` FROM {ledger} WHERE key = ANY($1::uuid[]) AND processed_at IS NOT NULL`
+const processed = `SELECT {keys}, ` + restorePlanner + ` || ` + isReplicated + `
+	FROM {ledger} WHERE key = ANY($1::uuid[]) AND processed_at IS NOT NULL`
 
 // Processed returns those of the keys whose events are processed.
 func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
@@ -164,22 +165,29 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 		return nil, err
 	}
 
-	return keysAndStamp(ctx, tx, processed, keyList(keys))
+	return keysOnRecord(ctx, tx, processed, keys)
 }
 
 // Without EXISTS: with that, the planner keeps a plan for all partitions, which locks them all each time.
 const (
-	known  = `SELECT processed_at IS NOT NULL, NULL::bytea FROM {ledger} WHERE key = $1`
-	record = `SELECT processed_at IS NOT NULL, (SELECT messages FROM {outputs} WHERE key = $1) FROM {ledger} WHERE key = $1`
+	known  = `SELECT processed_at IS NOT NULL, NULL::bytea, ` + isReplicated + ` FROM {ledger} WHERE key = $1`
+	record = `SELECT processed_at IS NOT NULL, (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
 )
 
 // Record takes one statement, so that the result is consistent even while the event is being purged.
-func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
+func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (r store.Record, err error) {
+	statement := known
 	if outputs {
-		return tx.Record(ctx, record, key.String())
+		statement = record
 	}
 
-	return tx.Record(ctx, known, key.String())
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		r.Known = true
+
+		return rows.Scan(&r.Processed, &r.Outputs, &tx.Replicated)
+	}, statement, key.String())
+
+	return r, err
 }
 
 const storeOutputs = `INSERT INTO {outputs} AS o (key, messages) SELECT l.key, $2::bytea FROM {ledger} AS l WHERE l.key = $1

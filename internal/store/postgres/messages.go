@@ -34,7 +34,7 @@ const (
 			WHERE l.key = ANY($1::uuid[]) AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))
 		)
-		SELECT {keys} FROM unfinished`
+		SELECT {keys}, ` + isReplicated + ` FROM unfinished`
 )
 
 // StoreEvents writes events that are not on record.
@@ -44,7 +44,7 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 
 // Unfinished returns those of the keys whose message has to be stored again.
 func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, unfinished, keyList(keys))
+	return keysOnRecord(ctx, tx, unfinished, keys)
 }
 
 const storeMessages = `WITH stored AS (INSERT INTO {payloads}

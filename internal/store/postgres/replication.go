@@ -1,0 +1,53 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var _ store.Replicator = Engine{}
+
+// isReplicated is true if commits wait for a standby. Statements that find duplicates return it, which saves a round trip.
+const isReplicated = `current_setting('synchronous_standby_names') <> ''`
+
+// keysOnRecord runs a statement that returns keys and isReplicated.
+func keysOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Keys, error) {
+	found := make(store.Keys)
+
+	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+		var row []byte
+		if err := rows.Scan(&row, &tx.Replicated); err != nil {
+			return err
+		}
+
+		return found.Add(row)
+	}, statement, keyList(keys))
+}
+
+// TouchRecord takes the weakest row lock. A commit waits for the standby only if its transaction has written to the WAL. A row
+// lock does that without creating a row version or blocking a handler, and logical decoding does not see it.
+func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) error {
+	n, err := tx.Exec(ctx, `SELECT true FROM {ledger} WHERE key = $1 FOR KEY SHARE`, key.String())
+	if err == nil && n == 0 { // purged meanwhile, but other events of the transaction depend on the wait
+		_, err = tx.Exec(ctx, touchAnyRecord)
+	}
+
+	return err
+}
+
+const touchAnyRecord = `SELECT true FROM {ledger} ORDER BY key DESC LIMIT 1 FOR KEY SHARE SKIP LOCKED`
+
+// AwaitStandby commits a row lock. The standby receives the WAL in order, so it then has every earlier commit.
+func (Engine) AwaitStandby(ctx context.Context, tx *store.Tx) error {
+	var replicated bool
+
+	err := tx.Conn.QueryRowContext(ctx, `SELECT `+isReplicated).Scan(&replicated)
+	if err == nil && replicated {
+		_, err = tx.Conn.ExecContext(ctx, tx.Tables.Fill(touchAnyRecord))
+	}
+
+	return err
+}
