@@ -3,7 +3,7 @@ package store
 import (
 	"context"
 	"database/sql"
-	"errors"
+	"runtime"
 	"time"
 )
 
@@ -45,11 +45,9 @@ func (db *DB) prepareAll(ctx context.Context) error {
 	stmts := make(map[string]*sql.Stmt)
 
 	for _, statement := range db.Engine.Prepared() {
-		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // lives as long as the pool
+		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
 		if err != nil {
-			for _, stmt := range stmts {
-				err = errors.Join(err, stmt.Close())
-			}
+			closeStatements(stmts)
 
 			return err
 		}
@@ -59,5 +57,14 @@ func (db *DB) prepareAll(ctx context.Context) error {
 
 	db.prepared.Store(&stmts)
 
+	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must not.
+	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, stmts)
+
 	return nil
+}
+
+func closeStatements(stmts map[string]*sql.Stmt) {
+	for _, stmt := range stmts {
+		_ = stmt.Close()
+	}
 }
