@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/jmoiron/sqlx"
@@ -55,9 +56,13 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 
 // beginOn begins a transaction on a connection. If that fails, it gives the connection up.
 func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions, limits *Limits) (tx *Tx, err error) {
-	tx = &Tx{Conn: conn, Tables: db.Tables, db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
+	tx = &Tx{Conn: conn, Tables: db.Tables, MayCommit: new(atomic.Bool), db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
 
-	if tx.SQL, err = conn.BeginTxx(ctx, opts); err == nil {
+	if err = db.detectDriver(conn); err == nil {
+		tx.SQL, err = conn.BeginTxx(ctx, opts)
+	}
+
+	if err == nil {
 		err = db.Engine.SetUpTx(ctx, tx, limits)
 	}
 
@@ -75,7 +80,7 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 	case tx.SQL != nil:
 		_ = tx.SQL.Rollback()
 
-		if meaning == Other && !isBroken(conn) && ctx.Err() == nil {
+		if meaning == Other && !db.isBroken(conn) && ctx.Err() == nil {
 			err = fmt.Errorf("the server does not know the dialect %s: %w", db.Engine.Name(), err)
 		}
 	}
@@ -88,7 +93,7 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 
 // connect returns a connection of the pool. It does not wait for a driver that connects for longer than ctx allows.
 func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
-	if ctx.Done() == nil || !db.waitsForServer {
+	if d := db.driver.Load(); ctx.Done() == nil || d != nil && d.Known && !d.WaitsForServer {
 		return db.Pool.Connx(ctx)
 	}
 
@@ -135,7 +140,7 @@ func (tx *Tx) End(err error) (lost bool) {
 		}
 
 		// Some drivers close the connection at the end of a statement's context, which is no loss.
-		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && isBroken(tx.Conn)
+		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && tx.db.isBroken(tx.Conn)
 
 		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage { // after a failover, a new connection may reach the new server
 			tx.db.discard(tx.Conn)
@@ -151,11 +156,11 @@ func (tx *Tx) End(err error) (lost bool) {
 
 // isBroken reports whether a driver has given up its connection. Errors do not tell: they differ between drivers, and the
 // handler may have replaced the one that did.
-func isBroken(conn *sqlx.Conn) bool {
+func (db *DB) isBroken(conn *sqlx.Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lateness)
 	defer cancel()
 
-	return onConn(conn, func(driverConn any) error {
+	return db.onDriverConn(conn, func(driverConn any) error {
 		if resetter, ok := driverConn.(driver.SessionResetter); ok {
 			return resetter.ResetSession(ctx)
 		}
@@ -166,7 +171,7 @@ func isBroken(conn *sqlx.Conn) bool {
 
 // discard closes a connection instead of returning it to the pool.
 func (db *DB) discard(conn *sqlx.Conn) {
-	_ = onConn(conn, func(driverConn any) error {
+	_ = db.onDriverConn(conn, func(driverConn any) error {
 		if e, ok := db.Engine.(interface {
 			HangUp(ctx context.Context, driverConn any)
 		}); ok {
@@ -194,7 +199,7 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 
 	var interrupter io.Closer
 
-	_ = conn.Raw(func(driverConn any) error {
+	_ = db.onDriverConn(conn, func(driverConn any) error {
 		interrupter = db.Engine.Interrupter(driverConn)
 
 		return nil

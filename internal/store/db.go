@@ -32,10 +32,10 @@ type DB struct {
 
 	preparing       singleflight.Group
 	prepared        atomic.Pointer[map[string]*sql.Stmt]
-	filled          map[string]string // the SQL of the statements that run often
-	writing         sync.Mutex        // held by the inbox's own writes if the engine has one writer
-	queueStatements QueueStatements   // unexported because they need the ordering lock
-	waitsForServer  bool              // see Engine.WaitsForServer
+	filled          map[string]string      // the SQL of the statements that run often
+	writing         sync.Mutex             // held by the inbox's own writes if the engine has one writer
+	queueStatements QueueStatements        // unexported because they need the ordering lock
+	driver          atomic.Pointer[Driver] // nil until the first transaction
 }
 
 // Settings are those of a DB.
@@ -50,7 +50,7 @@ type Settings struct {
 func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	db := &DB{
 		Engine: e, Ledger: e, Upkeep: e, queueStatements: e,
-		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s, waitsForServer: e.WaitsForServer(pool.Driver()),
+		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s,
 		filled: make(map[string]string),
 	}
 	for _, statement := range e.Prepared() {

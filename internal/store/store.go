@@ -6,7 +6,6 @@ package store
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"io"
 	"time"
@@ -42,8 +41,8 @@ type Dialect interface {
 	// OneWriter reports whether the database has one writer at a time, so that writing transactions should queue up before
 	// they begin.
 	OneWriter() bool
-	// WaitsForServer reports that a driver's statements do not return when their context ends, but only when the server answers.
-	WaitsForServer(d driver.Driver) bool
+	// DescribeDriver describes the driver that a connection belongs to.
+	DescribeDriver(driverConn any) Driver
 	// Interrupter returns what ends a running statement when another goroutine closes it, or nil if the driver has nothing like that.
 	Interrupter(driverConn any) io.Closer
 	// SetUpTx prepares a transaction that has just begun. limits is nil for one of handlers.

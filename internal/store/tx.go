@@ -32,7 +32,8 @@ type Tx struct {
 	Replicated bool
 
 	// MayCommit is set by Commit and End. Before, an engine may refuse to commit what a handler writes or commits itself.
-	MayCommit atomic.Bool
+	// It is a separate allocation, so that a driver's commit hook does not keep the inbox alive.
+	MayCommit *atomic.Bool
 
 	db              *DB
 	raw             sync.Mutex // held by Raw
@@ -177,7 +178,7 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 	}
 	defer tx.raw.Unlock()
 
-	notCalled := tx.OnConn(func(driverConn any) error {
+	notCalled := onConn(tx.Conn, func(driverConn any) error {
 		returned := false
 
 		defer func() {
@@ -198,10 +199,11 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 	return err
 }
 
-// OnConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the connection is closed at the same moment, because the
-// transaction ends with its context. Here that is an error.
-func (tx *Tx) OnConn(fn func(driverConn any) error) error { return onConn(tx.Conn, fn) }
+// OnConn calls fn with the driver's own connection, without wrappers.
+func (tx *Tx) OnConn(fn func(driverConn any) error) error { return tx.db.onDriverConn(tx.Conn, fn) }
 
+// onConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the connection is closed at the same moment, because the
+// transaction ends with its context. Here that is an error.
 func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 	called := false
 
@@ -228,7 +230,7 @@ func (tx *Tx) prepared(statement string) *sql.Stmt {
 
 // statementContext returns the context for a prepared statement. That of the transaction limits it, too.
 func (tx *Tx) statementContext(ctx context.Context) context.Context {
-	if tx.db.waitsForServer {
+	if tx.db.driver.Load().WaitsForServer {
 		return context.WithoutCancel(ctx)
 	}
 

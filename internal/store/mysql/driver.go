@@ -1,7 +1,6 @@
 package mysql
 
 import (
-	"database/sql/driver"
 	"io"
 	"reflect"
 	"slices"
@@ -36,31 +35,29 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	return store.Other
 }
 
+// Interrupter returns nil: the driver does not give its socket away.
+func (Engine) Interrupter(any) io.Closer { return nil }
+
+// DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.
+func (Engine) DescribeDriver(driverConn any) store.Driver {
+	if store.PackageOf(driverConn) == "github.com/go-sql-driver/mysql" {
+		return store.Driver{Known: true}
+	}
+
+	return store.Driver{Weakness: "duplicates, deadlocks and broken connections may be taken for ordinary failures; " +
+		"the supported driver is go-sql-driver/mysql"}
+}
+
 // number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is found
 // by reflection, so that this package does not depend on the driver.
 func number(err error) uint64 {
-	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
-		if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
-			return v.FieldByIndex(field.Index).Uint()
-		}
-	}
-
-	switch err := err.(type) { //nolint:errorlint // this is what unwraps
-	case interface{ Unwrap() error }:
-		return number(err.Unwrap())
-	case interface{ Unwrap() []error }:
-		for _, err := range err.Unwrap() {
-			if n := number(err); n != 0 {
-				return n
+	return store.FindCode(err, func(err error) uint64 {
+		if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+			if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
+				return v.FieldByIndex(field.Index).Uint()
 			}
 		}
-	}
 
-	return 0
+		return 0
+	})
 }
-
-// WaitsForServer returns false: the driver closes the connection when the context ends.
-func (Engine) WaitsForServer(driver.Driver) bool { return false }
-
-// Interrupter returns nil: the driver does not give its socket away.
-func (Engine) Interrupter(any) io.Closer { return nil }

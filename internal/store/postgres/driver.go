@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"io"
 	"reflect"
@@ -47,9 +46,17 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	return meanings[state[:2]]
 }
 
-// WaitsForServer returns true for lib/pq.
-func (Engine) WaitsForServer(d driver.Driver) bool {
-	return reflect.Indirect(reflect.ValueOf(d)).Type().PkgPath() == libPQ
+// DescribeDriver knows lib/pq and pgx.
+func (Engine) DescribeDriver(driverConn any) store.Driver {
+	switch store.PackageOf(driverConn) {
+	case libPQ:
+		return store.Driver{Known: true, WaitsForServer: true}
+	case "github.com/jackc/pgx/v5/stdlib":
+		return store.Driver{Known: true}
+	default:
+		return store.Driver{Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
+			"a failover, and each event costs an extra statement; supported drivers are lib/pq and jackc/pgx/v5"}
+	}
 }
 
 const libPQ = "github.com/lib/pq"
@@ -57,7 +64,7 @@ const libPQ = "github.com/lib/pq"
 // Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the statement.
 func (Engine) Interrupter(driverConn any) io.Closer {
 	v := reflect.ValueOf(driverConn)
-	if reflect.Indirect(v).Type().PkgPath() != libPQ {
+	if store.PackageOf(driverConn) != libPQ {
 		if v = pgConnOf(v); v.IsValid() {
 			v = call(v.MethodByName("Conn"))
 		}
@@ -77,7 +84,7 @@ func (Engine) Interrupter(driverConn any) io.Closer {
 const idle = 'I'
 
 // statusOf returns a function that reads the transaction status which the server sent with its last answer from the driver's
-// connection, or nil if the driver is neither lib/pq nor pgx, for example one that wraps another for tracing. lib/pq checks
+// connection, or nil if the driver is neither lib/pq nor pgx. lib/pq checks
 // the status in Commit, but pgx does not: it takes a COMMIT outside of a transaction, which only causes a warning, for a
 // success.
 //
@@ -86,7 +93,7 @@ const idle = 'I'
 // exported methods of the whole program.
 func statusOf(driverConn any) func() byte {
 	v := reflect.ValueOf(driverConn)
-	if reflect.Indirect(v).Type().PkgPath() == libPQ {
+	if store.PackageOf(driverConn) == libPQ {
 		if status := reflect.Indirect(v).FieldByName("txnStatus"); status.Kind() == reflect.Uint8 {
 			return func() byte { return byte(status.Uint()) }
 		}

@@ -1,24 +1,53 @@
 package sqlite
 
 import (
-	"database/sql/driver"
-	"errors"
 	"io"
 	"reflect"
+	"runtime"
+	"strings"
+	"sync"
 	"sync/atomic"
+	"weak"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+const (
+	modernc = "modernc.org/sqlite"
+	mattn   = "github.com/mattn/go-sqlite3"
+)
+
+// DescribeDriver knows modernc.org/sqlite and mattn/go-sqlite3.
+func (Engine) DescribeDriver(driverConn any) store.Driver {
+	if pkg := store.PackageOf(driverConn); pkg == modernc || pkg == mattn {
+		return store.Driver{Known: true}
+	}
+
+	return store.Driver{Weakness: "a busy database may not be retried, and a handler that ignores an interrupted write can " +
+		"write outside its transaction; supported drivers are modernc.org/sqlite and mattn/go-sqlite3"}
+}
+
+// resultCode returns the code of a driver's error, or 0. Errors of many other packages have a Code method too.
+func resultCode(err error) uint64 {
+	pkg := store.PackageOf(err)
+
+	if coded, ok := err.(interface{ Code() int }); ok && strings.HasSuffix(pkg, "sqlite") { // modernc, or a fork of it
+		return uint64(coded.Code())
+	}
+
+	if v := reflect.Indirect(reflect.ValueOf(err)); pkg == mattn && v.Kind() == reflect.Struct {
+		if code := v.FieldByName("Code"); code.CanInt() {
+			return uint64(code.Int())
+		}
+	}
+
+	return 0
+}
+
 // ClassifyError goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing table, which is
 // the only reason why a statement of the inbox could be wrong.
 func (Engine) ClassifyError(err error) store.Meaning {
-	var coded interface{ Code() int }
-	if !errors.As(err, &coded) {
-		return store.Other
-	}
-
-	switch coded.Code() & 0xff {
+	switch store.FindCode(err, resultCode) & 0xff {
 	case 1: // SQLITE_ERROR
 		return store.Missing
 	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
@@ -32,32 +61,53 @@ func (Engine) ClassifyError(err error) store.Meaning {
 	}
 }
 
-// WaitsForServer returns false: the database is in the same process.
-func (Engine) WaitsForServer(driver.Driver) bool { return false }
-
 // Interrupter returns nil.
 func (Engine) Interrupter(any) io.Closer { return nil }
 
-// refuseCommits has SQLite roll back instead of committing on a connection, unless the inbox commits. SQLite ends a transaction by
-// itself if the context of a write ends while it runs. What a handler then wrote would be committed at once, at each delivery.
-//
-// modernc.org/sqlite has a method for the hook, https://www.sqlite.org/c3ref/commit_hook.html, with a function type of its own. That of
-// mattn/go-sqlite3 keeps each function until the connection is closed.
-func refuseCommits(driverConn any, except *atomic.Bool) {
-	conn := reflect.ValueOf(driverConn)
-	if conn.Kind() != reflect.Pointer || conn.Type().Elem().PkgPath() != "modernc.org/sqlite" {
-		return
+// refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by itself if the
+// context of a write ends while it runs. The handler's later writes would then be committed at once, at each delivery.
+func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
+	switch store.PackageOf(driverConn) {
+	case modernc:
+		registerCommitHook(driverConn, mayCommit.Load)
+	case mattn:
+		guardOf(driverConn).Store(mayCommit)
+	}
+}
+
+// commitGuard points to the permission of a connection's latest transaction.
+type commitGuard = atomic.Pointer[atomic.Bool]
+
+// guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the connection
+// is closed, so each connection gets a single hook, which keeps the guard alive.
+var guards sync.Map
+
+func guardOf(driverConn any) *commitGuard {
+	if known, ok := guards.Load(driverConn); ok {
+		if guard := known.(weak.Pointer[commitGuard]).Value(); guard != nil {
+			return guard
+		}
 	}
 
-	register := conn.MethodByName("RegisterCommitHook")
-	if !register.IsValid() { // before v1.40
+	guard := new(commitGuard)
+	guards.Store(driverConn, weak.Make(guard))
+	runtime.AddCleanup(guard, guards.Delete, driverConn)
+	registerCommitHook(driverConn, func() bool { return guard.Load().Load() })
+
+	return guard
+}
+
+// registerCommitHook sets https://www.sqlite.org/c3ref/commit_hook.html. Each driver has its own function type for the hook.
+func registerCommitHook(driverConn any, mayCommit func() bool) {
+	register := reflect.ValueOf(driverConn).MethodByName("RegisterCommitHook")
+	if !register.IsValid() { // modernc.org/sqlite before v1.40
 		return
 	}
 
 	hook := register.Type().In(0)
 	register.Call([]reflect.Value{reflect.MakeFunc(hook, func([]reflect.Value) []reflect.Value {
 		refuses := 1
-		if except.Load() {
+		if mayCommit() {
 			refuses = 0
 		}
 

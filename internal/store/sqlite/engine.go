@@ -69,7 +69,7 @@ const defaultBusyTimeout = 5000
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		err := tx.OnConn(func(driverConn any) error {
-			refuseCommits(driverConn, &tx.MayCommit)
+			refuseCommits(driverConn, tx.MayCommit)
 
 			return nil
 		})

@@ -1,0 +1,131 @@
+package store
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/jmoiron/sqlx"
+)
+
+// Driver describes a database/sql driver.
+type Driver struct {
+	Known bool
+	// WaitsForServer means that a statement does not return when its context ends, but only when the server answers.
+	WaitsForServer bool
+	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers.
+	Weakness string
+}
+
+// PackageOf returns the import path of the package that declares a value's type. Engines recognise drivers by it, so that the
+// module depends on no driver.
+func PackageOf(v any) string {
+	t := reflect.TypeOf(v)
+	if t == nil {
+		return ""
+	}
+
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+
+	return t.PkgPath()
+}
+
+// maxWrappers ends the search if wrappers form a cycle.
+const maxWrappers = 8
+
+// inboxtestPackage injects faults into calls of its connection's Raw method, so the inbox must not call that method.
+const inboxtestPackage = "github.com/watermill-inbox/inbox/inboxtest"
+
+// unwrapConn returns the connection of a known driver inside tracing and logging wrappers, or conn if there is none.
+func (db *DB) unwrapConn(conn any) any {
+	for inner, depth := conn, 0; inner != nil && depth < maxWrappers; inner, depth = innerConn(inner), depth+1 {
+		if db.Engine.DescribeDriver(inner).Known {
+			return inner
+		}
+	}
+
+	return conn
+}
+
+// innerConn returns the connection that a wrapper wraps, or nil. database/sql has no interface for this, so wrappers have a
+// method by convention, or an exported or embedded field.
+func innerConn(wrapper any) driver.Conn {
+	switch w := wrapper.(type) {
+	case interface{ Unwrap() driver.Conn }:
+		return w.Unwrap()
+	case interface{ Raw() driver.Conn }:
+		if PackageOf(w) != inboxtestPackage {
+			return w.Raw()
+		}
+	}
+
+	v := reflect.Indirect(reflect.ValueOf(wrapper))
+	for i := 0; v.Kind() == reflect.Struct && i < v.NumField(); i++ {
+		if field := v.Field(i); field.CanInterface() && field.Type().Implements(reflect.TypeFor[driver.Conn]()) {
+			inner, _ := field.Interface().(driver.Conn)
+
+			return inner
+		}
+	}
+
+	return nil
+}
+
+// onDriverConn calls fn with the unwrapped connection.
+func (db *DB) onDriverConn(conn *sqlx.Conn, fn func(driverConn any) error) error {
+	return onConn(conn, func(driverConn any) error { return fn(db.unwrapConn(driverConn)) })
+}
+
+// detectDriver finds out which driver the pool uses, and warns once if the driver is unknown.
+func (db *DB) detectDriver(conn *sqlx.Conn) error {
+	if db.driver.Load() != nil {
+		return nil
+	}
+
+	return db.onDriverConn(conn, func(driverConn any) error {
+		d := db.Engine.DescribeDriver(driverConn)
+		if !d.Known {
+			d.Weakness = fmt.Sprintf("with connections of type %T, %s", driverConn, d.Weakness)
+		}
+
+		if db.driver.CompareAndSwap(nil, &d) && !d.Known && PackageOf(driverConn) != inboxtestPackage {
+			db.Settings.Logger.Error("Inbox does not know its database driver, so some guarantees are weaker; "+
+				"use a supported driver, or give the wrapper's connection a method Unwrap() driver.Conn", errors.New(d.Weakness), db.logFields())
+		}
+
+		return nil
+	})
+}
+
+// CheckDriver returns which guarantees are weaker with the pool's driver, or "" if the driver is known.
+func (db *DB) CheckDriver(ctx context.Context) (weakness string, err error) {
+	if err := db.Read(ctx, func(*Tx) error { return nil }); err != nil {
+		return "", err
+	}
+
+	return db.driver.Load().Weakness, nil
+}
+
+// FindCode returns the first code other than 0 in an error's tree. codeOf reads the code of a single error.
+func FindCode(err error, codeOf func(error) uint64) uint64 {
+	if code := codeOf(err); code != 0 {
+		return code
+	}
+
+	switch err := err.(type) { //nolint:errorlint // errors.As would need the driver's type
+	case interface{ Unwrap() error }:
+		return FindCode(err.Unwrap(), codeOf)
+	case interface{ Unwrap() []error }:
+		for _, err := range err.Unwrap() {
+			if code := FindCode(err, codeOf); code != 0 {
+				return code
+			}
+		}
+	}
+
+	return 0
+}
