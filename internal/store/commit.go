@@ -24,12 +24,16 @@ const stuckCommit = time.Second
 // Commit commits. It returns nil only if the transaction is as durable as the database is configured to make it. ctx is the
 // context with which the transaction began.
 func (tx *Tx) Commit(ctx context.Context) error {
+	tx.committing.Lock()
+	defer tx.committing.Unlock()
+
 	tx.MayCommit.Store(true)
 
 	start := time.Now()
 
 	err := tx.SQL.Commit()
 	if err == nil {
+		tx.committed = true
 		err = tx.confirmCommit(ctx, start)
 	}
 

@@ -48,7 +48,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		}
 
 		tx, err := db.beginOn(ctx, conn, opts, limits)
-		if err == nil || errors.Is(err, ErrNotMigrated) || tries <= 0 || ctx.Err() != nil {
+		if err == nil || errors.Is(err, ErrNotMigrated) || errors.Is(err, errUnprepared) || tries <= 0 || ctx.Err() != nil {
 			return tx, err
 		}
 	}
@@ -129,7 +129,9 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 // nothing.
 func (tx *Tx) End(err error) (lost bool) {
 	tx.endsOnce.Do(func() {
-		_ = tx.SQL.Rollback()
+		tx.committing.Lock()
+		ended := tx.committed || tx.SQL.Rollback() == nil
+		tx.committing.Unlock()
 
 		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
 			_ = tx.OnConn(func(any) error {
@@ -142,7 +144,8 @@ func (tx *Tx) End(err error) (lost bool) {
 		// Some drivers close the connection at the end of a statement's context, which is no loss.
 		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && tx.db.isBroken(tx.Conn)
 
-		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage { // after a failover, a new connection may reach the new server
+		// After a failover, a new connection may reach the new server.
+		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
 			tx.db.discard(tx.Conn)
 		} else {
 			_ = tx.Conn.Close()
@@ -152,6 +155,24 @@ func (tx *Tx) End(err error) (lost bool) {
 	})
 
 	return tx.lost
+}
+
+const restoreTimeout = 2 * time.Second
+
+// restoreSession runs the statement in Restore, and reports whether the connection can be reused. The statement may commit, so
+// it only runs if the transaction is known to have ended: database/sql's own rollback may not have been sent yet.
+func (tx *Tx) restoreSession(ended bool) bool {
+	statement := tx.Restore.Load()
+	if statement == nil || !ended {
+		return statement == nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
+	defer cancel()
+
+	_, err := tx.Conn.ExecContext(ctx, *statement)
+
+	return err == nil
 }
 
 // isBroken reports whether a driver has given up its connection. Errors do not tell: they differ between drivers, and the

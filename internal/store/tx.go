@@ -28,6 +28,9 @@ type Tx struct {
 	Status  func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
 	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
 
+	// Restore is a statement that End runs after the transaction, to undo a session setting.
+	Restore atomic.Pointer[string]
+
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
 	Replicated bool
 
@@ -38,6 +41,8 @@ type Tx struct {
 	db              *DB
 	raw             sync.Mutex // held by Raw
 	stopInterrupter func()
+	committing      sync.Mutex // held by Commit, which may use the connection after the transaction; guards committed
+	committed       bool
 	endsOnce        sync.Once
 	lost            bool
 }
