@@ -35,18 +35,24 @@ func (Engine) DefaultSchema() string { return "" }
 //     counted them, and the statement would wait for every event that is being handled there.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
-	"{keys}", "JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]')) AS r",
-	"{numbers}", "JSON_TABLE(?, '$[*]' COLUMNS (n BIGINT PATH '$[0]')) AS r",
-	"{events}", `JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', consumer VARCHAR(255) PATH '$[1]', source VARCHAR(255) PATH '$[2]',
-		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]')) AS r`,
-	"{owned}", `JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
-		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]')) AS r
+	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
+	"{numbers}", listTable(`n BIGINT PATH '$[0]'`),
+	"{events}", listTable(`k CHAR(32) PATH '$[0]', consumer VARCHAR(255) PATH '$[1]', source VARCHAR(255) PATH '$[2]',
+		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]'`),
+	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
+		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
 	"STRAIGHT_JOIN {payloads} AS p ON p.key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key",
 	"STRAIGHT_JOIN {payloads} AS p ON p.seq", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq",
 	"STRAIGHT_JOIN {payloads} AS p ON p.ordering_key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key",
 	"STRAIGHT_JOIN {ledger} AS l ON", "STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON",
 )
+
+// listTable returns the table r of a list argument. MySQL refuses a locking read that names JSON_TABLE directly (error 3569), but
+// accepts a derived table, which the optimizer then merges.
+func listTable(columns string) string {
+	return `(SELECT * FROM JSON_TABLE(?, '$[*]' COLUMNS (` + columns + `)) AS j) AS r`
+}
 
 // Fill replaces shorthands and the names of tables, and quotes names with backticks, which every sql_mode understands. So
 // the statements here have names in double quotes where these are reserved words, and texts in single ones.

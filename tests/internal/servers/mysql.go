@@ -32,6 +32,6 @@ func (m *MariaDB) launchMySQL(ctx context.Context, version string, common []stri
 			return err
 		}
 	}
-	// The X protocol would listen on a fixed port. The binary log is off by default in MariaDB, too.
-	return m.serve(ctx, server, append(common, "--mysqlx=OFF", "--skip-log-bin"))
+	// The X protocol would listen on a fixed port. The other options are MariaDB's defaults, which keep the tests fast.
+	return m.serve(ctx, server, append(common, "--mysqlx=OFF", "--skip-log-bin", "--max-allowed-packet=16M"))
 }

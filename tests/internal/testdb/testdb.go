@@ -240,7 +240,7 @@ func (db *DB) EffectsTable(t testing.TB) string {
 		text = "longtext COLLATE utf8mb4_bin"
 	}
 
-	db.Exec(t, fmt.Sprintf("CREATE TABLE %s (event %[2]s NOT NULL, note %[2]s DEFAULT '')", name, text))
+	db.Exec(t, fmt.Sprintf("CREATE TABLE %s (event %[2]s NOT NULL, note %[2]s DEFAULT (''))", name, text))
 
 	return name
 }

@@ -77,7 +77,7 @@ func TestAllDeadLetters(t *testing.T) {
 		ib := db.New(t)
 		testdb.Bury(t, ib, billing, orders, errBroken, letterIDs(letters)...)
 		payloads := db.Table("inbox_payloads")
-		db.Exec(t, "UPDATE "+payloads+" SET dead_at = (SELECT max(dead_at) FROM "+payloads+")") // as if they had died together
+		db.Exec(t, "UPDATE "+payloads+" SET dead_at = (SELECT at FROM (SELECT max(dead_at) AS at FROM "+payloads+") AS newest)") // as if they had died together
 
 		var got int
 

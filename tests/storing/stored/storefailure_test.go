@@ -70,7 +70,13 @@ func TestStoreFailure(t *testing.T) {
 		requireAcked(t, good...)
 		requireNacked(t, bad)
 		requireRecorded(t, db, 3)
-		requireLogged(t, logger, "bad", fmt.Sprint(257<<20), fmt.Sprint(256<<20))
+
+		limit := 256 << 20
+		if db.Engine == testdb.MySQL {
+			limit = db.Int(t, "SELECT @@max_allowed_packet") / 16 * 15
+		}
+
+		requireLogged(t, logger, "bad", fmt.Sprint(257<<20), fmt.Sprint(limit))
 	})
 
 	forEachEngine(t, "a message that the database refuses is nacked alone, with the reason in the log", func(t *testing.T, db *testdb.DB) {
