@@ -39,6 +39,11 @@ import (
 // outside of it, and Timeout, CircuitBreaker and CorrelationID after it. It may be added to both the router and a handler,
 // and is safe for concurrent use.
 func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
+	return ib.transactional(h)
+}
+
+// transactional returns a handler that calls h in the transaction that claims the event.
+func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 	batches := ib.processor.NewBatches(ib.batching)
 
 	return func(msg *message.Message) ([]*message.Message, error) {

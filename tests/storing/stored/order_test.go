@@ -218,6 +218,8 @@ func TestOrder(t *testing.T) {
 		require.Equal(t, "message", k1.UUID, "k1")
 		require.Equal(t, "attempts of k2", stored(t, db, "k2").attempts, 1)
 		k1.Ack()
+		awaitRow(t, db, "k2", "k2 goes on with its pause", func(r row) bool { return r.owner == "" && time.Until(r.due) > time.Minute })
+		setDue(t, db, "k2", -time.Second)
 		p.requireDispatched(t, "k2")
 	})
 
@@ -235,6 +237,10 @@ func TestOrder(t *testing.T) {
 		n, err := p.Requeue(t.Context(), eventKey("k3"))
 		require.OK(t, err)
 		require.Equal(t, "requeued", n, 1)
+
+		n, err = p.Requeue(t.Context(), eventKey("k1")) // ends its pause, although it is not its turn
+		require.OK(t, err)
+		require.Equal(t, "retried", n, 1)
 		p.requireDispatched(t, "k3", "k1", "k2")
 	})
 
