@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -209,23 +208,6 @@ func (d *Delivery) IsProcessed() bool {
 	return d.lease != nil && d.lease.unpublished
 }
 
-// InTx runs fn in a transaction that also completes the message.
-func (d *Delivery) InTx(ctx context.Context, fn func(t *process.Tx) error) error {
-	d.unskip()
-	defer d.SetTransaction(nil) // without a lease, nobody else does
-
-	w := &process.Work{
-		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true, HasSubscriber: true,
-		Run: func(_ context.Context, t *process.Tx) ([]*message.Message, error) {
-			d.SetTransaction(t) // also without a lease, so that nested calls find the transaction
-
-			return nil, fn(t)
-		},
-	}
-
-	return d.sub.host.Process(w, d, d.sub.batches).Err
-}
-
 // RecordResult records how a transaction of the middleware or of InTx has ended.
 func (d *Delivery) RecordResult(w *process.Work, r process.Result) {
 	switch {
@@ -236,16 +218,6 @@ func (d *Delivery) RecordResult(w *process.Work, r process.Result) {
 		d.NoteError(r.Err)
 	default:
 		d.Fail(r.Err, true)
-	}
-}
-
-// unskip is called before InTx runs, perhaps again after ErrSkip.
-func (d *Delivery) unskip() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	if d.stage == skipped {
-		d.stage = handling
 	}
 }
 
@@ -409,55 +381,4 @@ func (d *Delivery) attempts() int {
 	}
 
 	return d.lease.attempts
-}
-
-func (d *Delivery) leaseEnd() time.Time {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return d.lease.end
-}
-
-// expired reports whether the lease has ended and no transaction has locked the message.
-func (d *Delivery) expired(now time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return now.After(d.lease.end) && d.tx == nil && d.stage != gone
-}
-
-// renewable reports whether the lease can be renewed and ends by then.
-func (d *Delivery) renewable(then time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return d.stage != lost && d.stage != gone && !d.lease.end.After(then)
-}
-
-func (d *Delivery) extend(end time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	d.lease.end = end
-}
-
-// lose cancels the handler's context, because another worker may have the message. If the handler goes on, the fencing
-// token keeps it from recording anything. An event that is processed cannot be lost any more.
-func (d *Delivery) lose() {
-	d.mu.Lock()
-	loses := d.stage == handling || d.stage == skipped
-
-	if loses {
-		d.stage = lost
-	}
-
-	d.mu.Unlock()
-
-	if !loses {
-		return
-	}
-
-	d.sub.host.Logger.Info("Inbox lost the lease of a message that is being handled", d.event.LogFields())
-	d.cancel(store.ErrLeaseLost)
-	d.sub.host.Hooks.LeaseLost(d.ctx, d.event.Event)
 }

@@ -131,3 +131,54 @@ func (s *subscription) renew(deliveries []*Delivery) {
 		}
 	}
 }
+
+func (d *Delivery) leaseEnd() time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.lease.end
+}
+
+// expired reports whether the lease has ended and no transaction has locked the message.
+func (d *Delivery) expired(now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return now.After(d.lease.end) && d.tx == nil && d.stage != gone
+}
+
+// renewable reports whether the lease can be renewed and ends by then.
+func (d *Delivery) renewable(then time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.stage != lost && d.stage != gone && !d.lease.end.After(then)
+}
+
+func (d *Delivery) extend(end time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.lease.end = end
+}
+
+// lose cancels the handler's context, because another worker may have the message. If the handler goes on, the fencing
+// token keeps it from recording anything. An event that is processed cannot be lost any more.
+func (d *Delivery) lose() {
+	d.mu.Lock()
+	loses := d.stage == handling || d.stage == skipped
+
+	if loses {
+		d.stage = lost
+	}
+
+	d.mu.Unlock()
+
+	if !loses {
+		return
+	}
+
+	d.sub.host.Logger.Info("Inbox lost the lease of a message that is being handled", d.event.LogFields())
+	d.cancel(store.ErrLeaseLost)
+	d.sub.host.Hooks.LeaseLost(d.ctx, d.event.Event)
+}
