@@ -106,6 +106,8 @@ type config struct {
 
 	hooks  Hooks
 	logger watermill.LoggerAdapter
+
+	loggedWarnings sync.Map // see warnOnce
 }
 
 func newConfig(d Dialect, opts []Option) (*config, error) {
@@ -120,7 +122,7 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 		source:    defaultSource,
 		eventType: defaultEventType,
 		consumer:  defaultConsumer,
-		logger:    watermill.NopLogger{},
+		logger:    defaultLogger{},
 	}
 
 	opts = append([]Option{WithTable("inbox")}, opts...)

@@ -21,7 +21,7 @@ const root = "github.com/watermill-inbox/inbox"
 var floors = [][]string{
 	{""},
 	{"internal/store/postgres", "internal/store/sqlite", "internal/store/mysql"}, // only imported by the root
-	{"internal/worker", "internal/upkeep"},
+	{"internal/worker", "internal/upkeep", "internal/chain"},
 	{"internal/process"},
 	{"internal/store"},
 	{"internal/wire"},
