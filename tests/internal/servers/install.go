@@ -90,9 +90,12 @@ func Ensure(ctx context.Context, out io.Writer, names ...string) error {
 			return fmt.Errorf("installing MySQL %s: %w", version, err)
 		}
 	}
-	if slices.Contains(names, "kafka") {
-		if err := installKafka(ctx, out); err != nil {
-			return fmt.Errorf("installing kafka: %w", err)
+	installers := map[string]func(context.Context, io.Writer) error{"kafka": installKafka, "rabbitmq": installRabbitMQ, "nats": installNATS}
+	for _, name := range names {
+		if install, ok := installers[name]; ok {
+			if err := install(ctx, out); err != nil {
+				return fmt.Errorf("installing %s: %w", name, err)
+			}
 		}
 	}
 	return nil
