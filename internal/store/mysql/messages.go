@@ -110,32 +110,35 @@ func (e Engine) fits(ctx context.Context, tx *store.Tx, value []byte) error {
 // RepairNumbering does nothing: the order does not depend on what other processes remember.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
-// leaseFetched sets attempts first, because MySQL sets columns one after another.
+// leaseFetched sets attempts and last_error first, because MySQL sets columns one after another.
 const (
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
-	fetch      = `SELECT p.key, p.seq, p.attempts + ` + newAttempt + `, COALESCE(p.ordering_key, 0), p.message,
+	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
+		THEN CONCAT('` + store.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
+	fetch = `SELECT p.key, p.seq, p.attempts + ` + newAttempt + `, COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
 			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
 			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false)
 		FROM {payloads} AS p WHERE p.queue = ? AND p.due_at <= {now} ORDER BY p.due_at, p.seq LIMIT ? FOR UPDATE SKIP LOCKED`
 	leaseFetched = `UPDATE {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n
-		SET p.attempts = p.attempts + ` + newAttempt + `, p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
+		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
+			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
 // Fetch leases messages that are due. It has no use for cursors: InnoDB soon removes the index entries of finished messages.
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, _ store.Cursor, limit int) (f store.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.Processed, &m.Outputs)
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs)
 		f.Messages = append(f.Messages, m)
 
 		return err
-	}, fetch, l.Outage.Microseconds(), queue[:], limit)
+	}, fetch, l.Outage.Microseconds(), l.Outage.Microseconds(), queue[:], limit)
 	if err != nil || len(f.Messages) == 0 {
 		return f, err
 	}
 
 	_, err = tx.Exec(ctx, leaseFetched, list(f.Messages, func(m store.Leased) []any { return []any{m.Seq} }),
-		l.Outage.Microseconds(), l.Owner[:], l.Number, l.Duration.Microseconds())
+		l.Outage.Microseconds(), l.Outage.Microseconds(), l.Owner[:], l.Number, l.Duration.Microseconds())
 
 	return f, err
 }

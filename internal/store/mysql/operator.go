@@ -20,11 +20,12 @@ func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Ke
 // Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other columns
 // depend on it.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}`, keys, nil,
+	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
+			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
 		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.rejected = false, p.not_before = NULL,
 			p.attempts = CASE WHEN p.dead_at IS NULL THEN p.attempts ELSE 0 END,
 			p.requeued = p.dead_at IS NOT NULL AND p.ordering_key IS NOT NULL OR p.requeued,
-			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.dead_at IS NULL THEN {now} END, p.dead_at = NULL`)
+			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.due_at IS NOT NULL THEN {now} END, p.dead_at = NULL`)
 }
 
 // Discard deletes the messages of dead letters.
@@ -137,9 +138,12 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highe
 		`SELECT l.key FROM {ledger} AS l WHERE l.event_id = ? AND l.key BETWEEN ? AND ?`, id, lowest[:], highest[:])
 }
 
+// attempted holds for a message p that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
+
 // entryState is the state of an event l with message p.
 const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
-	WHEN p.attempts > 0 OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
 
 // Entries returns what is on record about events.
@@ -176,14 +180,15 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limi
 }
 
 // countable are messages of a queue in the order of an index, so that a limit also limits what is read.
-const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND COALESCE(p.not_before <= {now}, true) AS ages,
+const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
+		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
-			WHEN p.attempts > 0 THEN 'waiting' ELSE 'received' END AS state
+			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
 	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
 
 // Stats counts the messages of each queue that are due, those that are leased or wait for their next attempt, and the others,
 // which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's name and the age it
-// looks up the message that was stored first. Those that were sent with a delay, and are not due yet, have no age. It finds the
+// looks up the message that was stored first. A delayed message ages from the end of its delay. It finds the
 // queues one after another: DISTINCT may read the whole index.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []store.ConsumerStats, err error) {
 	var queues [][]byte
@@ -219,10 +224,11 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 	}
 
 	return store.Rows(ctx, tx, store.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
-			COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) DIV 1000 END), 0), MAX(c.cut)
+			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
+				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
 		FROM (SELECT COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
 				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting, COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
-				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest,
+				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
 				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END), COUNT(*) - COUNT(m.due_at)) > ? AS cut
 			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
 		STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(c.oldest, c.lowest) STRAIGHT_JOIN {ledger} AS l ON l.key = p.key

@@ -40,7 +40,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 }
 
 // MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others may be locked
-// by their handlers' transactions.
+// by their handlers' transactions. A message keeps the rest of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
 		WHERE p.owner IS NULL`, orderingKeyList(keys))
@@ -48,5 +48,6 @@ func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.Orderin
 		return err
 	}
 
-	return withKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.due_at = NULL WHERE p.owner IS NULL`)
+	return withKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)
+		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL WHERE p.owner IS NULL`)
 }
