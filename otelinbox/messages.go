@@ -11,7 +11,7 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/watermill-inbox/inbox/internal/worker"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Middleware traces each attempt at a message as a span in the producer's trace. Add it before the inbox's middleware,
@@ -29,7 +29,7 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		err = errPanicked
 
 		msg.SetContext(ctx)
-		worker.FromContext(original).SetHandlerContext(ctx)
+		bridge.SetHandlerContext(original, ctx)
 
 		defer func() {
 			msg.SetContext(original)

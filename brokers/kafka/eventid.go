@@ -4,14 +4,14 @@ import (
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // EventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default (metadata "event_id",
 // the CloudEvents id, the UUID), or the message's [Coordinates] if it has none of them. For topics of Debezium's outbox
 // event router use [DebeziumEventID].
 func EventID(msg *message.Message) string {
-	if id := identity.IDOf(msg.Metadata, msg.UUID); id != "" {
+	if id := bridge.DefaultEventID(msg); id != "" {
 		return id
 	}
 
@@ -25,7 +25,7 @@ func EventID(msg *message.Message) string {
 // It returns "" for a message without any of these ids, so the inbox does not handle it.
 func DebeziumEventID(msg *message.Message) string {
 	// In this order, because a handler may copy the header "id" to several outputs, which have UUIDs of their own.
-	if id := identity.IDOf(msg.Metadata, msg.UUID); id != "" {
+	if id := bridge.DefaultEventID(msg); id != "" {
 		return id
 	}
 

@@ -3,13 +3,13 @@ package nats
 import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // EventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default (metadata "event_id",
 // the CloudEvents id, the UUID, which can be Nats-Msg-Id), or the message's [Coordinates] if it has none of them.
 func EventID(msg *message.Message) string {
-	if id := identity.IDOf(msg.Metadata, msg.UUID); id != "" {
+	if id := bridge.DefaultEventID(msg); id != "" {
 		return id
 	}
 

@@ -21,6 +21,7 @@ const root = "github.com/watermill-inbox/inbox"
 var floors = [][]string{
 	{""},
 	{"internal/store/postgres", "internal/store/sqlite", "internal/store/mysql"}, // only imported by the root
+	{"internal/bridge"},
 	{"internal/worker", "internal/upkeep", "internal/chain"},
 	{"internal/process"},
 	{"internal/store"},

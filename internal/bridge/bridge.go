@@ -1,0 +1,32 @@
+// Package bridge is the only package under internal/ that the repository's other modules may import. The broker modules
+// also share brokers/internal.
+//
+// This surface is frozen. A user can upgrade the core without upgrading the other modules, so every identifier that a
+// released module uses must keep its name, signature and behaviour. Add to it only when the public API cannot do the
+// job, and keep other internal types out of its signatures.
+//
+// Modules released before this package call identity.IDOf, identity.Printable and
+// worker.FromContext(ctx).SetHandlerContext directly, so these are frozen too. tests/repository/compatibility checks
+// the imports, and builds the released modules against the current core.
+package bridge
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// DefaultEventID returns the event id that an inbox without WithEventID finds in a message, or "".
+func DefaultEventID(msg *message.Message) string { return identity.IDOf(msg.Metadata, msg.UUID) }
+
+// Printable returns a form of the text that is safe in logs and errors.
+func Printable(text string) string { return identity.Printable(text) }
+
+// SetHandlerContext records the context with which a middleware calls the handler, so that the hooks of later steps
+// receive its values. It does nothing unless messageCtx belongs to a message from an inbox subscriber.
+func SetHandlerContext(messageCtx, handlerCtx context.Context) {
+	worker.FromContext(messageCtx).SetHandlerContext(handlerCtx)
+}
