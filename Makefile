@@ -8,19 +8,17 @@ GOVULNCHECK_VERSION   = v1.11.0
 LINT    = bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 SERVERS = bin/servers
 # Every module of the repository, by folder.
-MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod')))
+MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*')))
 # Those whose tests need nothing installed, and those whose tests need the servers.
-SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats tests/mysql8 \
+SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox _examples/monitoring _examples/service
 # How often `make test` runs each test, and which.
 COUNT ?= 1
 RUN   ?= .
 
-# The linter and the tests see all modules as one workspace, in which each dependency has one version, and use the same flags. So a
-# new machine compiles everything once. Only the test of releases builds each module with the versions in its own go.mod, as
-# people get them. The server of tests/s3test wants newer ones, and stays outside.
-WORKSPACE = bin/go.work
+# The linter and the tests use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
+# everything once. .ci/standalone and `make test_release` use the versions in each module's own go.mod, as users get them.
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing
 # of ours. Only this package of it can be left out: others have copies of generic code, which the linker may use for all, and
@@ -28,7 +26,7 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # compression half of the time that the archive's tests take.
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false -gcflags=github.com/watermill-inbox/inbox/tests/storing/leasemodel=-race=false
 # Without the sleep of a second at the end of each process, in which other goroutines might still race.
-SETTINGS  = GOWORK="$(CURDIR)/$(WORKSPACE)" GOFLAGS="$(shell go env GOFLAGS) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0"
+SETTINGS  = GOWORK="$(CURDIR)/go.work" GOFLAGS="$(shell go env GOFLAGS) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0"
 # Without vet, which is part of `make lint`.
 TEST      = $(SETTINGS) go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
 
@@ -39,7 +37,7 @@ help: ## List the targets
 
 .PHONY: quickstart
 quickstart: ## Deliver events several times through a failing handler and show that each counted once
-	@cd _examples/quickstart && go build -o ../../bin/quickstart .
+	@.ci/standalone _examples/quickstart go build -o ../../bin/quickstart .
 	@bin/quickstart $(ARGS)
 
 .PHONY: test
@@ -47,11 +45,11 @@ test: test_short $(SERVERS) ## Run every test with -race on real servers, which 
 	@$(SERVERS) -- sh -ec '$(TEST) $(REAL:%=./%/...); $(TEST) -tags kafka ./_examples/service'
 
 .PHONY: test_short
-test_short: $(WORKSPACE) ## Run the tests that need nothing installed
+test_short: ## Run the tests that need nothing installed
 	@$(TEST) $(SHORT:%=./%/...)
 
 .PHONY: test_release
-test_release: $(WORKSPACE) ## Make a release in a copy of the repository, and install it as a stranger; compiles for minutes
+test_release: ## Make a release in a copy of the repository, and install it as a stranger; compiles for minutes
 	@$(TEST) -tags release ./tests/repository/release
 
 .PHONY: test_batching
@@ -59,9 +57,13 @@ test_batching: $(SERVERS) ## Run the suites in which every inbox batches
 	@INBOX_TEST_BATCHING=64 $(SERVERS) -- env $(TEST) ./tests/once/... ./tests/storing/...
 
 .PHONY: test_versions
-test_versions: $(SERVERS) ## Run the suites about the database on PostgreSQL 12 to 18 and MariaDB 11.4, or on the versions in VERSIONS
-	@for version in $(or $(VERSIONS),12 13 14 15 16 17 18 11.4.5); do \
-		case $$version in *.*) server=MARIADB own=mysql others=postgres;; *) server=POSTGRES own=partitions others=mysql;; esac; \
+test_versions: $(SERVERS) ## Run the suites about the database on PostgreSQL 12 to 18, MariaDB 11.4 and MySQL 8.0.19, 8.4 and 9.6 (needs micromamba), or on the versions in VERSIONS
+	@for version in $(or $(VERSIONS),12 13 14 15 16 17 18 11.4.5 8.0.19 8.4.2 9.6.0); do \
+		case $$version in \
+			[89].*) server=MYSQL own=mysql others=postgres;; \
+			*.*) server=MARIADB own=mysql others=postgres;; \
+			*) server=POSTGRES own=partitions others=mysql;; \
+		esac; \
 		echo "$$server $$version"; \
 		env INBOX_TEST_$${server}_VERSION=$$version $(SERVERS) -with postgres,mariadb -- env $(TEST) -skip "//(sqlite|$$others)" \
 			$(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep ./tests/databases/$$own) || exit 1; done
@@ -76,7 +78,7 @@ docs: ## Check links, code blocks and the README's size
 
 .PHONY: test_bucket
 test_bucket: ## Test the archive on a real S3 server, which takes minutes to build
-	@cd tests/s3test && go test -count=$(COUNT) -run "$(RUN)" -timeout 30m ./...
+	@cd tests/s3test && GOWORK=off go test -count=$(COUNT) -run "$(RUN)" -timeout 30m ./...
 
 .PHONY: test_console
 test_console: ## Test the console in Chromium, which must be installed
@@ -116,8 +118,8 @@ up: $(SERVERS) ## Start all servers, print their addresses, and keep them until 
 	cd tests && ../$(SERVERS) -- $${SHELL:-sh}
 
 .PHONY: lint
-lint: $(LINT) $(WORKSPACE) ## Check style and common mistakes in every module
-	@for module in $(TOGETHER); do (cd $$module && GOWORK=off go list -deps -test ./... >/dev/null) || \
+lint: $(LINT) ## Check style and common mistakes in every module
+	@for module in $(TOGETHER); do .ci/standalone $$module go list -deps -test ./... >/dev/null || \
 		{ echo "$$module: run make tidy"; exit 1; }; done # a workspace hides a requirement that is missing
 	@$(SETTINGS) $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
 	@cd tests/s3test && $(SETTINGS) GOWORK=off $(CURDIR)/$(LINT) run --allow-parallel-runners ./...
@@ -128,11 +130,20 @@ fmt: $(LINT) ## Format every module
 
 .PHONY: tidy
 tidy: ## Tidy every go.mod
-	@for module in $(MODULES); do (cd $$module && go mod tidy) || exit 1; done
+	@for module in . $(filter-out . _examples/% tests%,$(MODULES)) $(filter _examples/% tests%,$(MODULES)); do \
+		.ci/standalone --save $$module go mod tidy || exit 1; done
+
+.PHONY: pin
+pin: ## Make the modules require each other at HEAD, which must be on main, and commit that; see RELEASING.md
+	@go run ./tests/repository/release pin
+
+.PHONY: check_pins
+check_pins: ## Fail if a module requires an outdated or unknown commit of another module
+	@go run ./tests/repository/release check
 
 .PHONY: release
 release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pushing it; see RELEASING.md
-	@cd tests && go run ./repository/release "$(VERSION)"
+	@go run ./tests/repository/release tag "$(VERSION)"
 
 # Packages instead of calls: that is stricter, and takes a second for a module instead of minutes. The database is also a Go
 # module, for where vuln.go.dev cannot be reached. GOVERSION leaves out what a newer Go mends: users choose theirs. A workspace
@@ -143,7 +154,7 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 	@export GOFLAGS= GOWORK=off GOVERSION=go1.999; db=https://vuln.go.dev; curl -sfm 10 -o /dev/null $$db/index/db.json || \
 		db=file://$$(go mod download -json golang.org/x/vulndb@latest | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')/data/osv; \
 	for module in $(MODULES); do \
-		found=$$(cd $$module && $(CURDIR)/bin/govulncheck -db $$db -scan package ./... 2>&1) && \
+		found=$$(.ci/standalone $$module $(CURDIR)/bin/govulncheck -db $$db -scan package ./... 2>&1) && \
 			echo "vulncheck $$module: none" || { echo "vulncheck $$module: $$found"; failed=1; }; \
 	done; [ -z "$$failed" ]
 
@@ -152,15 +163,10 @@ $(LINT):
 	GOFLAGS= GOWORK=off GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 	mv bin/golangci-lint $@
 
-.PHONY: $(WORKSPACE)
-$(WORKSPACE): # always: there may be a new module
-	@mkdir -p bin
-	@{ go env GOVERSION | sed 's/^go/go /'; printf 'use ../%s\n' $(TOGETHER); } >$@
-
 .PHONY: settings
-settings: $(WORKSPACE)
+settings:
 	@echo 'export $(SETTINGS)'
 
 .PHONY: $(SERVERS)
-$(SERVERS): $(WORKSPACE) # always: go's cache knows better than make what is up to date
+$(SERVERS): # always: go's cache knows better than make what is up to date
 	@$(SETTINGS) go build -o $@ ./tests/cmd/servers

@@ -150,14 +150,16 @@ require (
 	modernc.org/memory v1.12.1 // indirect
 )
 
+// Every library of the repository belongs here: go.work and .ci/standalone rely on this list.
 replace (
 	github.com/watermill-inbox/inbox => ../
+	github.com/watermill-inbox/inbox/archive => ../archive
 	github.com/watermill-inbox/inbox/brokers/amqp => ../brokers/amqp
 	github.com/watermill-inbox/inbox/brokers/kafka => ../brokers/kafka
 	github.com/watermill-inbox/inbox/brokers/nats => ../brokers/nats
 	github.com/watermill-inbox/inbox/console => ../console
+	github.com/watermill-inbox/inbox/inboxtest => ../inboxtest
+	github.com/watermill-inbox/inbox/metrics => ../metrics
 	github.com/watermill-inbox/inbox/otelinbox => ../otelinbox
 	github.com/watermill-inbox/inbox/pgxinbox => ../pgxinbox
 )
-
-replace github.com/watermill-inbox/inbox/inboxtest => ../inboxtest

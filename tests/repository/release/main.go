@@ -1,16 +1,16 @@
-// Command release makes a release of all modules, as commits and tags that it does not push:
+// Command release maintains the versions at which the repository's modules require each other. It pushes nothing.
 //
-//	go run ./repository/release v0.1.0
+//	release pin         require all modules at HEAD, and commit
+//	release check       fail if the pins are out of date
+//	release tag v0.1.0  commit and tag a release of all modules
 //
-// While people work on the repository, its modules find each other through replace directives. Those count for nobody
-// else, and `go install` refuses a module that has some. So the tagged commit has none: its modules require each other
-// at the version of the release, and their go.sum files are complete, for people who copy an example. The commit after
-// it has the directives again.
+// RELEASING.md explains when to run each command.
 package main
 
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,22 +20,34 @@ import (
 )
 
 func main() {
-	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: release VERSION, such as v0.1.0")
-		os.Exit(2)
-	}
-
-	top, err := git(".", "rev-parse", "--show-toplevel")
-	if err == nil {
-		err = release(top, os.Args[1])
-	}
-
-	if err != nil {
+	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
 		os.Exit(1)
 	}
+}
 
-	fmt.Printf("%s is ready. Look at it with git show %[1]s, and publish it with\n\n\tgit push --atomic --follow-tags origin HEAD\n", os.Args[1])
+func run(args []string) error {
+	top, err := git(".", "rev-parse", "--show-toplevel")
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case len(args) == 1 && args[0] == "pin":
+		return pin(top)
+	case len(args) == 1 && args[0] == "check":
+		return checkPins(top)
+	case len(args) == 2 && args[0] == "tag":
+		if err := release(top, args[1]); err != nil {
+			return err
+		}
+
+		fmt.Printf("%s is ready. Look at it with git show %[1]s, and publish it with\n\n\tgit push --atomic --follow-tags origin HEAD\n", args[1])
+
+		return nil
+	default:
+		return errors.New("usage: release pin | check | tag VERSION")
+	}
 }
 
 // release works in a clone, so that a failure leaves nothing behind.
@@ -67,10 +79,6 @@ func release(top, version string) error {
 		return err
 	}
 
-	if err := commitDevelopment(tree, version); err != nil {
-		return err
-	}
-
 	return all(top, []string{"fetch", "--tags", tree, "HEAD"}, []string{"merge", "--ff-only", "FETCH_HEAD"})
 }
 
@@ -91,6 +99,10 @@ func check(top, version string) error {
 		return fmt.Errorf("CHANGELOG.md has no section %q", heading)
 	}
 
+	return checkCommitted(top)
+}
+
+func checkCommitted(top string) error {
 	status, err := git(top, "status", "--porcelain")
 	if err == nil && status != "" {
 		err = fmt.Errorf("there are changes that are not committed:\n%s", status)
@@ -106,75 +118,50 @@ func commitRelease(tree, cache, version string) error {
 		return err
 	}
 
-	for _, m := range modules {
-		if err := m.require(tree, version, m.isForTests()); err != nil {
-			return err
-		}
-	}
-
 	message := "Release " + version
-	if err := all(tree, []string{"commit", "--all", "--message", message}); err != nil {
+	if err := all(tree, []string{"commit", "--allow-empty", "--message", message}); err != nil {
 		return err
 	}
 
-	groups, err := inOrder(slices.DeleteFunc(modules, module.isForTests))
+	groups, err := inOrder(modules)
 	if err != nil {
 		return err
 	}
 
 	var tags [][]string
 
-	sums := make(map[string]string)
+	versions := make(map[string]moduleVersion)
 
 	// The hash of a module includes its go.sum, and so the hashes of those that it needs. Its tag is on the last commit in the
 	// end, in which nothing of the module has changed since.
 	for _, group := range groups {
-		commands := [][]string{{"commit", "--all", "--amend", "--no-edit"}}
-
-		var paths []string
-
 		for _, m := range group {
-			if err := m.addSums(tree, sums); err != nil {
+			if err := m.require(tree, versions); err != nil {
 				return err
 			}
+		}
 
-			if m.isImportable() {
-				paths = append(paths, m.Module.Mod.Path)
-				commands = append(commands, []string{"tag", m.tag(version)})
-				tags = append(tags, []string{"tag", "--force", "--annotate", "--message", message, m.tag(version)})
-			}
+		commands := [][]string{{"commit", "--all", "--allow-empty", "--amend", "--no-edit"}}
+		paths := publishedPaths(group)
+
+		for _, path := range paths {
+			commands = append(commands, []string{"tag", tagOf(path, version)})
+			tags = append(tags, []string{"tag", "--force", "--annotate", "--message", message, tagOf(path, version)})
 		}
 
 		if err := all(tree, commands...); err != nil {
 			return err
 		}
 
-		if err := download(tree, cache, version, paths, sums); err != nil {
+		tagged, err := download(tree, cache, version, paths)
+		if err != nil {
 			return err
 		}
+
+		maps.Copy(versions, tagged)
 	}
 
 	return all(tree, tags...)
-}
-
-// commitDevelopment brings the directives back.
-func commitDevelopment(tree, version string) error {
-	if err := all(tree, []string{"checkout", "HEAD~1", "--", "."}); err != nil {
-		return err
-	}
-
-	modules, err := readModules(tree)
-	if err != nil {
-		return err
-	}
-
-	for _, m := range modules {
-		if err := m.require(tree, version, true); err != nil {
-			return err
-		}
-	}
-
-	return all(tree, []string{"commit", "--all", "--message", "Go on after " + version})
 }
 
 // all runs git commands until one fails.

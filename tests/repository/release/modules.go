@@ -24,7 +24,7 @@ type module struct {
 }
 
 func readModules(tree string) (modules []module, err error) {
-	names, err := git(tree, "ls-files", "go.mod", "*/go.mod")
+	names, err := git(tree, "ls-files", "go.mod", "*/go.mod", ":!*/testdata/*")
 	if err != nil {
 		return nil, err
 	}
@@ -51,8 +51,16 @@ func (m module) isForTests() bool {
 	return m.folder == "tests" || strings.HasPrefix(m.folder, "tests/")
 }
 
-// isImportable is false for examples, which are there to be copied.
-func (m module) isImportable() bool { return isOwn(m.Module.Mod.Path) }
+// publishedPaths returns the paths of the modules that users import or install, without tests and examples.
+func publishedPaths(modules []module) (paths []string) {
+	for _, m := range modules {
+		if isOwn(m.Module.Mod.Path) && !m.isForTests() {
+			paths = append(paths, m.Module.Mod.Path)
+		}
+	}
+
+	return paths
+}
 
 func isOwn(path string) bool { return path == root || strings.HasPrefix(path, root+"/") }
 
@@ -67,23 +75,33 @@ func (m module) needs() (paths []string) {
 	return paths
 }
 
-func (m module) tag(version string) string {
-	return strings.TrimPrefix(strings.TrimPrefix(m.Module.Mod.Path, root)+"/"+version, "/")
+func tagOf(path, version string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(path, root)+"/"+version, "/")
 }
 
-// require writes a go.mod that requires the others at this version, with or without directives to replace them.
-func (m module) require(tree, version string, replaced bool) error {
+// require sets the versions at which the module requires the repository's other modules. Only test modules keep their
+// replace directives; all other modules get checksums instead.
+func (m module) require(tree string, versions map[string]moduleVersion) error {
 	for _, path := range m.needs() {
-		if err := m.AddRequire(path, version); err != nil {
+		v, ok := versions[path]
+		if !ok {
+			return fmt.Errorf("%s requires %s, which is not published", m.folder, path)
+		}
+
+		if err := m.AddRequire(path, v.Version); err != nil {
 			return err
 		}
 	}
 
-	for _, r := range m.Replace {
-		if !replaced && isOwn(r.Old.Path) {
-			if err := m.DropReplace(r.Old.Path, r.Old.Version); err != nil {
+	if !m.isForTests() {
+		for path := range versions {
+			if err := m.DropReplace(path, ""); err != nil {
 				return err
 			}
+		}
+
+		if err := m.writeSums(tree, versions); err != nil {
+			return err
 		}
 	}
 
@@ -97,19 +115,26 @@ func (m module) require(tree, version string, replaced bool) error {
 	return os.WriteFile(filepath.Join(tree, m.folder, "go.mod"), text, 0o644)
 }
 
-// addSums adds the hashes of the modules that it needs to its go.sum.
-func (m module) addSums(tree string, sums map[string]string) error {
-	file, err := os.OpenFile(filepath.Join(tree, m.folder, "go.sum"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+// writeSums replaces the checksums of the repository's modules in go.sum.
+func (m module) writeSums(tree string, versions map[string]moduleVersion) error {
+	name := filepath.Join(tree, m.folder, "go.sum")
+
+	text, err := os.ReadFile(name)
 	if err != nil {
 		return err
 	}
 
+	pathIn := func(line string) string { return strings.Split(line, " ")[0] }
+	lines := slices.DeleteFunc(slices.Collect(strings.Lines(string(text))), func(line string) bool { return isOwn(pathIn(line)) })
+
 	for _, path := range m.needs() {
-		_, failed := file.WriteString(sums[path])
-		err = errors.Join(err, failed)
+		v := versions[path]
+		lines = append(lines, fmt.Sprintln(path, v.Version, v.Sum), fmt.Sprintln(path, v.Version+"/go.mod", v.GoModSum))
 	}
 
-	return errors.Join(err, file.Close())
+	slices.SortStableFunc(lines, func(a, b string) int { return strings.Compare(pathIn(a), pathIn(b)) })
+
+	return os.WriteFile(name, []byte(strings.Join(lines, "")), 0o644)
 }
 
 // inOrder returns groups of modules, in which each needs only modules of earlier groups.
@@ -141,11 +166,20 @@ func inOrder(modules []module) (groups [][]module, err error) {
 	return groups, nil
 }
 
-// download has the go command make modules from the tags of a repository, as a module proxy does after they were pushed. It
-// adds their lines for go.sum to sums. The folder cache/download of the cache is a module proxy itself.
-func download(repository, cache, version string, paths []string, sums map[string]string) error {
+// moduleVersion is a result of `go mod download -json`.
+type moduleVersion struct{ Path, Version, Error, Sum, GoModSum string }
+
+// redirectGit returns the environment in which git reads a local repository instead of the public repository.
+func redirectGit(repository string) []string {
+	return []string{"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + repository + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + root}
+}
+
+// download has the go command make modules from a tag or commit of a local repository, as a module proxy would, and
+// returns them by path. The folder cache/download of the cache is a module proxy itself.
+func download(repository, cache, version string, paths []string) (map[string]moduleVersion, error) {
+	versions := make(map[string]moduleVersion)
 	if len(paths) == 0 {
-		return nil
+		return versions, nil
 	}
 
 	args := []string{"mod", "download", "-json"}
@@ -155,20 +189,20 @@ func download(repository, cache, version string, paths []string, sums map[string
 
 	cmd := exec.Command("go", args...)
 	cmd.Dir = os.TempDir() // in no module
-	cmd.Env = append(os.Environ(), "GOMODCACHE="+cache, "GOPROXY=direct", "GOSUMDB=off", "GOFLAGS=-modcacherw", "GOWORK=off",
-		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url."+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+root)
+	cmd.Env = append(os.Environ(), "GOMODCACHE="+cache, "GOPROXY=direct", "GOSUMDB=off", "GOFLAGS=-modcacherw", "GOWORK=off")
+	cmd.Env = append(cmd.Env, redirectGit(repository)...)
 
 	output, err := cmd.Output()
 
 	for d := json.NewDecoder(bytes.NewReader(output)); d.More(); {
-		var m struct{ Path, Version, Error, Sum, GoModSum string }
+		var m moduleVersion
 
 		if broken := d.Decode(&m); broken != nil || m.Error != "" {
-			return fmt.Errorf("go mod download: %s: %w", m.Error, errors.Join(err, broken))
+			return nil, fmt.Errorf("go mod download: %s: %w", m.Error, errors.Join(err, broken))
 		}
 
-		sums[m.Path] = fmt.Sprintf("%s %s %s\n%[1]s %[2]s/go.mod %[4]s\n", m.Path, m.Version, m.Sum, m.GoModSum)
+		versions[m.Path] = m
 	}
 
-	return err
+	return versions, err
 }
