@@ -2,8 +2,6 @@ module github.com/watermill-inbox/inbox/archive
 
 go 1.26.0
 
-replace github.com/watermill-inbox/inbox => ../
-
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0

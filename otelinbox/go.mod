@@ -2,8 +2,6 @@ module github.com/watermill-inbox/inbox/otelinbox
 
 go 1.26.0
 
-replace github.com/watermill-inbox/inbox => ../
-
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/watermill-inbox/inbox v0.0.0

@@ -2,10 +2,6 @@ module archive
 
 go 1.26.0
 
-replace github.com/watermill-inbox/inbox => ../../
-
-replace github.com/watermill-inbox/inbox/archive => ../../archive
-
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0

@@ -59,10 +59,3 @@ require (
 	golang.org/x/sys v0.47.0 // indirect
 	golang.org/x/text v0.41.0 // indirect
 )
-
-replace (
-	github.com/watermill-inbox/inbox => ../..
-	github.com/watermill-inbox/inbox/brokers/amqp => ../../brokers/amqp
-	github.com/watermill-inbox/inbox/brokers/kafka => ../../brokers/kafka
-	github.com/watermill-inbox/inbox/brokers/nats => ../../brokers/nats
-)

@@ -47,8 +47,3 @@ require (
 	golang.org/x/sync v0.22.0 // indirect
 	golang.org/x/sys v0.47.0 // indirect
 )
-
-replace (
-	github.com/watermill-inbox/inbox => ../..
-	github.com/watermill-inbox/inbox/brokers/kafka => ../../brokers/kafka
-)

@@ -56,9 +56,3 @@ require (
 	modernc.org/memory v1.12.1 // indirect
 	modernc.org/sqlite v1.62.0 // indirect
 )
-
-replace (
-	github.com/watermill-inbox/inbox => ../..
-	github.com/watermill-inbox/inbox/inboxtest => ../../inboxtest
-	github.com/watermill-inbox/inbox/pgxinbox => ../../pgxinbox
-)

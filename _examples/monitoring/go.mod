@@ -2,11 +2,6 @@ module monitoring
 
 go 1.26.7
 
-replace (
-	github.com/watermill-inbox/inbox => ../../
-	github.com/watermill-inbox/inbox/metrics => ../../metrics
-)
-
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/prometheus/client_golang v1.25.0

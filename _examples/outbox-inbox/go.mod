@@ -54,8 +54,3 @@ require (
 	golang.org/x/sys v0.45.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 )
-
-replace (
-	github.com/watermill-inbox/inbox => ../..
-	github.com/watermill-inbox/inbox/brokers/amqp => ../../brokers/amqp
-)

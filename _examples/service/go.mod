@@ -2,14 +2,6 @@ module service
 
 go 1.26.0
 
-replace (
-	github.com/watermill-inbox/inbox => ../..
-	github.com/watermill-inbox/inbox/brokers/amqp => ../../brokers/amqp
-	github.com/watermill-inbox/inbox/brokers/kafka => ../../brokers/kafka
-	github.com/watermill-inbox/inbox/inboxtest => ../../inboxtest
-	github.com/watermill-inbox/inbox/metrics => ../../metrics
-)
-
 require (
 	github.com/IBM/sarama v1.60.2
 	github.com/ThreeDotsLabs/watermill v1.5.3

@@ -18,5 +18,3 @@ require (
 	github.com/oklog/ulid v1.3.1 // indirect
 	github.com/pkg/errors v0.9.1 // indirect
 )
-
-replace github.com/watermill-inbox/inbox => ../..

@@ -2,12 +2,6 @@ module github.com/watermill-inbox/inbox/cmd/inbox
 
 go 1.26.0
 
-replace (
-	github.com/watermill-inbox/inbox => ../../
-	github.com/watermill-inbox/inbox/archive => ../../archive
-	github.com/watermill-inbox/inbox/console => ../../console
-)
-
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/go-sql-driver/mysql v1.11.0
