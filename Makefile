@@ -68,6 +68,10 @@ test_versions: $(SERVERS) ## Run the suites about the database on PostgreSQL 12 
 		env INBOX_TEST_$${server}_VERSION=$$version $(SERVERS) -with postgres,mariadb -- env $(TEST) -skip "//(sqlite|$$others)" \
 			$(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep ./tests/databases/$$own) || exit 1; done
 
+.PHONY: test_drivers
+test_drivers: $(SERVERS) ## Run the database suites under otelsql and with mattn/go-sqlite3; needs a C compiler
+	@$(SERVERS) -with postgres,mariadb -- env $(TEST) -tags drivers $(or $(SUITES),./tests/once/conformance ./tests/storing/stored)
+
 .PHONY: test_all
 test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; takes hours
 	@INBOX_TEST_ALL=1 $(SERVERS) -- env $(TEST) -timeout 6h ./tests/...
@@ -128,9 +132,11 @@ lint: $(LINT) ## Check style and common mistakes in every module
 fmt: $(LINT) ## Format every module
 	@for module in $(MODULES); do (cd $$module && $(CURDIR)/$(LINT) fmt ./...) || exit 1; done
 
+# No module requires these modules, so they are tidied last.
+LEAVES = cmd/% metrics/alerts _examples/% tests%
 .PHONY: tidy
 tidy: ## Tidy every go.mod
-	@for module in . $(filter-out . _examples/% tests%,$(MODULES)) $(filter _examples/% tests%,$(MODULES)); do \
+	@for module in . $(filter-out . $(LEAVES),$(MODULES)) $(filter $(LEAVES),$(MODULES)); do \
 		.ci/standalone --save $$module go mod tidy || exit 1; done
 
 .PHONY: pin
