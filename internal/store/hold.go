@@ -46,10 +46,18 @@ func (o *Outages) Excuses(ctx context.Context, err error) bool {
 
 	e := o.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
 	if classify(e) == probeFirst {
+		o.planProbe(e)
 		e.probe = o.checkHealth(ctx)
 	}
 
 	return classify(e) != countAttempt
+}
+
+// planProbe makes the next probe test for free space if a failure suggests a full disk.
+func (o *Outages) planProbe(e evidence) {
+	if e.meaning == DiskFull {
+		o.needsSpace.Store(true)
+	}
 }
 
 // hold is the state of one call of Hold.
@@ -80,9 +88,7 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 	}
 
 	if classify(e) == probeFirst {
-		if e.meaning == DiskFull {
-			h.outages.needsSpace.Store(true)
-		}
+		h.outages.planProbe(e)
 
 		recovered, err := h.awaitRecovery(ctx)
 		if err != nil {

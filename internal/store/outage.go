@@ -113,8 +113,13 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 	}
 
 	start := time.Now()
+	needsSpace := o.needsSpace.Swap(false)
 
-	err := o.probe(ctx)
+	err := o.probe(ctx, needsSpace)
+	if err != nil && needsSpace {
+		o.needsSpace.Store(true)
+	}
+
 	if err == nil {
 		o.markAvailable(start)
 	} else if ctx.Err() == nil {
@@ -135,7 +140,6 @@ func (o *Outages) markAvailable(probed time.Time) {
 
 	o.succeeded, o.began, o.backoff = probed, time.Time{}, firstProbeBackoff
 	o.needsProbe.Store(false)
-	o.needsSpace.Store(false)
 	o.unavailable.Store(false)
 }
 

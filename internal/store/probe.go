@@ -19,12 +19,12 @@ const (
 )
 
 // probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
-func (o *Outages) probe(ctx context.Context) error {
+func (o *Outages) probe(ctx context.Context, needsSpace bool) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
-		err := o.tryWriting(ctx)
+		err := o.tryWriting(ctx, needsSpace)
 		if errors.Is(err, errPoolClosed) || errors.Is(err, ErrPoolInUse) && ctx.Err() != nil { // the server was never asked
 			return nil
 		}
@@ -39,7 +39,7 @@ func (o *Outages) probe(ctx context.Context) error {
 
 // CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
 func (o *Outages) CheckWritable(ctx context.Context) error {
-	if err := o.tryWriting(ctx); o.db.Engine.ClassifyError(err) != Locked {
+	if err := o.tryWriting(ctx, o.unavailable.Load()); o.db.Engine.ClassifyError(err) != Locked {
 		return err
 	}
 
@@ -48,13 +48,13 @@ func (o *Outages) CheckWritable(ctx context.Context) error {
 
 // tryWriting stores a made-up event, rolls back to a savepoint and commits. No row remains, but the transaction meets every
 // obstacle that a real event would meet, including the wait for a synchronous standby.
-func (o *Outages) tryWriting(ctx context.Context) error {
+func (o *Outages) tryWriting(ctx context.Context, needsSpace bool) error {
 	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
 		if _, err := tx.Exec(ctx, "SAVEPOINT inbox_probe"); err != nil {
 			return err
 		}
 
-		if err := o.writeProbeEvent(ctx, tx); err != nil && !errors.Is(err, errForbidden) { // an operator's role may lack privileges
+		if err := o.writeProbeEvent(ctx, tx, needsSpace); err != nil && !errors.Is(err, errForbidden) { // an operator's role may lack privileges
 			return err
 		}
 
@@ -70,17 +70,18 @@ func (o *Outages) tryWriting(ctx context.Context) error {
 	return err
 }
 
-func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx) error {
+func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, needsSpace bool) error {
 	event := identity.Event{Consumer: "inbox", Source: "probe", ID: uuid.NewString()}
 	key := identity.KeyOf(event)
 
 	data := []byte{0}
-	if o.needsSpace.Load() {
+	if needsSpace {
 		data = make([]byte, spaceProbeBytes)
 		_, _ = rand.Read(data) // incompressible
 	}
 
-	if o.db.Engine.OneWriter() { // after a read, SQLite reports another writer at once instead of waiting for it
+	// After a read, SQLite reports another writer at once instead of waiting. That writer proves nothing about free space.
+	if o.db.Engine.OneWriter() && !needsSpace {
 		if _, err := o.db.Ledger.Record(ctx, tx, key, false); err != nil {
 			return err
 		}
