@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/XSAM/otelsql"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -33,7 +34,7 @@ func startStandby(t *testing.T, server *servers.Postgres) {
 // pooled is pgx on a pgxpool, which keeps the connections instead of database/sql.
 var pooled = testdb.Engine{Name: "postgres_pgxpool", Driver: testdb.PGX.Driver, Dialect: testdb.PGX.Dialect}
 
-// usePool has a database share a pgxpool, as docs/data-layers.md recommends.
+// usePool has a database share a pgxpool, under a tracing wrapper.
 func usePool(t *testing.T, db *testdb.DB) {
 	t.Helper()
 
@@ -41,7 +42,8 @@ func usePool(t *testing.T, db *testdb.DB) {
 	require.OK(t, err)
 	t.Cleanup(pool.Close)
 
-	db.DB = stdlib.OpenDBFromPool(pool)
+	db.DB = otelsql.OpenDB(stdlib.GetPoolConnector(pool))
+	db.SetMaxIdleConns(0)
 	db.SetMaxOpenConns(int(pool.Config().MaxConns))
 	t.Cleanup(func() { db.Close() })
 }

@@ -3,6 +3,7 @@ package outages_test
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -59,7 +60,7 @@ func silentDB(t *testing.T, driver testdb.Engine) (db, direct *testdb.DB, line *
 func TestLimitsHoldWhileTheServerIsSilent(t *testing.T) {
 	t.Parallel()
 
-	for _, driver := range testdb.Servers {
+	for _, driver := range append(slices.Clip(testdb.Servers), traced) {
 		limitsHold(t, driver, "after a statement")
 		limitsHold(t, driver, "before a statement")
 		limitsHold(t, driver, "before one whose context never ends") // as that of a stored message, without the middleware

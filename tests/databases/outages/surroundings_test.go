@@ -195,29 +195,39 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 	}
 }
 
-// fillDisk has a database refuse the effects of handlers as when its disk is full, and returns the database for the handlers and
-// what makes room again.
-func fillDisk(t *testing.T, db *testdb.DB) (full *testdb.DB, free func()) {
+// fillDisk has a database refuse inserts into tables as when its disk is full. It returns the database for the handlers, and a
+// function that makes room again.
+func fillDisk(t *testing.T, db *testdb.DB, tables ...string) (full *testdb.DB, free func()) {
 	t.Helper()
 
-	effects := db.Table("effects")
-
-	switch db.Engine.Dialect {
-	case inbox.SQLite: // no page more than there are
+	if db.Engine.Dialect == inbox.SQLite { // no page more than there are
 		db.Exec(t, "CREATE TABLE ballast (content)")
 		db.Exec(t, "INSERT INTO ballast VALUES (zeroblob(10000000))")
 		db.Exec(t, "CREATE TRIGGER large AFTER INSERT ON effects BEGIN INSERT INTO ballast VALUES (zeroblob(100000)); END")
 
 		return testdb.Reopen(t, db.Engine, db.DSN+"&_pragma=max_page_count(1)", db.Schema), func() { db.Exec(t, "DELETE FROM ballast") }
-	case inbox.MySQL:
-		db.Exec(t, "CREATE TRIGGER full BEFORE INSERT ON "+effects+" FOR EACH ROW SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1021")
+	}
 
-		return db, func() { db.Exec(t, "DROP TRIGGER full") }
-	default:
+	action := "FOR EACH ROW SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1021"
+
+	if db.Engine.Dialect == inbox.Postgres {
 		db.Exec(t, "CREATE FUNCTION "+db.Schema+".refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'")
-		db.Exec(t, "CREATE TRIGGER full_disk BEFORE INSERT ON "+effects+" EXECUTE FUNCTION "+db.Schema+".refuse()")
+		action = "EXECUTE FUNCTION " + db.Schema + ".refuse()"
+	}
 
-		return db, func() { db.Exec(t, "DROP TRIGGER full_disk ON "+effects) }
+	for _, table := range tables {
+		db.Exec(t, "CREATE TRIGGER full_"+table+" BEFORE INSERT ON "+db.Table(table)+" "+action)
+	}
+
+	return db, func() {
+		for _, table := range tables {
+			drop := "DROP TRIGGER full_" + table
+			if db.Engine.Dialect == inbox.Postgres {
+				drop += " ON " + db.Table(table)
+			}
+
+			db.Exec(t, drop)
+		}
 	}
 }
 
@@ -234,7 +244,12 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				db.EffectsTable(t)
 				db.New(t)
 
-				full, free := fillDisk(t, db)
+				tables := []string{"effects"}
+				if stores { // with dead letters, only the inbox's own probe establishes the outage
+					tables = append(tables, "inbox_outputs")
+				}
+
+				full, free := fillDisk(t, db, tables...)
 				s := &service{db: full, log: &log{}, topic: "orders"}
 				s.inbox = full.New(t, inbox.WithLogger(s.log))
 
@@ -259,7 +274,7 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 
 				s.run(t, "billing", sub)
 				publish(t, broker, s.topic, events(10)...)
-				require.Eventually(t, "handlers are called again", func() bool { return calls.Load() > 3*10 })
+				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.log.count(away) > 0 })
 				free()
 				require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
 				full.RequireOnce(t, events(10)...)

@@ -169,7 +169,8 @@ func (s *stage) run(faults ...faultdriver.Fault) (boundaries int) {
 func (s *stage) knowsCommits(faults []faultdriver.Fault) bool {
 	passed := s.connector.Passed()
 	asks := func(boundary string) bool {
-		return !strings.HasPrefix(boundary, "prepare ") && strings.Contains(strings.ReplaceAll(boundary, "`", `"`), s.db.Table("inbox"))
+		return !strings.HasPrefix(boundary, "prepare ") && strings.Contains(boundary, "processed_at") && // unlike the probe
+			strings.Contains(strings.ReplaceAll(boundary, "`", `"`), s.db.Table("inbox"))
 	}
 
 	for _, f := range faults {

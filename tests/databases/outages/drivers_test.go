@@ -1,0 +1,93 @@
+package outages_test
+
+import (
+	"database/sql"
+	"errors"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/XSAM/otelsql"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// traced is lib/pq under otelsql.
+var traced = func() testdb.Engine {
+	name, err := otelsql.Register(testdb.PQ.Driver)
+	if err != nil {
+		panic(err)
+	}
+
+	return testdb.Engine{Name: "postgres_otelsql", Driver: name, Dialect: inbox.Postgres}
+}()
+
+// otelsql 98, dd-trace-go 1779
+func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
+	t.Parallel()
+
+	warnings := func(t *testing.T, db *testdb.DB) int {
+		t.Helper()
+
+		l := &log{}
+		handle := db.New(t, asBilling, inbox.WithLogger(l)).Middleware(writeEffect(db))
+
+		for _, id := range events(3) {
+			require.Equal(t, "acked", deliverOnce(t.Context(), handle, id), true)
+		}
+
+		return l.count("does not know its database driver")
+	}
+
+	testdb.ForEach(t, append(slices.Clip(testdb.All), traced), "known", func(t *testing.T, db *testdb.DB) {
+		require.Equal(t, "warnings", warnings(t, db), 0)
+	})
+
+	testdb.ForEach(t, testdb.All, "behind an opaque wrapper", func(t *testing.T, db *testdb.DB) {
+		connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
+		require.OK(t, err)
+
+		wrapped := *db
+		wrapped.DB = sql.OpenDB(connector)
+		t.Cleanup(func() { require.OK(t, errors.Join(wrapped.Close(), connector.CloseIdle())) })
+		require.Equal(t, "warnings", warnings(t, &wrapped), 1)
+	})
+}
+
+func TestADroppedInboxClosesItsPreparedStatements(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PQ)
+	db.EffectsTable(t)
+	db.SetMaxOpenConns(1)
+
+	prepared := func() int { return db.Int(t, "SELECT count(*) FROM pg_prepared_statements") }
+	handle := db.New(t, asBilling).Middleware(writeEffect(db))
+
+	require.Equal(t, "acked", deliverOnce(t.Context(), handle, "e1"), true)
+	require.Equal(t, "statements are prepared", prepared() > 0, true)
+	runtime.KeepAlive(handle)
+	require.Eventually(t, "the statements are closed", func() bool {
+		runtime.GC()
+
+		return prepared() == 0
+	})
+}
+
+// A connection behind PgBouncer before 1.21 lacks statements that the driver has prepared.
+func TestALostPreparedStatementNamesTheOption(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PQ)
+	db.SetMaxOpenConns(1)
+
+	ib := db.New(t)
+	require.OK(t, ib.Ready(t.Context()))
+	db.Exec(t, "DEALLOCATE ALL")
+
+	err := ib.Ready(t.Context())
+	require.ErrorNames(t, err, "WithoutPreparedStatements")
+}

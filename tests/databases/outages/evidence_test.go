@@ -1,0 +1,178 @@
+package outages_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+type httpError struct{ status int }
+
+func (e httpError) Error() string { return fmt.Sprint("status ", e.status) }
+func (e httpError) Code() int     { return e.status }
+
+func raising(state string) string {
+	return `DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '` + state + `'; END $$`
+}
+
+// PostgREST 3673
+func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
+	t.Parallel()
+
+	const good, bad, attempts = 20, 2, 3
+
+	executing := func(statement string) message.NoPublishHandlerFunc {
+		return func(msg *message.Message) error { return execInTx(msg, statement) }
+	}
+	second := testdb.Open(t, testdb.PGX)
+
+	for name, tt := range map[string]struct {
+		engine testdb.Engine
+		fail   message.NoPublishHandlerFunc
+		calls  int64 // for each bad event
+	}{
+		"a foreign server is gone":        {testdb.PQ, executing(raising("08001")), attempts},
+		"temporary files fill a disk":     {testdb.PGX, executing(raising("53100")), attempts},
+		"a serialization failure remains": {testdb.PGX, executing(raising("40001")), 11 * attempts},
+		"a remote MySQL is read-only":     {testdb.MySQL, executing("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1290"), attempts},
+		"an error has SQLite's full code": {testdb.SQLite, func(*message.Message) error { return httpError{13} }, attempts},
+		"an error has SQLite's busy code": {testdb.SQLite, func(*message.Message) error { return httpError{5} }, attempts},
+		"a second database shuts down": {testdb.PQ, func(msg *message.Message) error {
+			_, err := second.ExecContext(msg.Context(), raising("57P01"))
+
+			return err
+		}, attempts},
+		"the handler rejects the event": {testdb.PQ, func(msg *message.Message) error {
+			return inbox.Reject(msg.Context(), execInTx(msg, raising("08001")))
+		}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			db := testdb.Open(t, tt.engine)
+			db.EffectsTable(t)
+
+			var calls, dead atomic.Int64
+
+			s := &service{db: db, log: &log{}, topic: "orders"}
+			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
+			s.handler = func(msg *message.Message) error {
+				if !strings.HasPrefix(msg.UUID, "bad") {
+					return nil
+				}
+
+				calls.Add(1)
+
+				return tt.fail(msg)
+			}
+
+			broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+			sub, err := s.inbox.Subscriber("billing", broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(attempts),
+				inbox.WithBackoff(time.Millisecond, time.Millisecond))
+			require.OK(t, err)
+			s.run(t, "billing", sub)
+
+			go func() { // one message at a time, as on a partition
+				for _, id := range append([]string{"bad1", "bad2"}, events(good)...) {
+					_ = broker.Publish(s.topic, message.NewMessage(id, nil))
+				}
+			}()
+
+			require.Eventually(t, "all events are handled or dead", func() bool { return s.effects(t) == good && dead.Load() == bad })
+			require.Equal(t, "calls for bad events", calls.Load(), bad*tt.calls)
+			require.Equal(t, "outages in the log", s.log.count(away), 0)
+		})
+	}
+}
+
+// requireHeld checks that messages are neither acked nor nacked between the calls of begin and end, and are handled afterwards.
+func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, end func()) {
+	t.Helper()
+
+	s := &service{db: db, log: &log{}, topic: "orders"}
+	s.inbox = db.New(t, inbox.WithLogger(s.log))
+	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+
+	var sub message.Subscriber = broker
+
+	if stores {
+		var err error
+
+		sub, err = s.inbox.Subscriber("billing", broker)
+		require.OK(t, err)
+	}
+
+	s.run(t, "billing", sub)
+	begin()
+	publish(t, broker, s.topic, events(5)...)
+	require.Eventually(t, "the log names the cause", func() bool { return s.log.count(cause) > 0 })
+	require.ErrorNames(t, s.inbox.Ready(t.Context()), cause)
+	end()
+	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 5 })
+	require.Equal(t, "nacks", s.log.count("Handler returned error")+s.log.count("nacks"), 0)
+	require.OK(t, s.inbox.Ready(t.Context()))
+	require.Equal(t, "records, of which probes leave none", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 5)
+}
+
+func TestMessagesAreHeldWhileEveryWriteFailsWithAnUnknownCode(t *testing.T) {
+	t.Parallel()
+
+	for table, stores := range map[string]bool{"inbox": false, "inbox_payloads": true} {
+		testdb.ForEach(t, testdb.All, table, func(t *testing.T, db *testdb.DB) {
+			trigger := "CREATE TRIGGER obstacle BEFORE INSERT ON " + table + " FOR EACH ROW "
+			statements := map[inbox.Dialect][2]string{
+				inbox.SQLite: {trigger + "BEGIN SELECT RAISE(ABORT, 'obstacle'); END", "DROP TRIGGER obstacle"},
+				inbox.MySQL:  {trigger + "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'obstacle'", "DROP TRIGGER obstacle"},
+				inbox.Postgres: {
+					"ALTER TABLE " + db.Table(table) + " ADD CONSTRAINT obstacle CHECK (false)",
+					"ALTER TABLE " + db.Table(table) + " DROP CONSTRAINT obstacle",
+				},
+			}[db.Engine.Dialect]
+
+			requireHeld(t, db, stores, "obstacle", func() { db.Exec(t, statements[0]) }, func() { db.Exec(t, statements[1]) })
+		})
+	}
+}
+
+func TestMessagesAreHeldWhileTheServerPreventsWraparound(t *testing.T) {
+	t.Parallel()
+
+	server := servers.NewPostgres(t.TempDir(), "wal_level=logical", "autovacuum=off")
+	t.Cleanup(func() { require.OK(t, server.Kill()) })
+	require.OK(t, server.Start(t.Context()))
+
+	db := testdb.Reopen(t, testdb.PQ, server.Addr(), "public")
+	db.SetMaxIdleConns(0)
+	db.EffectsTable(t)
+	db.Exec(t, "ALTER DATABASE template0 ALLOW_CONNECTIONS true")
+	db.Exec(t, "SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')") // keeps vacuum from freezing
+
+	requireHeld(t, db, false, "wraparound", func() {
+		const nextID = "0x7FF00000" // a million before the wraparound, at the start of a commit log segment
+
+		data := filepath.Join(filepath.Dir(server.LogFile()), "data")
+		segment := filepath.Join(data, "pg_xact", "07FF")
+
+		require.OK(t, server.Stop(t.Context()))
+		require.OK(t, server.RunTool(t.Context(), "pg_resetwal", "-x", nextID, data))
+		require.OK(t, os.WriteFile(segment, make([]byte, 256<<10), 0o600))
+		require.OK(t, os.Chmod(segment, 0o666))
+		require.OK(t, server.Start(t.Context()))
+	}, func() {
+		db.Exec(t, "SELECT pg_drop_replication_slot('forgotten')")
+		require.OK(t, server.RunTool(t.Context(), "vacuumdb", "--all", "--maintenance-db", server.Addr()))
+	})
+}
