@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/watermill-inbox/inbox v0.0.0-20261225021906-b12914fab5d4
+	github.com/watermill-inbox/inbox v0.0.0-20261225021929-3507eb2453dc
 )
 
 require (
