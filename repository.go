@@ -260,9 +260,15 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoConsumer, ev)
 	}
 
-	known, err := ib.db.Operator.ForgetEvent(ctx, identity.Key(KeyOf(ev)))
-	if err != nil {
-		return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
+	known := false
+
+	for _, key := range append(identity.FormerKeys(identity.Event(ev)), identity.Key(KeyOf(ev))) {
+		found, err := ib.db.Operator.ForgetEvent(ctx, key)
+		if err != nil {
+			return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
+		}
+
+		known = known || found
 	}
 
 	return known, nil

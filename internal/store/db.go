@@ -48,8 +48,9 @@ type Settings struct {
 
 // New returns a DB without connecting.
 func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
+	events := withFormerKeys(e)
 	db := &DB{
-		Engine: e, Ledger: e, Upkeep: e, queueStatements: e,
+		Engine: e, Ledger: events, Upkeep: e, queueStatements: events,
 		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s,
 		filled: make(map[string]string),
 	}
