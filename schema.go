@@ -10,26 +10,71 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Schema returns the SQL that [Inbox.Migrate] runs on an empty database, for use with another migration tool. The SQL
-// can be run repeatedly, and Migrate has nothing to do after it. Of the options, only [WithTable] and
-// [WithPartitioning] make a difference.
+// WithRowLevelSecurity makes [Inbox.Migrate] and [Schema] enable PostgreSQL's row-level security on the inbox's tables and
+// partitions. Every role except their owner then needs policies, and pg_dump needs a role that owns them or has BYPASSRLS. See
+// docs/security.md. It is off by default, but omitting the option never disables it on existing tables. With other dialects
+// the option is an error.
+func WithRowLevelSecurity() Option {
+	return optionFunc(func(c *config) error {
+		if _, ok := c.engine.(store.AccessControl); !ok {
+			return fmt.Errorf("WithRowLevelSecurity: %s has no row-level security", c.engine.Name())
+		}
+
+		c.rowSecurity = true
+
+		return nil
+	})
+}
+
+func (c *config) layout() store.Layout {
+	return store.Layout{Period: c.period, RowSecurity: c.rowSecurity}
+}
+
+// Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
+// can be run repeatedly, and Migrate has nothing to do after it. It fails on tables of the legacy format, see
+// docs/upgrading.md. Of the options, only [WithTable], [WithPartitioning] and [WithRowLevelSecurity] make a difference.
 func Schema(dialect Dialect, opts ...Option) (string, error) {
+	versions, err := SchemaVersions(dialect, opts...)
+
+	var statements []string
+	for _, v := range versions {
+		statements = append(statements, v.Statements...)
+	}
+
+	return store.Script(statements), err
+}
+
+// SchemaVersion is one migration of the inbox's tables.
+type SchemaVersion struct {
+	// Version is the number that [Migrations].Applied has afterwards. Versions are not consecutive.
+	Version int
+	// Statements lead from the previous version to Version. They have no final semicolon, but may contain semicolons.
+	Statements []string
+}
+
+// SchemaVersions returns the SQL of [Schema] by version, in ascending order. Later releases only append versions.
+func SchemaVersions(dialect Dialect, opts ...Option) ([]SchemaVersion, error) {
 	c, err := newConfig(dialect, opts)
 	if err != nil {
-		return "", fmt.Errorf("inbox: %w", err)
+		return nil, fmt.Errorf("inbox: %w", err)
 	}
 
-	ddl, err := store.DDL(c.engine, c.tables, c.period)
+	migrations, err := store.ExportMigrations(c.engine, c.tables, c.layout())
 	if err != nil {
-		return "", fmt.Errorf("inbox: %w", err)
+		return nil, fmt.Errorf("inbox: %w", err)
 	}
 
-	return ddl, nil
+	versions := make([]SchemaVersion, len(migrations))
+	for i, m := range migrations {
+		versions[i] = SchemaVersion(m)
+	}
+
+	return versions, nil
 }
 
 // Ready checks that events can be handled: the database answers, its tables have the version that this library needs,
 // and the role may write to them, which fails on a standby or a read-only database. Otherwise it returns
-// [ErrNotMigrated] or the database's error.
+// [ErrNotMigrated], the database's error, or an error that names the missing privileges and row-level security policies.
 //
 // It is meant for readiness probes, and costs two short transactions that leave no rows. It waits for a free connection
 // of the pool; limit that with ctx.
@@ -61,7 +106,7 @@ type Migrations struct {
 
 // Migrations returns what [Inbox.Migrate] would do. It changes nothing.
 func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
-	m.Applied, m.Known, m.Pending, err = ib.db.Schema.Pending(ctx)
+	m.Applied, m.Known, m.Pending, err = ib.db.Schema.Pending(ctx, ib.layout())
 	if err != nil {
 		return m, fmt.Errorf("inbox: looking at the migrations of %s: %w", ib.tables.Ledger, err)
 	}
@@ -90,8 +135,11 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 // schema given with [WithTable]. It runs in one transaction, except on MySQL, where an interrupted one is continued by the
 // next. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no privilege to create
 // tables.
+//
+// Migrate converts tables of the legacy format, see docs/upgrading.md. If it finds another program's table or an unknown
+// schema, it changes nothing and returns an error that describes them.
 func (ib *Inbox) Migrate(ctx context.Context) error {
-	first, err := ib.db.Schema.Migrate(ctx)
+	first, err := ib.db.Schema.Migrate(ctx, ib.layout())
 	if err != nil {
 		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
 	}

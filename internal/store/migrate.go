@@ -2,12 +2,9 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"io/fs"
-	"path"
 	"slices"
-	"strings"
-	"time"
 )
 
 // Schema creates, migrates and checks the tables of an inbox.
@@ -17,61 +14,30 @@ type Schema struct {
 	db *DB
 }
 
-// ReadMigrations reads the statements in each file NNN_name.sql of a folder. They lead from one version of the tables to the next, and
-// record that, too. Each ends with a semicolon at the end of a line; pgx refuses several at once.
-func ReadMigrations(files fs.FS, folder string, fill func(string) string) ([][]string, error) {
-	entries, err := fs.ReadDir(files, folder) // sorted by name
-	if err != nil {
-		return nil, err
-	}
-
-	migrations := make([][]string, len(entries))
-
-	for i, entry := range entries {
-		text, err := fs.ReadFile(files, path.Join(folder, entry.Name()))
-		if err != nil {
-			return nil, err
-		}
-
-		migrations[i] = strings.Split(strings.TrimSuffix(strings.TrimSpace(fill(string(text))), ";"), ";\n\n")
-	}
-
-	return migrations, nil
-}
-
-// migrations returns all migrations, with partitions around now if the ledger is to have them.
-func migrations(e Migrator, t Tables, period time.Duration) ([][]string, error) {
-	if period == 0 {
-		return e.Migrations(t, nil)
-	}
-
-	return e.Migrations(t, t.RangesAround(time.Now(), period))
-}
-
-// DDL returns the SQL of all migrations, for people who run it by hand.
-func DDL(e Engine, t Tables, period time.Duration) (string, error) {
-	all, err := migrations(e, t, period)
-
-	return text(after(0, all)), err
-}
-
-// after returns the statements that lead on from a version, which may be newer than this library.
-func after(version int, migrations [][]string) []string {
-	return slices.Concat(migrations[min(version, len(migrations)):]...)
-}
-
-func text(statements []string) string {
-	if len(statements) == 0 {
-		return ""
-	}
-
-	return strings.Join(statements, ";\n\n") + ";\n"
+// Migrator creates an engine's tables.
+type Migrator interface {
+	// Migrations returns all migrations, ordered by version.
+	Migrations(t Tables, layout Layout) ([]Migration, error)
+	// LockMigrations keeps other processes from migrating until the transaction ends.
+	LockMigrations(ctx context.Context, tx *Tx) error
+	// ApplyStatement runs a statement of a migration.
+	ApplyStatement(ctx context.Context, tx *Tx, statement string) error
+	// Columns returns the column names of a table, or none if the table does not exist.
+	Columns(ctx context.Context, tx *Tx, table Table) ([]string, error)
+	// Versions returns the versions in the migrations table.
+	Versions(ctx context.Context, tx *Tx) ([]int, error)
+	// ProbeTable fails unless the table has its columns and its unique key. It neither writes nor waits for writers.
+	ProbeTable(ctx context.Context, tx *Tx, shape Shape) error
+	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
+	ProbeWrites(ctx context.Context, tx *Tx) error
+	// Inboxes returns the names of all inboxes in the database, in the form of [ParseTables].
+	Inboxes(ctx context.Context, tx *Tx) ([]string, error)
 }
 
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
-func (s *Schema) Migrate(ctx context.Context) (first bool, err error) {
+func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err error) {
 	err = s.db.Read(ctx, func(tx *Tx) error { // several processes do this at once: the engine's lock is what counts
-		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // of a large table, a migration takes long
+		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // converting a large table takes long
 			return err
 		}
 
@@ -79,72 +45,120 @@ func (s *Schema) Migrate(ctx context.Context) (first bool, err error) {
 			return err
 		}
 
-		applied, _, pending, err := s.pendingStatements(ctx, tx)
+		p, err := s.planMigration(ctx, tx, layout)
 		if err != nil {
 			return err
 		}
 
-		first = applied == 0
+		first = p.found.Version == 0
 
-		for _, statement := range pending {
-			if _, err := tx.SQL.ExecContext(ctx, statement); err != nil {
+		for _, statement := range p.statements {
+			if err := s.ApplyStatement(ctx, tx, statement); err != nil {
 				return fmt.Errorf("%.60q: %w", statement, err)
 			}
 		}
 
-		if err := s.Probe(ctx, tx); err != nil {
-			return fmt.Errorf("a table of that name is not an inbox's: %w", err)
+		if p.converter != nil {
+			if err := convertKeys(ctx, tx, p.converter); err != nil {
+				return fmt.Errorf("converting legacy keys: %w", err)
+			}
 		}
 
-		return nil
+		return s.probeTables(ctx, tx)
 	})
 
 	return first, err
 }
 
-// pendingStatements returns the version of the tables, the newest known one, and the statements that lead there. If a table was
-// dropped, these are all statements, which can be repeated. Only a new ledger gets its partitions here.
-func (s *Schema) pendingStatements(ctx context.Context, tx *Tx) (applied, known int, statements []string, err error) {
-	period := s.db.Settings.Period
+// migrationPlan is the work that Migrate has to do.
+type migrationPlan struct {
+	found      Catalog
+	known      int // the newest version of this library
+	statements []string
+	converter  Converter // nil unless the tables have the legacy format
+}
 
-	if engine, ok := s.db.Engine.(Partitioner); ok && period > 0 {
-		exists, err := engine.HasLedger(ctx, tx)
-		if err != nil {
-			return 0, 0, nil, err
-		}
-
-		if exists {
-			period = 0
-		}
+// planMigration inspects the tables, and changes nothing. If a table was dropped, the plan repeats all migrations.
+func (s *Schema) planMigration(ctx context.Context, tx *Tx, layout Layout) (p migrationPlan, err error) {
+	if p.found, err = s.inspectTables(ctx, tx); err != nil {
+		return p, err
 	}
 
-	all, err := migrations(s.Migrator, s.db.Tables, period)
+	if p.found.HasTable("ledger") { // the upkeep partitions an existing ledger
+		layout.Period = 0
+	}
+
+	securing, err := s.planRowSecurity(ctx, tx, p.found, layout.RowSecurity)
 	if err != nil {
-		return 0, 0, nil, err
+		return p, err
 	}
 
-	applied, complete, err := s.Applied(ctx, tx)
-	from := applied
-
-	if !complete {
-		from = 0
+	all, err := s.Migrations(s.db.Tables, Layout{Period: layout.Period})
+	if err != nil {
+		return p, err
 	}
 
-	return applied, len(all), after(from, all), err
+	p.known = all[len(all)-1].Version
+
+	switch converter, ok := s.Migrator.(Converter); {
+	case ok && p.found.isLegacy():
+		before, after := converter.Conversion(s.db.Tables, p.found)
+		p.converter, p.statements = converter, slices.Concat(before, statementsAfter(0, all), after)
+
+		for i, statement := range p.statements {
+			p.statements[i] = s.db.Tables.Fill(statement)
+		}
+	case p.found.IsComplete():
+		p.statements = statementsAfter(p.found.Version, all)
+	default:
+		p.statements = statementsAfter(0, all)
+	}
+
+	p.statements = append(p.statements, securing...)
+
+	return p, nil
+}
+
+// inspectTables reads the catalog, and fails unless Migrate can work with the tables.
+func (s *Schema) inspectTables(ctx context.Context, tx *Tx) (Catalog, error) {
+	// Without a policy, the tables would seem to have no version.
+	if err := s.checkAccess(ctx, tx, func(gap AccessGap) bool { return gap.Silent }); err != nil {
+		return Catalog{}, err
+	}
+
+	found, err := ReadCatalog(ctx, tx, s.Migrator)
+	if err != nil {
+		return found, err
+	}
+
+	if err := found.validate(s.db.Tables); err != nil || found.Version > 0 || !found.HasTable("ledger") {
+		return found, err
+	}
+
+	// Another program's table may have the same columns.
+	if err = s.ProbeTable(ctx, tx, shapes[0]); errors.Is(err, ErrNotMigrated) {
+		err = foreignTableError(s.db.Tables.Ledger, "its primary key or its columns differ")
+	}
+
+	return found, err
 }
 
 // Pending returns the version of the tables, the newest known one, and the SQL that leads there.
-func (s *Schema) Pending(ctx context.Context) (applied, known int, pending string, err error) {
-	err = s.db.Read(ctx, func(tx *Tx) (err error) {
-		var statements []string
+func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int, pending string, err error) {
+	var p migrationPlan
 
-		applied, known, statements, err = s.pendingStatements(ctx, tx)
-		pending = text(statements)
+	err = s.db.Read(ctx, func(tx *Tx) (err error) {
+		p, err = s.planMigration(ctx, tx, layout)
 
 		return err
 	})
 
-	return applied, known, pending, err
+	pending = Script(p.statements)
+	if p.converter != nil {
+		pending += "-- Migrate also recomputes the keys that have changed since the legacy format, see docs/upgrading.md.\n"
+	}
+
+	return p.found.Version, p.known, pending, err
 }
 
 // InboxNames returns the names of all inboxes in the database.
@@ -158,35 +172,62 @@ func (s *Schema) InboxNames(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
+// Probe fails unless the tables have all columns and keys, and the role may use them. It neither writes nor waits for writers.
+func (s *Schema) Probe(ctx context.Context, tx *Tx) error {
+	if err := s.checkAccess(ctx, tx, func(AccessGap) bool { return true }); err != nil {
+		return err
+	}
+
+	return s.probeTables(ctx, tx)
+}
+
+func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
+	for _, shape := range shapes {
+		if shape.Name == "migrations" { // services may not write to it
+			continue
+		}
+
+		if err := s.ProbeTable(ctx, tx, shape); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
 func (s *Schema) CheckMigrated(ctx context.Context) error {
-	return s.db.Read(ctx, func(tx *Tx) error { return s.Probe(ctx, tx) })
+	return s.diagnose(ctx, s.db.Read(ctx, func(tx *Tx) error { return s.Probe(ctx, tx) }))
 }
 
 // Ready is CheckMigrated, and also fails if the ledger cannot be written.
 func (s *Schema) Ready(ctx context.Context) error {
-	return s.db.Read(ctx, func(tx *Tx) error {
+	return s.diagnose(ctx, s.db.Read(ctx, func(tx *Tx) error {
 		if err := s.Probe(ctx, tx); err != nil {
 			return err
 		}
 
 		return s.ProbeWrites(ctx, tx)
-	})
+	}))
 }
 
-// Migrator creates an engine's tables.
-type Migrator interface {
-	// Migrations returns all versions of the tables, each with the statements that lead to it from the one before. They can
-	// be repeated. With ranges, the ledger is created with these partitions.
-	Migrations(t Tables, ranges []Range) ([][]string, error)
-	// LockMigrations keeps other processes from migrating until the transaction ends.
-	LockMigrations(ctx context.Context, tx *Tx) error
-	// Applied returns the version of the tables, 0 if there are none, and whether all of them exist.
-	Applied(ctx context.Context, tx *Tx) (version int, complete bool, err error)
-	// Probe fails unless the tables have all columns and keys. It neither writes nor waits for writers.
-	Probe(ctx context.Context, tx *Tx) error
-	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
-	ProbeWrites(ctx context.Context, tx *Tx) error
-	// Inboxes returns the names of all inboxes in the database, in the form of [ParseTables].
-	Inboxes(ctx context.Context, tx *Tx) ([]string, error)
+// diagnose replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the legacy format.
+func (s *Schema) diagnose(ctx context.Context, err error) error {
+	if !errors.Is(err, ErrNotMigrated) {
+		return err
+	}
+
+	cause := s.db.Read(ctx, func(tx *Tx) error {
+		found, err := s.inspectTables(ctx, tx)
+		if err == nil && found.isLegacy() {
+			return errLegacy
+		}
+
+		return err
+	})
+	if errors.As(cause, new(schemaError)) {
+		return cause
+	}
+
+	return err
 }

@@ -35,7 +35,7 @@ type Tables struct {
 // The side tables and the indexes share a namespace. With the longest suffix, a name must fit into the 63 bytes to which
 // PostgreSQL truncates.
 var (
-	sideTables = []string{"outputs", "payloads", "steps", "upkeep", "migrations"} // migrations is last, see Applied
+	sideTables = []string{"outputs", "payloads", "steps", "upkeep", "migrations"}
 	indexes    = []string{"unprocessed", "untimed", "due", "ordering", "turn", "requeued", "dead", "idle", "made"}
 	suffixes   = slices.Concat(sideTables, indexes)
 )

@@ -33,8 +33,6 @@ type Upkeep interface {
 // Partitioner is an engine that can keep the ledger in partitions. Work is done in several transactions, each of which
 // leaves a consistent state, so that another process can continue. run runs one, and again when it did not get its locks.
 type Partitioner interface {
-	// HasLedger reports whether the ledger exists.
-	HasLedger(ctx context.Context, tx *Tx) (bool, error)
 	// Partitions returns the partitions of the ledger ordered by key, the default one last, and none if it is not partitioned.
 	Partitions(ctx context.Context, tx *Tx) ([]Partition, error)
 	// Describe tells whether a partition, one of all, has unprocessed events, and when one was last processed.

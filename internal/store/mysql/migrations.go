@@ -4,6 +4,9 @@ import (
 	"context"
 	"embed"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -13,17 +16,39 @@ var files embed.FS
 
 // Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be killed
 // between any two.
-func (e Engine) Migrations(t store.Tables, _ []store.Range) ([][]string, error) {
-	migrations, err := store.ReadMigrations(files, "migrations", func(text string) string { return e.Fill(t, text) })
+func (e Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, error) {
+	database := "DATABASE()"
+	if t.Ledger.Schema != "" {
+		database = "'" + t.Ledger.Schema + "'"
+	}
+
+	names := strings.NewReplacer("{database_name}", database, "{payloads_name}", "'"+t.Side("payloads").Name+"'")
+
+	migrations, err := store.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
 	if err == nil && t.Ledger.Schema != "" {
-		migrations[0] = append([]string{e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`)}, migrations[0]...)
+		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0, e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
 	}
 
 	return migrations, err
 }
 
-// LockMigrations needs no lock, since several processes may create a table if it does not exist. A migration that changes
-// tables will need GET_LOCK. It refuses servers that lack what the other statements need, before anything is created.
+// Error numbers about indexes.
+const (
+	indexExists  = 1061
+	indexMissing = 1176
+)
+
+// ApplyStatement accepts that a concurrent migration has just added the same index.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists {
+		return err
+	}
+
+	return nil
+}
+
+// LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers before
+// anything is created.
 func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	engines, err := store.Get[int](ctx, tx, `SELECT COUNT(*) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$')) AS r
 		JOIN information_schema.ENGINES AS e ON e.SUPPORT IN ('YES', 'DEFAULT') WHERE e.ENGINE = 'InnoDB'`)
@@ -34,57 +59,78 @@ func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	return err
 }
 
-// probes name all columns of a table and its keys.
-var probes = []string{
-	`SELECT "key", received_at, processed_at, consumer, source, event_id, event_type, batch FROM {ledger} FORCE INDEX (PRIMARY) LIMIT 0`,
-	`SELECT "key", messages FROM {outputs} FORCE INDEX (PRIMARY) LIMIT 0`,
-	`SELECT "key", seq, queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message
-		FROM {payloads} FORCE INDEX (PRIMARY, message_key) LIMIT 0`,
-	`SELECT "key", step, result, made_at FROM {steps} FORCE INDEX (PRIMARY) LIMIT 0`,
-	`SELECT duty, owner, ends_at, succeeded_at, failed_at, last_error FROM {upkeep} FORCE INDEX (PRIMARY) LIMIT 0`,
+// Columns queries the table itself, since the server's settings decide how the catalog spells its name.
+func (e Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	rows, err := tx.SQL.QueryContext(ctx, e.Fill(tx.Tables, `SELECT * FROM `+table.String()+` LIMIT 0`))
+	if isAbsent(err) {
+		return nil, nil
+	}
+
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+
+	columns, err := rows.Columns()
+
+	return columns, errors.Join(err, rows.Err())
 }
 
-// Applied tries the tables, since the settings of the server decide how the catalog writes their names. Before the first
-// migration it refuses tables of other programs, because nothing would undo what follows.
-func (Engine) Applied(ctx context.Context, tx *store.Tx) (version int, complete bool, err error) {
-	version, err = store.Get[int](ctx, tx, `SELECT COALESCE(MAX(version), 0) FROM {migrations}`)
-	complete = err == nil
-
-	for i := 0; i < len(probes) && (err == nil || isAbsent(err)); i++ {
-		_, err = tx.Exec(ctx, probes[i])
-		complete = complete && !isAbsent(err)
-
-		if version > 0 {
-			err = nil
-		}
-	}
-
-	if isAbsent(err) {
-		err = nil
-	}
-
-	return version, complete, err
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
 }
 
 // isAbsent reports whether an error says that a table or its database does not exist.
 func isAbsent(err error) bool { return number(err) == 1146 || number(err) == 1049 }
 
-// Probe neither reads rows nor takes locks.
-func (Engine) Probe(ctx context.Context, tx *store.Tx) error {
-	for _, probe := range probes {
-		if _, err := tx.Exec(ctx, probe); err != nil {
+// ProbeTable neither reads rows nor takes locks.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+	columns, indexes := shape.Columns(), "PRIMARY"
+
+	switch shape.Name {
+	case "ledger":
+		columns = append(columns, "batch")
+	case "payloads":
+		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order"
+	}
+
+	_, err := tx.Exec(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
+	if number(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
+		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
+	}
+
+	return err
+}
+
+// writeProbes need the privileges for handling events, and change no rows.
+var writeProbes = []string{
+	`INSERT INTO {ledger} SELECT * FROM {ledger} WHERE false`,
+	`UPDATE {ledger} SET processed_at = NULL WHERE false`,
+	`INSERT INTO {outputs} SELECT * FROM {outputs} WHERE false`,
+	`UPDATE {outputs} SET messages = '' WHERE false`,
+	`DELETE FROM {outputs} WHERE false`,
+	`INSERT INTO {payloads} SELECT * FROM {payloads} WHERE false`,
+	`UPDATE {payloads} SET owner = NULL WHERE false`,
+	`DELETE FROM {payloads} WHERE false`,
+	`INSERT INTO {steps} SELECT * FROM {steps} WHERE false`,
+	`INSERT INTO {upkeep} SELECT * FROM {upkeep} WHERE false`,
+	`UPDATE {upkeep} SET ends_at = NULL WHERE false`,
+}
+
+// ProbeWrites needs a server that takes writes. Its error names every missing privilege.
+func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
+	var denied []error
+
+	for _, probe := range writeProbes {
+		if _, err := tx.Exec(ctx, probe); e.ClassifyError(err) == store.Forbidden {
+			denied = append(denied, err)
+		} else if err != nil {
 			return err
 		}
 	}
 
-	return nil
-}
-
-// ProbeWrites needs the privilege to insert, and a server that takes writes.
-func (Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {outputs} ("key", messages) SELECT '', '' FROM {migrations} WHERE false`)
-
-	return err
+	return errors.Join(denied...)
 }
 
 // Inboxes looks for tables with a side table for the upkeep.

@@ -2,10 +2,12 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
 	"embed"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -13,37 +15,43 @@ import (
 //go:embed migrations/*.sql
 var files embed.FS
 
-// Migrations returns those in the files. The schema is created first, if it is not the default one, which always exists.
-// Without the condition that would need a privilege even if the schema exists.
-func (e Engine) Migrations(t store.Tables, ranges []store.Range) ([][]string, error) {
+// Migrations returns the embedded migrations, adapted to the layout.
+func (e Engine) Migrations(t store.Tables, layout store.Layout) ([]store.Migration, error) {
 	by := ""
-	if len(ranges) > 0 {
+	if layout.Period > 0 {
 		by = " PARTITION BY RANGE (key)"
 	}
 
-	migrations, err := store.ReadMigrations(files, "migrations", func(text string) string {
+	migrations, err := store.ReadMigrations(files, func(text string) string {
 		return t.Fill(strings.ReplaceAll(text, "{partition_by}", by))
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	first := &migrations[0]
+	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it off, since
+	// SQL cannot tell a new database from a database whose owner relies on it.
+	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool { return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY") })
 
-	if t.Ledger.Schema != e.DefaultSchema() {
-		*first = append([]string{t.Fill(`DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN ` +
-			`CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$`)}, *first...)
+	if t.Ledger.Schema != e.DefaultSchema() { // IF NOT EXISTS alone needs a privilege even if the schema exists
+		first = slices.Insert(first, 0, t.Fill(`DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN `+
+			`CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$`))
 	}
 
-	if len(ranges) > 0 {
-		*first = append(*first, t.Fill(`CREATE TABLE IF NOT EXISTS `+t.Default().String()+` PARTITION OF {ledger} DEFAULT`),
-			`ALTER TABLE `+t.Default().String()+` ENABLE ROW LEVEL SECURITY`)
+	if layout.Period > 0 {
+		first = append(first, fillRange(t, store.Range{}, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
+
+		for _, r := range t.RangesAround(time.Now(), layout.Period) {
+			first = append(first, fillRange(t, r, `CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
+				fillRange(t, r, processedIndex))
+		}
 	}
 
-	for _, r := range ranges {
-		*first = append(*first, fillRange(t, r, `CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
-			fillRange(t, r, closePartition), fillRange(t, r, processedIndex))
+	if layout.RowSecurity {
+		first = append(first, e.EnableRowSecurity(t))
 	}
+
+	migrations[0].Statements = first
 
 	return migrations, nil
 }
@@ -56,56 +64,32 @@ func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	return err
 }
 
-// Applied looks in the catalog first, because a failed statement would end the transaction. Where policies are missing, the tables
-// would seem to have no version.
-func (Engine) Applied(ctx context.Context, tx *store.Tx) (version int, complete bool, err error) {
-	var versions bool
+// ApplyStatement runs the statement as it is.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	_, err := tx.SQL.ExecContext(ctx, statement)
 
-	all := tx.Tables.All()
-	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&complete, &versions) },
-		`SELECT count(*) = $1::int, COALESCE(bool_or(relname = $2::text), false) FROM pg_catalog.pg_class
-		WHERE relnamespace = to_regnamespace('{schema}') AND relname = ANY($3::text[])`, len(all), all[len(all)-1],
-		lists(all, 1, func(name string) []string { return []string{name} })[0])
-	if err == nil && complete {
-		err = probePolicies(ctx, tx)
-	}
-
-	if err == nil && versions {
-		version, err = store.Get[int](ctx, tx, `SELECT COALESCE(max(version), 0) FROM {migrations}`)
-	}
-
-	return version, complete, err
+	return err
 }
 
-// Probe has every table planned with all of its columns and its key, but no partition.
-func (Engine) Probe(ctx context.Context, tx *store.Tx) error {
-	for _, table := range [][3]string{
-		{"{ledger}", "key", "received_at, processed_at, consumer, source, event_id, event_type"},
-		{"{outputs}", "key", "messages"},
-		{"{payloads}", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message"},
-		{"{steps}", "key, step", "result, made_at"},
-		{"{upkeep}", "duty", "owner, ends_at, succeeded_at, failed_at, last_error"},
-	} {
-		_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO %[1]s (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM %[1]s WHERE false ON CONFLICT (%[2]s) DO NOTHING`,
-			table[0], table[1], table[2]))
-		if err != nil {
-			return err
-		}
-	}
-
-	return probePolicies(ctx, tx)
+// Columns reads the catalog, because a failed statement would end the transaction.
+func (Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT attname FROM pg_catalog.pg_attribute
+		WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped`, table.String())
 }
 
-// probePolicies fails if row-level security keeps the role from using a table. Without that, reading finds nothing, and a purge
-// succeeds without deleting anything.
-func probePolicies(ctx context.Context, tx *store.Tx) error {
-	missing, err := store.Get[sql.NullString](ctx, tx, `SELECT string_agg(format('CREATE POLICY inbox ON %s TO %I USING (true)', t.name, current_user), '; ')
-		FROM unnest($1::text[]) AS t (name)
-		WHERE row_security_active(t.name) AND NOT EXISTS (SELECT FROM pg_catalog.pg_policy AS p, unnest(p.polroles) AS r (role)
-			WHERE p.polrelid = t.name::regclass AND p.polpermissive AND (r.role = 0 OR pg_has_role(r.role, 'member')))`,
-		lists(tx.Tables.All(), 1, func(name string) []string { return []string{tx.Tables.Partition(name).String()} })[0])
-	if err == nil && missing.Valid {
-		err = fmt.Errorf("row-level security hides tables from this role; run as their owner: %s", missing.String)
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
+}
+
+// ProbeTable has an insertion planned that names all columns and the key.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
+		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
+
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) && coded.SQLState() == "42P10" { // invalid_column_reference: the key is not unique
+		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
 	}
 
 	return err

@@ -35,8 +35,6 @@ var (
 const (
 	inRange     = `key >= '{from}' AND key < '{to}'`
 	openDefault = `ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made`
-	// closePartition keeps others from reading a partition. Whoever uses it through the ledger needs a policy only there.
-	closePartition = `ALTER TABLE {partition} ENABLE ROW LEVEL SECURITY`
 	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
 	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
 		FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass); END $$`
@@ -68,11 +66,6 @@ func do(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) 
 // is asks a question about a partition.
 func is(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
 	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
-}
-
-// HasLedger asks the catalog.
-func (Engine) HasLedger(ctx context.Context, tx *store.Tx) (bool, error) {
-	return is(ctx, tx, store.Range{}, `SELECT to_regclass('{ledger}') IS NOT NULL`)
 }
 
 // Partitions asks the catalog, and keeps others from dropping partitions until the transaction ends.
@@ -119,7 +112,7 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 			}
 		}
 
-		within = outside(periods)
+		within = outside(periods) + ` AND tableoid = '{partition}'::regclass` // a converted legacy ledger has two such partitions
 	}
 
 	// In this order, it can only read the index of unprocessed events.
@@ -209,7 +202,7 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			`CREATE INDEX {:unprocessed} ON {ledger} (received_at, key) WHERE processed_at IS NULL`,
 			`CREATE INDEX {:untimed} ON {ledger} (processed_at, key) WHERE {is_untimed}`,
 			`ALTER TABLE {ledger} ATTACH PARTITION {default} DEFAULT`,
-			`ALTER TABLE {ledger} ENABLE ROW LEVEL SECURITY`,
+			protectLike("{ledger}", "{default}"),
 		}, rights) {
 			if err := do(ctx, tx, store.Range{}, names.Replace(statement)); err != nil {
 				return err
@@ -236,7 +229,7 @@ func rightsOn(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 		WHERE r.prrelid = '{ledger}'::regclass
 		UNION ALL SELECT format('CREATE POLICY %I ON {ledger} AS %s FOR %s TO %s', policyname, permissive, cmd,
 				(SELECT string_agg(CASE role WHEN 'public' THEN 'PUBLIC' ELSE quote_ident(role) END, ', ') FROM unnest(roles) AS role))
-			|| COALESCE(format(' USING (%s)', qual), '') || COALESCE(format(' WITH CHECK (%s)', with_check), '')
+			|| COALESCE(' USING (' || qual || ')', '') || COALESCE(' WITH CHECK (' || with_check || ')', '')
 		FROM pg_catalog.pg_policies WHERE (schemaname, tablename) = (
 			SELECT n.nspname, c.relname FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
 			WHERE c.oid = '{ledger}'::regclass)`)
@@ -364,7 +357,7 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 		return step{"attach", missing[0], []string{
 			`CREATE TABLE {partition} (LIKE {ledger} INCLUDING ALL)`,
 			giveToOwner,
-			closePartition,
+			protectLike("{partition}", "{ledger}"),
 			processedIndex,
 			`ALTER TABLE {ledger} ATTACH PARTITION {partition} FOR VALUES FROM ('{from}') TO ('{to}')`,
 		}}, nil

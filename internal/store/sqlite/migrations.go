@@ -2,7 +2,6 @@ package sqlite
 
 import (
 	"context"
-	"database/sql"
 	"embed"
 	"errors"
 	"fmt"
@@ -15,59 +14,49 @@ import (
 var files embed.FS
 
 // Migrations returns those in the files.
-func (Engine) Migrations(t store.Tables, _ []store.Range) ([][]string, error) {
-	return store.ReadMigrations(files, "migrations", t.Fill)
+func (Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, error) {
+	return store.ReadMigrations(files, t.Fill)
 }
 
 // LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait that has
 // read, so it begins again.
 func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
-	all, err := e.Migrations(tx.Tables, nil)
+	all, err := e.Migrations(tx.Tables, store.Layout{})
 	if err != nil {
 		return err
 	}
 
-	version, complete, err := e.Applied(ctx, tx)
-	if err == nil && (version < len(all) || !complete) {
+	found, err := store.ReadCatalog(ctx, tx, e)
+	if err == nil && (found.Version < all[len(all)-1].Version || !found.IsComplete()) {
 		_, err = tx.Exec(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
 	}
 
 	return err
 }
 
-// Applied looks in the schema table first.
-func (Engine) Applied(ctx context.Context, tx *store.Tx) (version int, complete bool, err error) {
-	var versions bool
+// ApplyStatement runs the statement as it is.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	_, err := tx.SQL.ExecContext(ctx, statement)
 
-	all := tx.Tables.All()
-	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&complete, &versions) },
-		`SELECT count(*) = ?2, COALESCE(max(name = ?3 COLLATE NOCASE), false) FROM {schema}.sqlite_master
-		WHERE type = 'table' AND name COLLATE NOCASE IN (SELECT {0} FROM json_each(?1) AS r)`,
-		list(all, func(name string) []string { return []string{name} }), len(all), all[len(all)-1])
-	if err == nil && versions {
-		version, err = store.Get[int](ctx, tx, `SELECT COALESCE(max(version), 0) FROM {migrations}`)
-	}
-
-	return version, complete, err
+	return err
 }
 
-// Probe has every table planned with all of its columns and its key.
-func (Engine) Probe(ctx context.Context, tx *store.Tx) error {
-	for _, table := range [][3]string{
-		{"{ledger}", "key", "received_at, processed_at, consumer, source, event_id, event_type"},
-		{"{outputs}", "key", "messages"},
-		{"{payloads}", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message"},
-		{"{steps}", "key, step", "result, made_at"},
-		{"{upkeep}", "duty", "owner, ends_at, succeeded_at, failed_at, last_error"},
-	} {
-		_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO %[1]s (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM %[1]s WHERE true ON CONFLICT (%[2]s) DO NOTHING`,
-			table[0], table[1], table[2]))
-		if err != nil {
-			return err
-		}
-	}
+// Columns reads the catalog.
+func (Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT name FROM pragma_table_info(?1, ?2)`, table.Name, table.Schema)
+}
 
-	return nil
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
+}
+
+// ProbeTable has an insertion planned that names all columns and the key.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
+		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
+
+	return err
 }
 
 // ProbeWrites does not wait for another writer, which proves that writing works.

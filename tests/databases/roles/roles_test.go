@@ -110,6 +110,8 @@ func TestARoleWithoutPolicies(t *testing.T) {
 	db := testdb.Open(t, testdb.PGX)
 	db.EffectsTable(t)
 
+	db.New(t, inbox.WithRowLevelSecurity())
+
 	service, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA "+db.Schema+" TO shop_service")
 	ib, err := inbox.New(service.DB, inbox.Postgres, inbox.WithTable(db.Inbox()))
 	require.OK(t, err)

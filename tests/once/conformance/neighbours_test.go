@@ -75,16 +75,16 @@ func TestPartsOfAHandlerThatFail(t *testing.T) {
 // soleur 3365
 func TestTablesOnAHostThatServesThemToEverybody(t *testing.T) {
 	t.Parallel()
-	forEachPostgres(t, "are only open to their owner, and to roles with a policy", func(t *testing.T, db *testdb.DB) {
+	forEachPostgres(t, "with row-level security are only open to their owner, and to roles with a policy", func(t *testing.T, db *testdb.DB) {
 		anon := db.Schema + "_anon"
 		db.Exec(t, "CREATE ROLE "+anon+" LOGIN")
 		t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+anon+"; DROP ROLE "+anon) })
 		db.Exec(t, "GRANT USAGE ON SCHEMA "+db.Schema+" TO "+anon)
 		db.Exec(t, "ALTER DEFAULT PRIVILEGES IN SCHEMA "+db.Schema+" GRANT ALL ON TABLES TO "+anon)
 
-		requireWorks(t, db, newInbox(t, db), "e1")
+		requireWorks(t, db, newInbox(t, db, inbox.WithRowLevelSecurity()), "e1")
 		requireWorks(t, db, newInbox(t, db, inbox.WithPartitioning(24*time.Hour)), "e2") // a conversion keeps it
-		newInbox(t, db, inbox.WithPartitioning(24*time.Hour), inbox.WithTable(db.Schema+".partitioned_from_the_beginning"))
+		newInbox(t, db, inbox.WithPartitioning(24*time.Hour), inbox.WithRowLevelSecurity(), inbox.WithTable(db.Schema+".partitioned_from_the_beginning"))
 		require.Equal(t, "tables without row security", db.Int(t, `SELECT count(*) FROM pg_class
 			WHERE relnamespace = $1::regnamespace AND relkind IN ('r', 'p') AND NOT relrowsecurity AND relname <> 'effects'`, db.Schema), 0)
 

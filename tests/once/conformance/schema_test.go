@@ -234,7 +234,6 @@ func TestMigrate(t *testing.T) {
 		require.Equal(t, "SQLSTATE of CREATE TABLE", sqlState(err), "42501")
 
 		ib := newBare(t, limited)
-		allow(t, db, ib)
 		require.OK(t, ib.Migrate(t.Context()))
 		requireWorks(t, limited, ib, "e1")
 
@@ -252,8 +251,12 @@ func TestMigrate(t *testing.T) {
 
 			before := tables(t, db)
 
-			if err := newBare(t, db).Migrate(t.Context()); err == nil {
-				t.Fatal("migrated")
+			ib := newBare(t, db)
+			_, dryRun := ib.Migrations(t.Context())
+
+			for _, err := range []error{dryRun, ib.Migrate(t.Context()), ib.Ready(t.Context())} {
+				require.ErrorNames(t, err, "is not an inbox's", "WithTable")
+				require.Equal(t, "advises to migrate", strings.Contains(err.Error(), "Inbox.Migrate"), false)
 			}
 
 			require.Equal(t, "tables", tables(t, db), before)

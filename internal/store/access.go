@@ -1,0 +1,107 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// AccessControl is implemented by an engine with row-level security.
+type AccessControl interface {
+	// AccessGaps returns the privileges and policies that the role lacks on the existing tables.
+	AccessGaps(ctx context.Context, tx *Tx) ([]AccessGap, error)
+	// CountRowSecurity counts the tables and partitions with and without row-level security.
+	CountRowSecurity(ctx context.Context, tx *Tx) (on, off int, err error)
+	// EnableRowSecurity returns a statement that enables row-level security on all tables and partitions.
+	EnableRowSecurity(t Tables) string
+	// AccessRisks returns the settings that expose the tables or break backups.
+	AccessRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+}
+
+// AccessGap is a missing privilege or policy.
+type AccessGap struct {
+	Problem string
+	Fix     string // a statement for the owner of the tables
+	Silent  bool   // statements succeed without finding rows
+}
+
+// SchemaRisk is a dangerous setting of the tables.
+type SchemaRisk struct {
+	Name, Problem, Fix string
+}
+
+// Risks returns missing privileges, and the settings that expose the tables or break backups. It changes nothing.
+func (s *Schema) Risks(ctx context.Context) (risks []SchemaRisk, err error) {
+	control, ok := s.Migrator.(AccessControl)
+	if !ok {
+		return nil, nil
+	}
+
+	err = s.db.Read(ctx, func(tx *Tx) error {
+		gaps, err := control.AccessGaps(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		risks, err = control.AccessRisks(ctx, tx)
+		if len(gaps) > 0 {
+			risks = slices.Insert(risks, 0, summarizeGaps(gaps))
+		}
+
+		return err
+	})
+
+	return risks, err
+}
+
+func summarizeGaps(gaps []AccessGap) SchemaRisk {
+	var problems, fixes []string
+
+	for _, gap := range gaps {
+		problems, fixes = append(problems, gap.Problem), append(fixes, gap.Fix)
+	}
+
+	return SchemaRisk{
+		Name:    "privileges",
+		Problem: "this role cannot use the inbox's tables (see docs/security.md): " + strings.Join(problems, "; "),
+		Fix:     "run as their owner: " + strings.Join(fixes, "; "),
+	}
+}
+
+// checkAccess fails with one error that names all relevant gaps.
+func (s *Schema) checkAccess(ctx context.Context, tx *Tx, isRelevant func(AccessGap) bool) error {
+	control, ok := s.Migrator.(AccessControl)
+	if !ok {
+		return nil
+	}
+
+	gaps, err := control.AccessGaps(ctx, tx)
+
+	gaps = slices.DeleteFunc(gaps, func(gap AccessGap) bool { return !isRelevant(gap) })
+	if err != nil || len(gaps) == 0 {
+		return err
+	}
+
+	summary := summarizeGaps(gaps)
+
+	return fmt.Errorf("%s; %s", summary.Problem, summary.Fix)
+}
+
+// planRowSecurity returns the statement that enables row-level security, if a migration has to. A table that is added to
+// protected tables is protected even without the option.
+func (s *Schema) planRowSecurity(ctx context.Context, tx *Tx, found Catalog, wanted bool) ([]string, error) {
+	control, ok := s.Migrator.(AccessControl)
+	if !ok {
+		return nil, nil
+	}
+
+	on, off, err := control.CountRowSecurity(ctx, tx)
+
+	wanted = wanted || on > 0 && off == 0
+	if err != nil || !wanted || off == 0 && found.IsComplete() {
+		return nil, err
+	}
+
+	return []string{control.EnableRowSecurity(s.db.Tables)}, nil
+}

@@ -1,0 +1,149 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Shape lists the columns that a table has on every engine, separated by commas.
+type Shape struct {
+	Name        string // "ledger", or the suffix of a side table
+	Key, Others string
+}
+
+var shapes = []Shape{
+	{"ledger", "key", "received_at, processed_at, consumer, source, event_id, event_type"},
+	{"outputs", "key", "messages"},
+	{"payloads", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message"},
+	{"steps", "key, step", "result, made_at"},
+	{"upkeep", "duty", "owner, ends_at, succeeded_at, failed_at, last_error"},
+	{"migrations", "version", "applied_at"},
+}
+
+// addedSinceLegacy has the columns that the conversion adds to legacy tables.
+var addedSinceLegacy = map[string][]string{
+	"payloads": {"ordering_key", "requeued", "not_before", "rejected"},
+	"upkeep":   {"succeeded_at", "failed_at", "last_error"},
+}
+
+// Columns returns the names of all columns.
+func (s Shape) Columns() []string { return strings.Split(s.Key+", "+s.Others, ", ") }
+
+// Named returns the ledger for "ledger", and otherwise the side table with that suffix.
+func (t Tables) Named(name string) Table {
+	if name == "ledger" {
+		return t.Ledger
+	}
+
+	return t.Side(name)
+}
+
+// Catalog describes the tables that exist under the names of an inbox.
+type Catalog struct {
+	Version int // the highest recorded version; 0 if there is none
+
+	columns map[string][]string // by [Shape].Name
+}
+
+// ReadCatalog reads the columns of the tables and their version.
+func ReadCatalog(ctx context.Context, tx *Tx, e Migrator) (c Catalog, err error) {
+	c.columns = make(map[string][]string)
+
+	for _, shape := range shapes {
+		if c.columns[shape.Name], err = e.Columns(ctx, tx, tx.Tables.Named(shape.Name)); err != nil {
+			return c, err
+		}
+	}
+
+	if c.isLegacy() {
+		if c.columns["passes"], err = e.Columns(ctx, tx, tx.Tables.Side("passes")); err != nil {
+			return c, err
+		}
+	}
+
+	if !c.HasColumn("migrations", "version") || !c.HasColumn("migrations", "applied_at") {
+		return c, nil
+	}
+
+	versions, err := e.Versions(ctx, tx)
+	if len(versions) > 0 {
+		c.Version = slices.Max(versions)
+	}
+
+	return c, err
+}
+
+// HasTable reports whether a table exists, see [Tables.Named].
+func (c Catalog) HasTable(name string) bool { return len(c.columns[name]) > 0 }
+
+// HasColumn reports whether a table exists and has the column.
+func (c Catalog) HasColumn(table, column string) bool {
+	return slices.Contains(c.columns[table], column)
+}
+
+// IsComplete reports whether all tables of the current format exist.
+func (c Catalog) IsComplete() bool {
+	return !slices.ContainsFunc(shapes, func(s Shape) bool { return !c.HasTable(s.Name) })
+}
+
+func (c Catalog) isLegacy() bool { return c.HasColumn("payloads", "lane") }
+
+// validate fails unless the existing tables have the current or the legacy format, and the recorded version agrees.
+func (c Catalog) validate(t Tables) error {
+	payloads := t.Side("payloads")
+
+	switch legacy := c.isLegacy(); {
+	case legacy && c.Version > lastLegacyVersion:
+		return c.unknownSchemaError(fmt.Sprintf("%s still has the legacy column lane", payloads),
+			fmt.Sprintf("delete the versions above %d from %s", lastLegacyVersion, t.Side("migrations")))
+	case legacy && c.Version > 0 && !isLegacyVersion(c.Version):
+		return c.unknownSchemaError(fmt.Sprintf("%s has the column lane, which belongs to versions 3 to %d", payloads, lastLegacyVersion), undoChanges)
+	case !legacy && isLegacyVersion(c.Version):
+		return c.unknownSchemaError(fmt.Sprintf("%s lacks the column lane of that version", payloads), undoChanges)
+	case legacy:
+		for _, column := range []string{"ordering_key", "not_before", "rejected"} {
+			if c.HasColumn("payloads", column) {
+				return c.unknownSchemaError(fmt.Sprintf("%s has both the legacy column lane and the newer column %s", payloads, column), undoChanges)
+			}
+		}
+	}
+
+	for _, shape := range shapes {
+		missing := slices.DeleteFunc(shape.Columns(), func(column string) bool {
+			return c.HasColumn(shape.Name, column) || c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column)
+		})
+		if len(missing) == 0 || !c.HasTable(shape.Name) {
+			continue
+		}
+
+		lacks := "lacks the columns " + strings.Join(missing, ", ")
+		if c.Version == 0 {
+			return foreignTableError(t.Named(shape.Name), "it "+lacks)
+		}
+
+		return c.unknownSchemaError(t.Named(shape.Name).String()+" "+lacks, undoChanges)
+	}
+
+	return nil
+}
+
+// schemaError is an ErrNotMigrated with specific advice.
+type schemaError string
+
+func (e schemaError) Error() string { return string(e) }
+
+func (schemaError) Unwrap() error { return ErrNotMigrated }
+
+const undoChanges = "undo the changes that Migrate did not make or restore a backup"
+
+func (c Catalog) unknownSchemaError(found, fix string) error {
+	return schemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; nothing was changed: "+
+		"%s, then run inbox migrate or Inbox.Migrate (see docs/upgrading.md)", c.Version, found, fix))
+}
+
+func foreignTableError(table Table, reason string) error {
+	return schemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); nothing was changed: "+
+		"give the inbox another name with WithTable, or with --table on the command line", table, reason))
+}
