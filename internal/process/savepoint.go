@@ -1,76 +1,80 @@
 package process
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/session"
 )
+
+// Scope returns the handler's serialised access to the transaction.
+func (t *Tx) Scope() *session.Scope { return t.transaction.session.Scope(t) }
+
+// Check returns why the transaction must not be committed, or nil.
+func (t *Tx) Check() error { return t.transaction.session.Check() }
 
 // InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone and its AfterCommit
 // functions are dropped.
 func (t *Tx) InSavepoint(fn func(tx *sql.Tx) error) (err error) {
-	t.mu.Lock()
-	t.savepoints++
-	name := fmt.Sprintf("inbox_%d", t.savepoints)
-	registered := len(t.afterCommit)
-	t.mu.Unlock()
-
-	finished := false // remains false if fn panics
-
-	defer func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-
-		t.savepoints--
-
-		if !finished || err != nil {
-			t.afterCommit = t.afterCommit[:registered]
-		}
-	}()
-
-	if _, err := t.SQL().ExecContext(t.ctx, "SAVEPOINT "+name); err != nil {
+	savepoint, err := t.Scope().BeginInTx()
+	if err != nil {
 		return fmt.Errorf("inbox: InTx: %w", err)
 	}
 
+	registered, kept := len(t.AfterCommitFuncs()), false
+
 	defer func() {
-		if finished && err == nil {
+		if kept {
 			return
 		}
 
-		_, undoErr := t.SQL().ExecContext(t.ctx, "ROLLBACK TO SAVEPOINT "+name)
-		if undoErr == nil { // a savepoint that stays open keeps a lock, of which a server has a limited number
-			_, undoErr = t.SQL().ExecContext(t.ctx, "RELEASE SAVEPOINT "+name)
-		}
+		t.mu.Lock()
+		t.afterCommit = t.afterCommit[:min(registered, len(t.afterCommit))]
+		t.mu.Unlock()
 
-		if undoErr != nil {
-			undoErr = fmt.Errorf("undoing the savepoint of InTx: %w", undoErr)
+		if undoErr := savepoint.Rollback(); undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
 			err = errors.Join(err, undoErr)
-			// SQLite ends the whole transaction when it interrupts a write. The handler must not write outside of it now.
-			_ = t.SQL().Rollback()
-
-			t.mu.Lock()
-			t.broken = undoErr
-			t.mu.Unlock()
 		}
 	}()
 
 	if err = fn(t.SQL()); err == nil {
-		_, err = t.SQL().ExecContext(t.ctx, "RELEASE SAVEPOINT "+name)
+		err = savepoint.Commit()
 	}
 
-	finished = true
+	kept = err == nil
 
 	return err
 }
 
-// obstacle returns why the transaction must not be committed, or nil.
-func (t *Tx) obstacle() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// GuardsStatements implements [session.Handler].
+func (t *Tx) GuardsStatements() bool {
+	_, known := t.transaction.p.guardedConsumers.Load(t.Work.Consumer)
 
-	if t.savepoints > 0 {
-		return errors.New("an InTx was still running when the handler returned")
+	return known || t.Work.guarded
+}
+
+// attemptAlone is an attempt at one event. Code that was written for a pool may catch an error, such as a unique violation,
+// and continue, although PostgreSQL has aborted the transaction. A savepoint around each statement prevents that, but costs
+// two round trips. So a consumer gets these savepoints only after a repeated attempt has shown that they help.
+func (p *Processor) attemptAlone(ctx context.Context, w *Work) error {
+	err := p.attempt(ctx, []*Work{w}, unbatched{})
+	if err == nil || w.transaction.session == nil || !w.transaction.session.NeedsGuards() {
+		return err
 	}
 
-	return t.broken
+	p.Retried(w.Context, w.Event.Event, err)
+	w.guarded = true
+
+	if err := p.attempt(ctx, []*Work{w}, unbatched{}); err != nil {
+		return err
+	}
+
+	if _, known := p.guardedConsumers.LoadOrStore(w.Consumer, true); !known {
+		p.DB.Settings.Logger.Info("Inbox now sets a savepoint for each statement of a handler that continues after failed statements; "+
+			"avoiding the failure, for example with ON CONFLICT, is faster", w.LogFields())
+	}
+
+	return nil
 }

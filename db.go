@@ -1,0 +1,170 @@
+package inbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/join"
+	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/session"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin without
+// a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a context derived
+// from it, to ExecContext, QueryContext and BeginTx. The module inboxtest finds calls that lack it.
+//
+//	repo := NewRepository(ib.DB())
+//
+// With the context of a running handler of this inbox, or inside its [InTx], statements run in the event's transaction,
+// one at a time. Results stream; if another statement arrives first, their remaining rows are buffered. BeginTx sets a
+// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see [WithTxOptions].
+// A statement that its context interrupts fails the attempt, and so does a savepoint that is left open.
+//
+// Once the handler's transaction has ended, its context is an error. With any other context, including that of another
+// inbox's handler and that of [WithoutTx], DB behaves like the pool that [New] got. A handler of stored messages without
+// [Inbox.Middleware] has no transaction before InTx: its statements use the pool, and a write logs one warning.
+//
+// The statements of a [sql.Conn] are routed in the same way, and those for the pool stay on one connection. Use the pool
+// itself for [sql.Conn.Raw], Stats and connection limits. Close closes only the returned database and ends its goroutine;
+// the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent use.
+func (ib *Inbox) DB() *sql.DB {
+	ib.joined.once.Do(func() {
+		r := &statementRouter{pool: ib.db.Pool.DB, tables: ib.db.Tables, logger: ib.logger}
+		ib.joined.db = join.Open(r.pool, r.route)
+	})
+
+	return ib.joined.db
+}
+
+// joinedDB is opened on first use, because a sql.DB has a goroutine.
+type joinedDB struct {
+	once sync.Once
+	db   *sql.DB
+}
+
+// checkPool refuses the result of [Inbox.DB], in which the inbox's own transactions could become savepoints.
+func checkPool(db *sql.DB) error {
+	if _, ok := db.Driver().(*join.Driver); ok {
+		return errors.New("inbox: db is the result of Inbox.DB; pass the connection pool itself to New")
+	}
+
+	return nil
+}
+
+// WithoutTx returns a context without the handler's transaction: [Inbox.DB] sends its statements to the pool, and
+// [TxFromContext] returns false. Use it for writes that must survive a rollback, such as a log of attempts, and for work
+// that outlives the handler. The contexts of [AfterCommit] functions and of hooks already behave this way.
+//
+// While the handler runs, such a statement needs a second connection, does not see the handler's writes, and waits for
+// the handler's locks. On SQLite it cannot write until the handler's transaction has ended.
+func WithoutTx(ctx context.Context) context.Context {
+	return context.WithValue(ctx, detachedKey{}, detached{process.InheritedTx(ctx), worker.FromContext(ctx)})
+}
+
+// detached names what WithoutTx hides. A handler that is later called with the context has its own transaction.
+type detached struct {
+	tx       *process.Tx
+	delivery *worker.Delivery
+}
+
+type (
+	detachedKey struct{}
+	inOnceKey   struct{} // marks the context of a function of Once
+)
+
+// attached returns the transaction and the delivery of the context's handler. Each is nil if absent or hidden by WithoutTx.
+func attached(ctx context.Context) (*process.Tx, *worker.Delivery) {
+	tx, d := process.FromContext(ctx), worker.FromContext(ctx)
+	hidden, _ := ctx.Value(detachedKey{}).(detached)
+
+	if tx == hidden.tx {
+		tx = nil
+	}
+
+	if d == hidden.delivery {
+		d = nil
+	}
+
+	return tx, d
+}
+
+// statementRouter decides where the statements of [Inbox.DB] go. It has no reference to the inbox, which the goroutine of
+// the sql.DB would keep alive.
+type statementRouter struct {
+	pool   *sql.DB
+	tables store.Tables
+	logger watermill.LoggerAdapter
+
+	warnedOfNoTx, warnedOfOtherInbox, warnedOfOnce atomic.Bool
+}
+
+func (r *statementRouter) route(ctx context.Context) (join.Route, error) {
+	innermost, d := attached(ctx)
+
+	for tx := innermost; tx != nil; tx, _ = attached(tx.Work.Context) { // outwards through nested inboxes
+		if r.owns(tx.DB()) {
+			return r.routeTo(ctx, tx)
+		}
+	}
+
+	switch {
+	case d != nil && r.owns(d.DB()):
+		return r.routeDelivery(ctx, d)
+	case innermost != nil && innermost.DB().Pool.DB == r.pool:
+		return join.Route{Warn: r.warning(&r.warnedOfOtherInbox, innermost.Work.Event,
+			"Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write; "+
+				"use the DB of the handler's inbox, or inbox.WithoutTx")}, nil
+	default:
+		return join.Route{Detached: ctx.Value(detachedKey{}) != nil}, nil
+	}
+}
+
+func (r *statementRouter) owns(db *store.DB) bool {
+	return db.Pool.DB == r.pool && db.Tables == r.tables
+}
+
+func (r *statementRouter) routeTo(ctx context.Context, tx *process.Tx) (join.Route, error) {
+	if !tx.Open() {
+		return join.Route{}, session.ErrEnded
+	}
+
+	route := join.Route{Scope: tx.Scope()}
+	if ctx.Value(inOnceKey{}) == tx {
+		route.Warn = r.warning(&r.warnedOfOnce, tx.Work.Event,
+			"Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips; write after Once has returned")
+	}
+
+	return route, nil
+}
+
+// routeDelivery routes the context of a subscriber's message outside the middleware.
+func (r *statementRouter) routeDelivery(ctx context.Context, d *worker.Delivery) (join.Route, error) {
+	switch tx := d.Transaction(); {
+	case tx != nil:
+		return r.routeTo(ctx, tx)
+	case d.UnderMiddleware(): // the context of an outer middleware, such as PoisonQueue
+		return join.Route{}, nil
+	case d.IsOver():
+		return join.Route{}, session.ErrEnded
+	default:
+		return join.Route{Warn: r.warning(&r.warnedOfNoTx, d.Event(),
+			"Inbox saw a write outside the event's transaction, which each attempt repeats; "+
+				"write inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx")}, nil
+	}
+}
+
+// warning returns a function that logs text for the first statement that may write.
+func (r *statementRouter) warning(warned *atomic.Bool, ev store.Event, text string) func(query string) {
+	return func(query string) {
+		if !warned.Load() && !session.IsPlainRead(query) && !warned.Swap(true) {
+			r.logger.Error(text, errors.New("a statement of Inbox.DB is not covered by the inbox"), ev.LogFields())
+		}
+	}
+}

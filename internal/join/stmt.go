@@ -1,0 +1,208 @@
+package join
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/session"
+)
+
+// stmt is a statement of a virtual connection. Each execution is routed by its own context. It uses a real prepared
+// statement if the destination has one, and otherwise sends its text.
+type stmt struct {
+	conn       *conn
+	query      string
+	onPool     *poolStmt // or nil
+	preparedIn int       // conn.uses at that time
+}
+
+// poolStmt is a statement that is prepared on the real pool, and shared by all virtual connections.
+type poolStmt struct {
+	stmt  *sql.Stmt
+	users int
+}
+
+func (c *conn) Prepare(query string) (driver.Stmt, error) {
+	return c.PrepareContext(context.Background(), query)
+}
+
+func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	scope, err := c.scopeFor(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+
+	s := &stmt{conn: c, query: query, onPool: c.driver.share(query, nil), preparedIn: c.uses}
+
+	switch {
+	case s.onPool != nil:
+	case c.tx != nil: // the statement may have state, as lib/pq's COPY does
+		if err := c.tx.prepare(ctx, s); err != nil {
+			return nil, err
+		}
+	case scope == nil && c.real == nil: // otherwise the caller may hold the pool's only connection
+		prepared, err := c.driver.pool.PrepareContext(ctx, query) //nolint:sqlclosecheck // unshare closes it
+		if err != nil {
+			return nil, err
+		}
+
+		s.onPool = c.driver.share(query, prepared)
+	}
+
+	return s, nil
+}
+
+// share adds a user to the pool's statement for query, if there is any. A non-nil prepared becomes that statement.
+func (d *Driver) share(query string, prepared *sql.Stmt) *poolStmt {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if prepared != nil {
+		d.prepared[query] = &poolStmt{stmt: prepared}
+	}
+
+	shared := d.prepared[query]
+	if shared != nil {
+		shared.users++
+	}
+
+	return shared
+}
+
+func (d *Driver) unshare(query string, shared *poolStmt) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if shared.users--; shared.users > 0 {
+		return
+	}
+
+	if d.prepared[query] == shared {
+		delete(d.prepared, query)
+	}
+
+	// Close waits for busy real connections, and the caller may hold the lock of the virtual pool, which all handlers need.
+	go func() { _ = shared.stmt.Close() }()
+}
+
+func (s *stmt) Close() error {
+	if s.onPool != nil {
+		s.conn.driver.unshare(s.query, s.onPool)
+	}
+
+	if s.conn.tx != nil {
+		return s.conn.tx.closeStmt(s)
+	}
+
+	return nil
+}
+
+func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (result driver.Result, err error) {
+	scope, err := s.conn.scopeFor(ctx, s.query)
+	if err != nil {
+		return nil, err
+	}
+
+	send := func() error {
+		return s.run(ctx, scope, func(r runner) (err error) {
+			result, err = r.ExecContext(ctx, s.query, arguments(args)...)
+
+			return err
+		})
+	}
+
+	if scope == nil {
+		err = send()
+	} else {
+		err = scope.Exec(ctx, s.query, send)
+	}
+
+	return result, err
+}
+
+func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	scope, err := s.conn.scopeFor(ctx, s.query)
+	if err != nil {
+		return nil, err
+	}
+
+	result := &rows{}
+	send := func(ctx context.Context) error {
+		return s.run(ctx, scope, func(r runner) (err error) {
+			if result.source, err = r.QueryContext(ctx, s.query, arguments(args)...); err != nil { //nolint:rowserrcheck,sqlclosecheck // see rows.Discard
+				return err
+			}
+
+			return result.open()
+		})
+	}
+
+	if scope == nil {
+		err = send(ctx)
+	} else {
+		result.cursor, err = scope.Query(ctx, s.query, result, send)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	return result, nil
+}
+
+// run calls fn with the statement's destination.
+func (s *stmt) run(ctx context.Context, scope *session.Scope, fn func(runner) error) error {
+	c := s.conn
+
+	switch {
+	case c.tx != nil && c.tx.prepared[s] != nil:
+		return fn(preparedRunner{c.tx.prepared[s]})
+	case c.tx != nil:
+		return fn(s.runnerIn(ctx, c.tx.real))
+	case scope != nil:
+		return fn(s.runnerIn(ctx, scope.Tx().SQL.Tx))
+	case s.onPool != nil && s.preparedIn != c.uses: // so it is not the statement of a sql.Conn, and any connection will do
+		return fn(preparedRunner{s.onPool.stmt})
+	default:
+		return c.onReal(ctx, func() error { return fn(c.real) })
+	}
+}
+
+func (s *stmt) runnerIn(ctx context.Context, tx *sql.Tx) runner {
+	if s.onPool == nil {
+		return tx
+	}
+
+	return preparedRunner{tx.StmtContext(ctx, s.onPool.stmt)} //nolint:sqlclosecheck // closed with the transaction
+}
+
+var errNoContext = errors.New("inbox: the driver was called without a context") // which database/sql never does
+
+func (*stmt) NumInput() int                              { return -1 }
+func (*stmt) Exec([]driver.Value) (driver.Result, error) { return nil, errNoContext }
+func (*stmt) Query([]driver.Value) (driver.Rows, error)  { return nil, errNoContext }
+
+type preparedRunner struct{ stmt *sql.Stmt }
+
+func (p preparedRunner) ExecContext(ctx context.Context, _ string, args ...any) (sql.Result, error) {
+	return p.stmt.ExecContext(ctx, args...)
+}
+
+func (p preparedRunner) QueryContext(ctx context.Context, _ string, args ...any) (*sql.Rows, error) {
+	return p.stmt.QueryContext(ctx, args...)
+}
+
+// arguments returns the arguments as the user passed them.
+func arguments(named []driver.NamedValue) []any {
+	args := make([]any, len(named))
+
+	for i, arg := range named {
+		if args[i] = arg.Value; arg.Name != "" {
+			args[i] = sql.Named(arg.Name, arg.Value)
+		}
+	}
+
+	return args
+}

@@ -1,0 +1,128 @@
+package session
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// Result is the result of a query. Both methods free the connection, and return the query's error.
+type Result interface {
+	// Buffer reads the remaining rows into memory.
+	Buffer() error
+	// Discard drops the remaining rows.
+	Discard() error
+}
+
+// Cursor guards a [Result], which streams until another statement needs the connection.
+type Cursor struct {
+	statement statement
+	result    Result
+	err       error
+
+	// Drivers end the transaction when the context of an open result ends. The driver's context therefore ends only while
+	// a caller waits for the server, and not, say, by a deferred cancel that runs before a deferred Close.
+	waiting   atomic.Bool
+	interrupt context.CancelFunc // nil if the statement's context cannot end
+	unwatch   func() bool
+	draining  *time.Timer // set by the first wait after the end of the context
+}
+
+// Query calls send, which runs query with the context that it gets and opens result, with exclusive use of the connection.
+func (sc *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (*Cursor, error) {
+	s := sc.session
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	st, err := sc.start(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+
+	c, driverCtx := &Cursor{statement: st, result: result}, ctx
+
+	c.waiting.Store(true)
+	defer c.waiting.Store(false)
+
+	if ctx.Done() != nil {
+		driverCtx, c.interrupt = context.WithCancel(context.WithoutCancel(ctx))
+		c.unwatch = context.AfterFunc(ctx, func() {
+			if c.waiting.Load() {
+				c.interrupt()
+			}
+		})
+	}
+
+	if err := send(driverCtx); err != nil {
+		return nil, c.finish(err)
+	}
+
+	s.cursor = c
+	s.noteUse()
+
+	return c, nil
+}
+
+// Read calls read with exclusive use of the result and the connection. read reports whether the result has freed the
+// connection, and if so the query's error. After an error, Read only returns that error.
+func (c *Cursor) Read(read func() (done bool, err error)) error {
+	s := c.statement.scope.session
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if c.err != nil {
+		return c.err
+	}
+
+	c.startWaiting()
+	defer c.waiting.Store(false)
+
+	done, err := read()
+	if s.cursor != c {
+		return err
+	}
+
+	if done {
+		return c.finish(err)
+	}
+
+	s.noteUse()
+
+	return err
+}
+
+// drainLimit is how long the rest of a result may take after its context has ended, if that saves the transaction.
+const drainLimit = 5 * time.Second
+
+func (c *Cursor) startWaiting() {
+	switch {
+	case c.statement.ctx.Err() == nil:
+		c.waiting.Store(true)
+	case c.draining == nil:
+		c.draining = time.AfterFunc(drainLimit, c.interrupt)
+	}
+}
+
+func (s *Session) bufferResult() {
+	if c := s.cursor; c != nil {
+		c.startWaiting()
+		_ = c.finish(c.result.Buffer()) // the next Read returns it
+	}
+}
+
+func (c *Cursor) finish(err error) error {
+	c.statement.scope.session.cursor = nil
+
+	if c.interrupt != nil {
+		c.unwatch()
+		c.interrupt()
+	}
+
+	if err = c.statement.finish(err); c.err == nil {
+		c.err = err
+	}
+
+	return err
+}

@@ -1,0 +1,26 @@
+package session
+
+import "testing"
+
+func TestIsPlainRead(t *testing.T) {
+	t.Parallel()
+
+	for query, want := range map[string]bool{
+		"SELECT 1;": true,
+		"-- name: Get :one\nselect a FROM t WHERE b IN ($1)": true,
+		"/* trace */ SELECT COUNT(*) FROM t WHERE (a = 1)":   true,
+		"SELECT charge($1)":                                     false,
+		`SELECT * FROM "charge" ($1)`:                           false,
+		"SELECT billing.sum(1)":                                 false,
+		"SELECT a INTO b FROM t":                                false,
+		"SELECT 1; DELETE FROM t":                               false,
+		"-- select\nDELETE FROM t":                              false,
+		"/* a */ INSERT INTO t /* b */ SELECT 1":                false,
+		"WITH d AS (DELETE FROM t RETURNING a) SELECT a FROM d": false,
+		"": false,
+	} {
+		if got := IsPlainRead(query); got != want {
+			t.Errorf("IsPlainRead(%q) = %t", query, got)
+		}
+	}
+}

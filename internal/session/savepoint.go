@@ -1,0 +1,234 @@
+package session
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var errOverlap = errors.New("inbox: rolling back a nested transaction would also undo writes that were made outside it while it was open; " +
+	"end each BeginTx or InTx before the handler writes anything else")
+
+type savepoint struct {
+	ctx       context.Context // its end rolls the savepoint back
+	number    int
+	goroutine string // that began it
+	inTx      bool   // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
+
+	wrote         bool // its own statements may have written
+	foreignWrites bool // a rollback may also undo the writes of others
+	shared        bool // other goroutines no longer wait for it
+	ended         bool
+}
+
+func (sp *savepoint) name() string { return "inbox_" + strconv.Itoa(sp.number) }
+
+// Begin begins a nested transaction, which is rolled back if ctx ends first. It fails if level is stricter than the
+// isolation level of the real transaction.
+func (sc *Scope) Begin(ctx context.Context, level sql.IsolationLevel) (*Scope, error) {
+	if level != sql.LevelDefault {
+		if err := sc.Use(ctx, func() error { return sc.session.checkIsolation(level) }); err != nil {
+			return nil, err
+		}
+	}
+
+	return sc.begin(&savepoint{ctx: ctx})
+}
+
+// BeginInTx begins the savepoint of an inbox.InTx.
+func (sc *Scope) BeginInTx() (*Scope, error) {
+	return sc.begin(&savepoint{ctx: context.Background(), inTx: true, wrote: true})
+}
+
+func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
+	s := sc.session
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err := sc.awaitTurn(sp.ctx, sp.inTx); err != nil {
+		return nil, err
+	}
+
+	if sp.inTx {
+		sc.noteWrite()
+	}
+
+	if err := s.push(sp); err != nil {
+		return nil, err
+	}
+
+	return &Scope{session: s, handler: sc.handler, savepoint: sp}, nil
+}
+
+// isolationReader is a dialect with several isolation levels. All transactions of other dialects are serializable.
+type isolationReader interface {
+	DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error)
+}
+
+func (s *Session) checkIsolation(wanted sql.IsolationLevel) (err error) {
+	dialect, ok := s.dialect.(isolationReader)
+	if !ok {
+		return nil
+	}
+
+	if s.isolation == sql.LevelDefault {
+		if s.isolation, err = dialect.DefaultIsolation(s.ctx, s.tx); err != nil {
+			return fmt.Errorf("inbox: reading the isolation level: %w", err)
+		}
+	}
+
+	if wanted > s.isolation {
+		return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; raise it with inbox.WithTxOptions",
+			wanted, s.isolation)
+	}
+
+	return nil
+}
+
+// Commit keeps the writes of a nested transaction. If it fails, they are undone.
+func (sc *Scope) Commit() error { return sc.end(sc.session.commit) }
+
+// Rollback undoes the writes of a nested transaction. If that is impossible, the session fails.
+func (sc *Scope) Rollback() error { return sc.end(sc.session.rollBack) }
+
+func (sc *Scope) end(end func(*savepoint) error) error {
+	s := sc.session
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if !sc.handler.Open() {
+		return ErrEnded
+	}
+
+	if s.rollBackCanceled(); sc.savepoint.ended {
+		return sql.ErrTxDone
+	}
+
+	s.bufferResult()
+
+	return end(sc.savepoint)
+}
+
+// noteWrite marks the savepoints whose rollback would undo a write that a pool would keep.
+func (sc *Scope) noteWrite() {
+	own := sc.savepoint
+
+	for _, sp := range sc.session.savepoints {
+		switch {
+		case sp == own:
+			sp.wrote = true
+		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != currentGoroutine():
+			sp.foreignWrites = true
+		}
+	}
+}
+
+func (s *Session) innermost() *savepoint {
+	if len(s.savepoints) == 0 {
+		return nil
+	}
+
+	return s.savepoints[len(s.savepoints)-1]
+}
+
+func (s *Session) push(sp *savepoint) error {
+	sp.number, sp.goroutine = 1, currentGoroutine()
+
+	for _, outer := range s.savepoints {
+		sp.number = outer.number + 1
+
+		if outer.inTx && outer.goroutine != sp.goroutine { // it can write at any time, unseen
+			sp.foreignWrites = true
+		}
+	}
+
+	if err := s.send("SAVEPOINT ", sp); err != nil {
+		return err
+	}
+
+	s.savepoints = append(s.savepoints, sp)
+	s.noteUse()
+
+	return nil
+}
+
+func (s *Session) commit(sp *savepoint) error {
+	err := s.check()
+	if err == nil {
+		err = s.release(sp)
+	}
+
+	if err != nil {
+		return errors.Join(err, s.rollBack(sp))
+	}
+
+	s.remove(sp)
+
+	return nil
+}
+
+// release frees the savepoint's resources on the server, unless that would also end savepoints that began later.
+func (s *Session) release(sp *savepoint) error {
+	if sp != s.innermost() {
+		return nil
+	}
+
+	return s.send("RELEASE SAVEPOINT ", sp)
+}
+
+func (s *Session) rollBack(sp *savepoint) error {
+	defer s.remove(sp)
+
+	if sp.foreignWrites || sp != s.innermost() {
+		if !sp.wrote && s.release(sp) == nil { // there is nothing to undo
+			return nil
+		}
+
+		s.fail(errOverlap)
+
+		return s.failure
+	}
+
+	err := s.send("ROLLBACK TO SAVEPOINT ", sp)
+	if err == nil {
+		s.abortedBy = nil
+		err = s.release(sp)
+	}
+
+	if err != nil {
+		err = fmt.Errorf("inbox: rolling back to a savepoint: %w", err)
+		s.fail(err)
+		_ = s.tx.SQL.Rollback() // The server may have ended the transaction. The handler must not write outside it.
+	}
+
+	return err
+}
+
+// rollBackCanceled rolls back the savepoints whose context has ended. database/sql does so too, but in a goroutine that
+// the handler's next statement could overtake.
+func (s *Session) rollBackCanceled() {
+	for sp := s.innermost(); sp != nil && sp.ctx.Err() != nil; sp = s.innermost() {
+		s.bufferResult()
+		_ = s.rollBack(sp) // a failed rollback fails the session
+	}
+}
+
+func (s *Session) remove(sp *savepoint) {
+	sp.ended = true
+	s.savepoints = slices.DeleteFunc(s.savepoints, func(open *savepoint) bool { return open == sp })
+	s.noteUse()
+	s.wakeWaiters()
+}
+
+func (s *Session) send(command string, sp *savepoint) error {
+	_, err := s.tx.SQL.ExecContext(s.ctx, command+sp.name())
+
+	return err
+}

@@ -1,0 +1,209 @@
+// Package session lets code that was written for a connection pool share one transaction. It runs statements one at a
+// time, buffers an open result when the next statement arrives, and turns nested transactions into savepoints. Where a
+// transaction cannot behave like a pool, the session fails, and the transaction must not be committed.
+//
+// Session.mu guards all state in this package, and is held whenever the package uses the connection.
+package session
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// ErrEnded is the error for the context of a handler that no longer has a transaction.
+var ErrEnded = fmt.Errorf("inbox: the context belongs to a handler whose transaction has ended; "+
+	"wait for goroutines before the handler returns, or use inbox.WithoutTx: %w", sql.ErrTxDone)
+
+var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, which aborted the transaction")
+
+// Session coordinates the users of one transaction. It is safe for concurrent use.
+type Session struct {
+	ctx     context.Context // limits the transaction
+	tx      *store.Tx
+	dialect store.Dialect
+
+	mu         sync.Mutex
+	isolation  sql.IsolationLevel // LevelDefault until it is known
+	cursor     *Cursor            // the result that occupies the connection, or nil
+	savepoints []*savepoint       // open, innermost last
+	released   chan struct{}      // closed when a savepoint ends; nil if nobody waits
+	lastUse    time.Time          // of the connection, while a savepoint is open
+	abortedBy  error              // the statement error after which the server accepts only a rollback
+	failure    error              // why the transaction must not be committed
+}
+
+// New returns the session of a transaction that began with ctx and opts, which may be nil.
+func New(ctx context.Context, tx *store.Tx, dialect store.Dialect, opts *sql.TxOptions) *Session {
+	s := &Session{ctx: ctx, tx: tx, dialect: dialect}
+	if opts != nil {
+		s.isolation = opts.Isolation
+	}
+
+	return s
+}
+
+// Settle is called when a handler has returned. It waits for a running statement and closes a forgotten result.
+func (s *Session) Settle() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if c := s.cursor; c != nil {
+		c.err = ErrEnded
+		c.startWaiting()
+		_ = c.finish(c.result.Discard()) // finish records errors that affect the transaction
+	}
+
+	s.rollBackCanceled()
+
+	if len(s.savepoints) > 0 {
+		s.fail(errors.New("inbox: an InTx was still running, or a transaction of BeginTx was neither committed nor rolled back, " +
+			"when the handler returned"))
+	}
+}
+
+// Check returns why no further work may be done or committed in the transaction, or nil.
+func (s *Session) Check() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.check()
+}
+
+func (s *Session) check() error {
+	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
+		s.fail(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
+	}
+
+	return s.failure
+}
+
+// NeedsGuards reports whether the session failed for a reason that [Handler.GuardsStatements] prevents.
+func (s *Session) NeedsGuards() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return errors.Is(s.failure, errIgnoredFailure)
+}
+
+// fail keeps the first reason.
+func (s *Session) fail(reason error) {
+	if s.failure == nil {
+		s.failure = reason
+	}
+
+	s.wakeWaiters()
+}
+
+// Handler is one call of a handler. The handlers of a batch use a session in turn.
+type Handler interface {
+	// Open reports whether the handler is still running.
+	Open() bool
+	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
+	GuardsStatements() bool
+}
+
+// Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.
+type Scope struct {
+	session   *Session
+	handler   Handler
+	savepoint *savepoint // nil for direct access
+}
+
+// Scope returns a handler's direct access.
+func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h} }
+
+// Tx returns the transaction, for use in the functions that the scope calls.
+func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
+
+// Use calls fn with exclusive use of the connection. fn must not write.
+func (sc *Scope) Use(ctx context.Context, fn func() error) error {
+	s := sc.session
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err := sc.awaitTurn(ctx, false); err != nil {
+		return err
+	}
+
+	return statement{ctx: ctx, scope: sc}.finish(fn())
+}
+
+// Exec calls send, which runs query, with exclusive use of the connection.
+func (sc *Scope) Exec(ctx context.Context, query string, send func() error) error {
+	sc.session.mu.Lock()
+	defer sc.session.mu.Unlock()
+
+	st, err := sc.start(ctx, query)
+	if err != nil {
+		return err
+	}
+
+	return st.finish(send())
+}
+
+// statement is a statement that occupies the connection.
+type statement struct {
+	ctx   context.Context
+	scope *Scope
+	guard *savepoint // or nil
+}
+
+func (sc *Scope) start(ctx context.Context, query string) (st statement, err error) {
+	if err := sc.awaitTurn(ctx, false); err != nil {
+		return st, err
+	}
+
+	st = statement{ctx: ctx, scope: sc}
+
+	if len(sc.session.savepoints) > 0 && !IsPlainRead(query) {
+		sc.noteWrite()
+	}
+
+	if sc.savepoint == nil && sc.handler.GuardsStatements() {
+		st.guard = &savepoint{ctx: context.Background(), wrote: true}
+		err = sc.session.push(st.guard)
+	}
+
+	return st, err
+}
+
+// aborter is a dialect in which a failed statement can abort the transaction.
+type aborter interface{ AbortsTx(err error) bool }
+
+// finish records the effect of the statement's outcome on the transaction, and returns the error for the caller.
+func (st statement) finish(err error) error {
+	s := st.scope.session
+	s.noteUse()
+
+	if err == nil {
+		if st.guard != nil {
+			return s.commit(st.guard)
+		}
+
+		return nil
+	}
+
+	dialect, canAbort := s.dialect.(aborter)
+
+	switch {
+	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
+		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
+		s.fail(err)
+	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict: // only a new transaction can succeed
+		s.fail(err)
+	case st.guard != nil:
+		_ = s.rollBack(st.guard) // a failed rollback fails the session
+	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
+		s.abortedBy = err
+	}
+
+	return err
+}

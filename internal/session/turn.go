@@ -1,0 +1,104 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"runtime"
+	"time"
+)
+
+// patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
+// them. They then run inside the savepoint, see Scope.noteWrite.
+const patience = time.Second
+
+// awaitTurn waits until the scope may use the connection, and frees it. Savepoints form a stack, so goroutines take turns
+// with them. The lock is released while waiting.
+func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
+	s := sc.session
+
+	for {
+		if !sc.handler.Open() {
+			return ErrEnded
+		}
+
+		if s.cursor != nil && s.cursor.statement.guard != nil { // a guard ends with its result
+			s.bufferResult()
+		}
+
+		s.rollBackCanceled()
+
+		switch {
+		case s.failure != nil:
+			return s.failure
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case sc.savepoint != nil && sc.savepoint.ended:
+			return sql.ErrTxDone
+		}
+
+		blocker := sc.blocker(forInTx)
+		if blocker == nil {
+			s.bufferResult()
+
+			return s.check()
+		}
+
+		if remaining := patience - time.Since(s.lastUse); remaining > 0 {
+			s.awaitRelease(ctx, remaining)
+		} else {
+			blocker.shared = true
+		}
+	}
+}
+
+// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. Only an InTx waits for an
+// InTx, whose function may have started the calling goroutine.
+func (sc *Scope) blocker(forInTx bool) *savepoint {
+	top := sc.session.innermost()
+	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == currentGoroutine() {
+		return nil
+	}
+
+	return top
+}
+
+func (s *Session) awaitRelease(ctx context.Context, limit time.Duration) {
+	if s.released == nil {
+		s.released = make(chan struct{})
+	}
+
+	released := s.released
+
+	s.mu.Unlock()
+	defer s.mu.Lock()
+
+	select {
+	case <-released:
+	case <-ctx.Done():
+	case <-time.After(limit):
+	}
+}
+
+func (s *Session) wakeWaiters() {
+	if s.released != nil {
+		close(s.released)
+		s.released = nil
+	}
+}
+
+func (s *Session) noteUse() {
+	if len(s.savepoints) > 0 {
+		s.lastUse = time.Now()
+	}
+}
+
+// currentGoroutine identifies the caller by the header of its stack trace, "goroutine 7 [running]". Nested and concurrent
+// calls have the same context, so nothing else tells them apart. It costs microseconds, and only savepoints need it.
+func currentGoroutine() string {
+	var trace [40]byte
+
+	id, _, _ := bytes.Cut(bytes.TrimPrefix(trace[:runtime.Stack(trace[:], false)], []byte("goroutine ")), []byte(" "))
+
+	return string(id)
+}

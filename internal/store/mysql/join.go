@@ -1,0 +1,22 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// DefaultIsolation returns the isolation level of a transaction that began without options. MariaDB before 11.1 knows
+// the variable only as tx_isolation, and MySQL only as transaction_isolation.
+func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error) {
+	var variable, name string
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&variable, &name) },
+		`SHOW SESSION VARIABLES WHERE Variable_name IN ('transaction_isolation', 'tx_isolation')`)
+	if err != nil {
+		return sql.LevelDefault, err
+	}
+
+	return store.ParseIsolation(name)
+}

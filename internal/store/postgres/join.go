@@ -1,0 +1,26 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// AbortsTx reports whether the server sent the error. It then refuses all statements until a rollback.
+func (Engine) AbortsTx(err error) bool {
+	var coded interface{ SQLState() string }
+
+	return errors.As(err, &coded)
+}
+
+// DefaultIsolation returns the isolation level of a transaction that began without options.
+func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error) {
+	name, err := store.Get[string](ctx, tx, `SHOW transaction_isolation`)
+	if err != nil {
+		return sql.LevelDefault, err
+	}
+
+	return store.ParseIsolation(name)
+}

@@ -1,0 +1,237 @@
+// Package joining_test tests Inbox.DB, which joins the handler's transaction, on every engine, alone and in batches.
+package joining_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestMain(m *testing.M) { leaks.Verify(m) }
+
+var errFailed = errors.New("failed on purpose")
+
+// service has an inbox on a pool of one connection, so a statement that fails to join cannot run at all.
+type service struct {
+	*testdb.DB
+
+	inbox   *inbox.Inbox
+	joined  *sql.DB
+	log     *watermill.CaptureLoggerAdapter
+	batched bool
+}
+
+func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := &service{DB: db, log: watermill.NewCaptureLogger()}
+	s.inbox = db.New(t, append(opts, inbox.WithLogger(s.log), inbox.WithConsumer(func(*message.Message) string { return "billing" }))...)
+	s.joined = s.inbox.DB()
+	t.Cleanup(func() { s.joined.Close() })
+	db.SetMaxOpenConns(1)
+
+	return s
+}
+
+// on runs a test on some engines, without batching.
+func on(t *testing.T, engines []testdb.Engine, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+	testdb.ForEach(t, engines, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
+}
+
+// everywhere runs a test on all engines, with and without batching.
+func everywhere(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+	on(t, testdb.All, sentence, test)
+	testdb.ForEach(t, testdb.All, sentence+" in a batch", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, inbox.WithBatching(8))
+		s.batched = true
+		test(t, s)
+	})
+}
+
+func newMessage(ctx context.Context) *message.Message {
+	return message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte("{}"))
+}
+
+// handle delivers a new event to fn.
+func (s *service) handle(t *testing.T, fn func(ctx context.Context) error) error {
+	t.Helper()
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	if s.batched {
+		return s.handleInBatch(ctx, t, fn)
+	}
+
+	_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })(newMessage(ctx))
+
+	return err
+}
+
+// handleInBatch queues the event between two neighbours while a first event occupies the connection. The neighbours must
+// succeed whatever fn does.
+func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx context.Context) error) error {
+	t.Helper()
+
+	const blocker, before, subject, after = 0, 1, 2, 3
+
+	var (
+		firstTx          [4]*sql.Tx
+		errs             [4]error
+		all              sync.WaitGroup
+		blocking, queued = make(chan struct{}), make(chan struct{})
+	)
+
+	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		role := msg.Payload[0]
+		if firstTx[role] == nil {
+			firstTx[role], _ = inbox.TxFromContext(msg.Context())
+		}
+
+		switch role {
+		case subject:
+			return nil, fn(msg.Context())
+		case blocker:
+			close(blocking)
+			<-queued
+		}
+
+		return nil, s.read(msg.Context())
+	})
+
+	for role := range errs {
+		ctx, waits := running.NotifyWait(ctx)
+		msg := newMessage(ctx)
+		msg.Payload = []byte{byte(role)}
+		all.Go(func() { _, errs[role] = handler(msg) })
+
+		if role == blocker {
+			waits = blocking
+		}
+
+		require.Await(t, "the message to wait", waits)
+	}
+
+	close(queued)
+	all.Wait()
+	require.OK(t, errors.Join(errs[blocker], errs[before], errs[after]))
+	require.Equal(t, "the transaction is shared", firstTx[before] == firstTx[subject], true)
+
+	return errs[subject]
+}
+
+// requireAtomic requires that fn leaves nothing if the handler then fails, and these effects if it succeeds.
+func (s *service) requireAtomic(t *testing.T, fn func(ctx context.Context) error, effects ...string) {
+	t.Helper()
+
+	require.ErrorIs(t, s.handle(t, func(ctx context.Context) error { return cmp.Or(fn(ctx), errFailed) }), errFailed)
+	s.RequireOnce(t)
+	require.OK(t, s.handle(t, fn))
+	s.RequireOnce(t, effects...)
+}
+
+// requireWarnings requires a number of logged errors that contain text.
+func (s *service) requireWarnings(t *testing.T, text string, want int) {
+	t.Helper()
+
+	logged := slices.DeleteFunc(slices.Clone(s.log.Captured()[watermill.ErrorLogLevel]), func(m watermill.CapturedMessage) bool {
+		return !strings.Contains(m.Msg, text)
+	})
+	require.Equal(t, "warnings", len(logged), want)
+}
+
+func (s *service) insert() string {
+	return s.Bind("INSERT INTO " + s.Table("effects") + " (event) VALUES ($1)")
+}
+
+func (s *service) write(ctx context.Context, effect string) error {
+	return s.writeWith(ctx, s.joined, effect)
+}
+
+func (s *service) writeWith(ctx context.Context, db sqlx.ExecerContext, effect string) error {
+	_, err := db.ExecContext(ctx, s.insert(), effect)
+
+	return err
+}
+
+func (s *service) read(ctx context.Context) error {
+	return s.joined.QueryRowContext(ctx, "SELECT count(*) FROM "+s.Table("effects")).Scan(new(int))
+}
+
+// transact is a repository's usual helper for its own transactions. errFailed only rolls back.
+func (s *service) transact(ctx context.Context, fn func(tx *sql.Tx) error) error {
+	tx, err := s.joined.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback() //nolint:errcheck // as repositories do
+
+	if err := fn(tx); err != nil {
+		return unlessOnPurpose(err)
+	}
+
+	return tx.Commit()
+}
+
+func unlessOnPurpose(err error) error {
+	if errors.Is(err, errFailed) {
+		return nil
+	}
+
+	return err
+}
+
+// eachRow calls fn for each value of a query with one column.
+func (s *service) eachRow(ctx context.Context, query string, fn func(value string) error) error {
+	rows, err := s.joined.QueryContext(ctx, query)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+
+	for rows.Next() {
+		var value string
+		if err := rows.Scan(&value); err != nil {
+			return err
+		}
+
+		if err := fn(value); err != nil {
+			return err
+		}
+	}
+
+	return rows.Err()
+}
+
+const abc = "SELECT 'a' UNION ALL SELECT 'b' UNION ALL SELECT 'c'"
+
+func concurrently(n int, fn func(i int) error) error {
+	var all sync.WaitGroup
+
+	errs := make([]error, n)
+	for i := range n {
+		all.Go(func() { errs[i] = fn(i) })
+	}
+
+	all.Wait()
+
+	return errors.Join(errs...)
+}

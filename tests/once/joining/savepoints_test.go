@@ -1,0 +1,174 @@
+package joining_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"strconv"
+	"testing"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestOwnTransactions(t *testing.T) {
+	t.Parallel()
+
+	everywhere(t, "commit, roll back, fail and end with their context", func(t *testing.T, s *service) {
+		s.requireAtomic(t, func(ctx context.Context) error {
+			_ = s.transact(ctx, func(tx *sql.Tx) error {
+				return errors.Join(s.writeWith(ctx, tx, "half"), errorOf(tx.Exec(s.insert(), nil)))
+			})
+
+			short, cancel := context.WithCancel(ctx)
+			defer cancel()
+
+			abandoned, err := s.joined.BeginTx(short, nil)
+			if err != nil {
+				return err
+			}
+
+			err = s.writeWith(short, abandoned, "abandoned")
+
+			cancel()
+
+			return errors.Join(err,
+				s.write(ctx, "plain"),
+				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "committed")) }),
+				s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "undone"), s.read(ctx), errFailed) }),
+				s.transact(ctx, func(*sql.Tx) error { return cmp.Or(s.write(ctx, "beside a reader"), errFailed) }),
+				unlessOnPurpose(inbox.InTx(ctx, func(*sql.Tx) error {
+					return cmp.Or(s.write(ctx, "in InTx"), s.transact(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "nested") }), errFailed)
+				})),
+			)
+		}, "plain", "committed", "beside a reader")
+	})
+
+	everywhere(t, "of goroutines take turns", func(t *testing.T, s *service) {
+		s.requireAtomic(t, func(ctx context.Context) error {
+			return concurrently(9, func(i int) error {
+				if i%3 == 2 {
+					return s.write(ctx, strconv.Itoa(i))
+				}
+
+				return s.transact(ctx, func(tx *sql.Tx) error {
+					return cmp.Or(s.writeWith(ctx, tx, strconv.Itoa(i)), s.read(ctx), []error{nil, errFailed}[i%3])
+				})
+			})
+		}, "0", "2", "3", "5", "6", "8")
+	})
+
+	everywhere(t, "concurrent InTx calls take turns", func(t *testing.T, s *service) {
+		s.requireAtomic(t, func(ctx context.Context) error {
+			return concurrently(8, func(i int) error {
+				return unlessOnPurpose(inbox.InTx(ctx, func(tx *sql.Tx) error {
+					return cmp.Or(s.writeWith(ctx, tx, strconv.Itoa(i)), []error{nil, errFailed}[i%2])
+				}))
+			})
+		}, "0", "2", "4", "6")
+	})
+
+	everywhere(t, "may commit out of order", func(t *testing.T, s *service) {
+		s.requireAtomic(t, func(ctx context.Context) error {
+			first, err := s.joined.BeginTx(ctx, nil)
+			if err != nil {
+				return err
+			}
+
+			return s.transact(ctx, func(second *sql.Tx) error {
+				return errors.Join(s.writeWith(ctx, first, "first"), s.writeWith(ctx, second, "second"), first.Commit())
+			})
+		}, "first", "second")
+	})
+
+	everywhere(t, "fail the attempt if left open, or if a rollback would lose another write", func(t *testing.T, s *service) {
+		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
+			tx, err := s.joined.BeginTx(ctx, nil)
+			if err != nil {
+				return err
+			}
+
+			return s.writeWith(ctx, tx, "open")
+		}), "neither committed nor rolled back")
+
+		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error { return cmp.Or(s.writeWith(ctx, tx, "own"), s.write(ctx, "other"), errFailed) })
+		}), "would also undo")
+		s.RequireOnce(t)
+	})
+
+	testdb.ForEachDialect(t, "may wait for a goroutine that waits for its turn", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			return s.transact(ctx, func(*sql.Tx) error {
+				return concurrently(2, func(i int) error { return s.write(ctx, strconv.Itoa(i)) })
+			})
+		}))
+
+		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
+			return unlessOnPurpose(inbox.InTx(ctx, func(*sql.Tx) error {
+				return cmp.Or(concurrently(1, func(int) error {
+					return inbox.InTx(ctx, func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "overlapping") })
+				}), errFailed)
+			}))
+		}), "would also undo")
+		s.RequireOnce(t, "0", "1")
+	})
+
+	everywhere(t, "cannot raise the isolation level", func(t *testing.T, s *service) {
+		begin := func(s *service, level sql.IsolationLevel) error {
+			return s.handle(t, func(ctx context.Context) error {
+				tx, err := s.joined.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+				if err != nil {
+					return err
+				}
+
+				return tx.Commit()
+			})
+		}
+
+		require.OK(t, begin(s, map[inbox.Dialect]sql.IsolationLevel{
+			inbox.Postgres: sql.LevelReadCommitted, inbox.MySQL: sql.LevelRepeatableRead, inbox.SQLite: sql.LevelSerializable,
+		}[s.Engine.Dialect]))
+
+		if s.Engine != testdb.SQLite {
+			require.ErrorNames(t, begin(s, sql.LevelSerializable), "Serializable", "WithTxOptions")
+		}
+
+		require.OK(t, begin(newService(t, s.DB, inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable})), sql.LevelSerializable))
+	})
+
+	on(t, testdb.Servers, "that began without the context refuse statements with it", func(t *testing.T, s *service) {
+		s.SetMaxOpenConns(2)
+		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
+			return errors.Join(
+				s.transact(t.Context(), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "by mistake") }),
+				s.transact(inbox.WithoutTx(ctx), func(tx *sql.Tx) error { return s.writeWith(ctx, tx, "on purpose") }),
+			)
+		}), "BeginTx(msg.Context()")
+		s.RequireOnce(t, "on purpose")
+	})
+
+	on(t, testdb.Servers, "an ignored deadlock repeats the attempt", func(t *testing.T, s *service) {
+		deadlock := "DO $$ BEGIN RAISE SQLSTATE '40P01'; END $$"
+		if s.Engine == testdb.MySQL {
+			deadlock = "SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213"
+		}
+
+		calls := 0
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			if calls++; calls == 1 {
+				_ = s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(deadlock)) })
+			}
+
+			_ = s.write(ctx, "call "+strconv.Itoa(calls))
+
+			return nil
+		}))
+		s.RequireOnce(t, "call 2")
+	})
+}
