@@ -105,8 +105,8 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // processed, InTx returns nil without calling fn. If the worker has lost the message, it returns [ErrLeaseLost]. As
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
-// Calls may be nested but not concurrent, since a transaction has one connection: what another goroutine writes in a
-// concurrent call can be lost although that call returned nil. The transaction does not end with ctx. It is an error if
+// Calls may be nested. In an open transaction, the calls of several goroutines take turns. They overlap if a call takes more
+// than a second; a rollback then fails the whole attempt. The transaction does not end with ctx. It is an error if
 // fn is nil or there is no inbox around the handler.
 func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	if fn == nil {
@@ -163,17 +163,16 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Tx {
-	if tx := process.FromContext(ctx); tx != nil && tx.Open() {
-		return tx
+	tx, d := attached(ctx)
+	if tx == nil && d != nil {
+		tx = d.Transaction()
 	}
 
-	if d := worker.FromContext(ctx); d != nil {
-		if tx := d.Transaction(); tx != nil && tx.Open() {
-			return tx
-		}
+	if tx == nil || !tx.Open() {
+		return nil
 	}
 
-	return nil
+	return tx
 }
 
 // lend puts the transaction into the message's context while a handler runs, and returns a function that restores the

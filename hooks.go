@@ -157,13 +157,13 @@ func both3[A, B, C any](first, second func(A, B, C)) func(A, B, C) {
 
 func (ib *Inbox) callHook(ctx context.Context, hook func(context.Context, Event), ev Event) {
 	if hook != nil {
-		ib.guard(ev, "hook", func() { hook(context.WithoutCancel(ctx), ev) })
+		ib.guard(ev, "hook", func() { hook(WithoutTx(context.WithoutCancel(ctx)), ev) })
 	}
 }
 
 func (ib *Inbox) callErrorHook(ctx context.Context, hook func(context.Context, Event, error), ev Event, err error) {
 	if hook != nil {
-		ib.guard(ev, "hook", func() { hook(context.WithoutCancel(ctx), ev, err) })
+		ib.guard(ev, "hook", func() { hook(WithoutTx(context.WithoutCancel(ctx)), ev, err) })
 	}
 }
 
@@ -211,7 +211,7 @@ func (ib *Inbox) afterCommit(tx *process.Tx) {
 		return
 	}
 
-	ctx := context.WithoutCancel(process.NewContext(tx.Work.Context, tx))
+	ctx := WithoutTx(context.WithoutCancel(process.NewContext(tx.Work.Context, tx)))
 	for _, fn := range fns {
 		ib.guard(ev, "AfterCommit function", func() { fn(ctx) })
 	}

@@ -22,7 +22,7 @@ import (
 )
 
 // Inbox records which events were processed, in the database that the handlers write to. It is safe for concurrent use.
-// There is nothing to close: only subscribers and [Inbox.Run] start goroutines, which end with them.
+// There is nothing to close: only subscribers, [Inbox.Run] and [Inbox.DB] start goroutines, which end with them.
 type Inbox struct {
 	*config
 
@@ -30,6 +30,7 @@ type Inbox struct {
 	processor *process.Processor
 	workers   *worker.Workers
 	upkeep    *upkeep.Upkeep
+	joined    joinedDB
 
 	warned        warnings
 	upkeepWarning *time.Timer // warns if nobody does the upkeep; nil without a retention
@@ -44,6 +45,10 @@ type Inbox struct {
 func New(db *sql.DB, dialect Dialect, opts ...Option) (*Inbox, error) {
 	if db == nil {
 		return nil, errors.New("inbox: db is nil")
+	}
+
+	if err := checkPool(db); err != nil {
+		return nil, err
 	}
 
 	c, err := newConfig(dialect, opts)

@@ -54,7 +54,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	switch {
 	case tx != nil:
 		db, event, isNew = tx.DB(), tx.Work.Event, tx.AddOnceName(step)
-		kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)
+		ctx = context.WithValue(ctx, inOnceKey{}, tx)
+		err = tx.Scope().Use(ctx, func() (err error) {
+			kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)
+
+			return err
+		})
 	case d != nil:
 		db, event, isNew = d.DB(), d.Event(), d.AddOnceName(step)
 		err = db.Outages.Hold(ctx, func() error {

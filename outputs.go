@@ -21,6 +21,10 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 		return nil, nil
 	}
 
+	if err := tx.Check(); err != nil {
+		return nil, tx.Work.Wrap(ctx, "keeping the outputs of", err)
+	}
+
 	// The router would panic on it, after the commit.
 	if i := slices.Index(outputs, nil); i >= 0 {
 		err := fmt.Errorf("handler returned %d messages, of which number %d is nil", len(outputs), i+1)
@@ -101,7 +105,7 @@ func detachAll(outputs []*message.Message, tx *process.Tx) []*message.Message {
 		}
 
 		// A Pub/Sub that passes contexts on must not pass on which delivery the incoming message was.
-		outputs[i].SetContext(worker.WithoutDelivery(context.WithoutCancel(output.Context())))
+		outputs[i].SetContext(WithoutTx(worker.WithoutDelivery(context.WithoutCancel(output.Context()))))
 	}
 
 	return outputs

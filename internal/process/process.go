@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -32,6 +33,8 @@ type Processor struct {
 	Timed   Timed          // gets the durations of steps, after the transaction
 	// Retried is called before a transaction is run again after a conflict with another one.
 	Retried func(ctx context.Context, ev identity.Event, err error)
+
+	guardedConsumers sync.Map // by name, see attemptAlone
 }
 
 // Work is an event to be processed.
@@ -57,6 +60,7 @@ type Work struct {
 	record      store.Record // of a Duplicate
 	transaction *transaction // of the last attempt
 	wrote       bool         // its function may have written something, in a batch; guarded by the mutex of its transaction
+	guarded     bool         // see attemptAlone
 	batches     *Batches     // or nil
 }
 
@@ -147,7 +151,7 @@ func (p *Processor) alone(w *Work) error {
 		ctx, cancel := p.bound(context.WithoutCancel(w.Context))
 		defer cancel()
 
-		return p.attempt(ctx, []*Work{w}, unbatched{})
+		return p.attemptAlone(ctx, w)
 	}, func(err error) { p.Retried(w.Context, w.Event.Event, err) })
 }
 
@@ -257,6 +261,7 @@ type transaction struct {
 	p           *Processor
 	works       []*Work
 	tx          *store.Tx
+	session     *session.Session
 	steps       stopwatch
 	ranFunction bool    // a function of the user has run, and may be the cause of errors
 	deleted     []*Work // whose stored messages are gone if it commits
@@ -287,6 +292,7 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 	}
 
 	t.tx.Batch = len(works) > 1
+	t.session = session.New(ctx, t.tx, p.DB.Engine, p.Options)
 
 	if ctx.Done() != nil { // a handler that takes too long may wait for something that needs this connection
 		t.stopTimeout = context.AfterFunc(ctx, func() { t.tx.End(nil) })
@@ -308,7 +314,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	t.setWrote(w, true)
 
 	w.result.Tx = &Tx{
-		Work: w, transaction: t, ctx: ctx, open: true, steps: t.p.Timed.stopwatch(w),
+		Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w),
 		topic: message.SubscribeTopicFromCtx(w.Context), handler: message.HandlerNameFromCtx(w.Context),
 	}
 	t.ranFunction = true
@@ -405,7 +411,7 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 // check returns an error if a function has left the transaction in a state in which it must not be used by others, or
 // committed.
 func (t *transaction) check(ctx context.Context, w *Work, thorough bool) error {
-	if err := w.result.Tx.obstacle(); err != nil {
+	if err := w.result.Tx.Check(); err != nil {
 		return err
 	}
 

@@ -17,16 +17,13 @@ type Tx struct {
 	Work *Work
 
 	transaction    *transaction
-	ctx            context.Context // limits the transaction
 	steps          stopwatch
 	topic, handler string // as the router has set them in the message's context
 
 	mu          sync.Mutex // guards what follows
 	open        bool       // the function is running
 	afterCommit []func(context.Context)
-	savepoints  int             // open ones
 	onceNames   map[string]bool // of inbox.Once
-	broken      error           // why the transaction must not be committed
 }
 
 type contextKey struct{}
@@ -74,8 +71,12 @@ func (t *Tx) Open() bool {
 	return t.open
 }
 
-// Revoke takes the transaction away from the function, which has returned. It does not end it.
-func (t *Tx) Revoke() { t.setOpen(false) }
+// Revoke takes the transaction away from the function, which has returned. It waits for a running statement, but does not
+// end the transaction.
+func (t *Tx) Revoke() {
+	t.setOpen(false)
+	t.transaction.session.Settle()
+}
 
 func (t *Tx) setOpen(open bool) {
 	t.mu.Lock()

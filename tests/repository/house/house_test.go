@@ -24,6 +24,8 @@ var floors = [][]string{
 	{"internal/bridge"},
 	{"internal/worker", "internal/upkeep", "internal/chain"},
 	{"internal/process"},
+	{"internal/join"},
+	{"internal/session"},
 	{"internal/store"},
 	{"internal/wire"},
 	{"internal/identity", "internal/line"},
