@@ -66,6 +66,8 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	db := store.New(pool, c.engine, c.tables, store.Settings{
 		Unprepared: c.unprepared, Period: c.period, Idle: max(minIdle, c.txTimeout+minIdle/4), Logger: c.logger,
 	})
+	c.deprecated.configure(db)
+
 	ib := &Inbox{config: c, db: db}
 
 	ib.processor = &process.Processor{
@@ -113,6 +115,8 @@ type config struct {
 	logger watermill.LoggerAdapter
 
 	loggedWarnings sync.Map // see warnOnce
+
+	deprecated deprecatedConfig
 }
 
 func newConfig(d Dialect, opts []Option) (*config, error) {
@@ -150,6 +154,10 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 	}
 
 	if err := c.checkUpkeep(); err != nil {
+		return nil, err
+	}
+
+	if err := c.deprecated.check(c.txTimeout); err != nil {
 		return nil, err
 	}
 

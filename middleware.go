@@ -46,7 +46,7 @@ func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
 func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 	batches := ib.processor.NewBatches(ib.batching)
 
-	return func(msg *message.Message) ([]*message.Message, error) {
+	return ib.limitAttempts(func(msg *message.Message) ([]*message.Message, error) {
 		nesting := ib.findNesting(msg)
 		if nesting.alreadyHandles(msg) {
 			return h(msg)
@@ -69,7 +69,7 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		return result.Outputs, nil
-	}
+	})
 }
 
 // identifyWork finds out which event a message is. It also returns the delivery if the message is from a subscriber of

@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -72,7 +73,7 @@ func (c *config) subscriberSettings(opts []SubscriberOption) (worker.Settings, e
 		Lease:          30 * time.Second,
 		InitialBackoff: time.Second,
 		MaxBackoff:     10 * time.Minute,
-		MaxAttempts:    defaultMaxAttempts,
+		MaxAttempts:    cmp.Or(c.deprecated.maxAttempts, defaultMaxAttempts),
 	}
 
 	for i, opt := range opts {
@@ -124,8 +125,16 @@ func WithStoreOnFailure() SubscriberOption {
 // killed the process count, too, once the message is stored. What the surroundings refuse does not count: an outage of the
 // database, a lock timeout, an open circuit breaker of Watermill. For that, the inbox must see the error: in its middleware, in
 // [InTx], or by [RecordErrors].
-func WithMaxAttempts(n int) SubscriberOption {
-	return subscriberOptionFunc(checked(n >= 1, func(s *worker.Settings) { s.MaxAttempts = n }, "WithMaxAttempts(%d) must be positive", n))
+//
+// Passing it to [New] is deprecated: use [WithStoreOnFailure]. There it sets the default for subscribers, and makes the
+// middleware store a message that has no inbox subscriber as a dead letter after n failed deliveries.
+func WithMaxAttempts(n int) interface {
+	Option
+	SubscriberOption
+} {
+	set := checked(n >= 1, func(s *worker.Settings) { s.MaxAttempts = n }, "WithMaxAttempts(%d) must be positive", n)
+
+	return maxAttemptsOption{subscriberOptionFunc(set)}
 }
 
 // WithConcurrency sets how many stored messages each Subscribe in each process has leased at a time, and thus how many

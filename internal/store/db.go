@@ -41,6 +41,7 @@ type DB struct {
 // Settings are those of a DB.
 type Settings struct {
 	Unprepared bool
+	MaxRetries int           // of a transaction after conflicts; 0: the default
 	Period     time.Duration // of a partition of the ledger; 0: not partitioned
 	Idle       time.Duration // how long a handler's transaction may be idle before the server ends it
 	Logger     watermill.LoggerAdapter

@@ -10,6 +10,8 @@ import (
 // Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by
 // key, and rows are written and locked in that order, so that two such transactions never deadlock.
 type Ledger interface {
+	DeprecatedStatements
+
 	// Claim records events as processed, unless they are on record, and returns the keys of those that were not. It waits for
 	// other transactions that have claimed one of them; in a batch, not for long, since all others wait too.
 	Claim(ctx context.Context, tx *Tx, events []Event) (Keys, error)

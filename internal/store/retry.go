@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -27,7 +28,7 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 		err := transaction()
 		transient := errors.Is(err, errRerouted) || err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
 
-		if !transient || retry == maxRetries {
+		if !transient || retry == cmp.Or(db.Settings.MaxRetries, maxRetries) {
 			return err
 		}
 

@@ -1,0 +1,323 @@
+package inbox
+
+// This file adapts the API of earlier versions to the current one. docs/upgrading.md lists the differences.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// Dead returns up to limit dead letters, oldest first.
+//
+// Deprecated: Use [Inbox.Entries] with Filter{State: StateDead, Limit: limit}.
+func (ib *Inbox) Dead(ctx context.Context, limit int) ([]Entry, error) {
+	if limit < 1 {
+		return nil, fmt.Errorf("inbox: limit %d of dead letters must be positive", limit)
+	}
+
+	return ib.collectEntries(ctx, Filter{State: StateDead, Limit: limit})
+}
+
+// DeadLetters iterates over all dead letters, oldest first.
+//
+// Deprecated: Use [Inbox.Entries] with Filter{State: StateDead}.
+func (ib *Inbox) DeadLetters(ctx context.Context) iter.Seq2[Entry, error] {
+	return ib.Entries(ctx, Filter{State: StateDead})
+}
+
+// Stale returns up to 1,000 events that were received more than olderThan ago and are neither processed nor dead,
+// oldest first.
+//
+// Deprecated: Use [Inbox.Entries] with Filter{State: StateUnprocessed, OlderThan: olderThan}.
+func (ib *Inbox) Stale(ctx context.Context, olderThan time.Duration) ([]Entry, error) {
+	if olderThan < 0 {
+		return nil, fmt.Errorf("inbox: age %s of stale events must not be negative", olderThan)
+	}
+
+	entries, err := ib.collectEntries(ctx, Filter{State: StateUnprocessed, OlderThan: olderThan, Limit: 1000})
+
+	// Entries also lists processed events whose outputs are not published yet.
+	return slices.DeleteFunc(entries, func(e Entry) bool { return !e.ProcessedAt.IsZero() }), err
+}
+
+// Find returns the recorded events with the given keys and their outputs, ordered by key.
+//
+// Deprecated: Use [Inbox.Entries] with Filter{Keys: keys}.
+func (ib *Inbox) Find(ctx context.Context, keys ...Key) ([]Entry, error) {
+	if len(keys) == 0 { // an empty filter would match every event
+		return nil, nil
+	}
+
+	entries, err := ib.collectEntries(ctx, Filter{Keys: keys})
+	slices.SortFunc(entries, func(a, b Entry) int { return identity.Key(a.Key).Compare(identity.Key(b.Key)) })
+
+	return entries, err
+}
+
+// Search returns up to limit events with the given id, of any consumer and source, oldest first.
+//
+// Deprecated: Use [Inbox.Entries] with Filter{EventID: id, Limit: limit}.
+func (ib *Inbox) Search(ctx context.Context, id string, limit int) ([]Entry, error) {
+	if limit < 1 {
+		return nil, fmt.Errorf("inbox: limit %d of events must be positive", limit)
+	}
+
+	if id == "" { // an empty filter would match every event
+		return nil, nil
+	}
+
+	return ib.collectEntries(ctx, Filter{EventID: id, Limit: limit})
+}
+
+func (ib *Inbox) collectEntries(ctx context.Context, f Filter) ([]Entry, error) {
+	var entries []Entry
+
+	for entry, err := range ib.Entries(ctx, f) {
+		if err != nil {
+			return nil, err
+		}
+
+		entries = append(entries, entry)
+	}
+
+	return entries, nil
+}
+
+// RetryNow ends the backoff of waiting messages, and returns how many of the keys were waiting.
+//
+// Deprecated: Use [Inbox.Requeue], which also requeues dead letters.
+func (ib *Inbox) RetryNow(ctx context.Context, keys ...Key) (int64, error) {
+	if len(keys) == 0 {
+		return 0, nil
+	}
+
+	entries, err := ib.collectEntries(ctx, Filter{Keys: keys, State: StateWaiting, Brief: true})
+	if err != nil {
+		return 0, err
+	}
+
+	waiting := make([]Key, len(entries))
+	for i, entry := range entries {
+		waiting[i] = entry.Key
+	}
+
+	return ib.Requeue(ctx, waiting...)
+}
+
+// Backlog returns an [Inbox.Subscriber] without a broker. It dispatches the messages that are already stored for the
+// consumer, such as requeued dead letters.
+//
+// Deprecated: Use [Inbox.Subscriber] with [WithStoreOnFailure], which dispatches new and stored messages to one handler.
+func (ib *Inbox) Backlog(consumer string, opts ...SubscriberOption) (message.Subscriber, error) {
+	idle := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
+
+	return ib.Subscriber(consumer, idle, opts...)
+}
+
+// Repartition partitions the ledger of an inbox that has [WithPartitioning]. Without that option, it returns an error
+// if the ledger is partitioned: partitioning cannot be undone in place.
+//
+// Deprecated: Use [Inbox.Migrate].
+func (ib *Inbox) Repartition(ctx context.Context) error {
+	if ib.period > 0 {
+		return ib.Migrate(ctx)
+	}
+
+	partitions, err := ib.Partitions(ctx)
+	if err != nil || len(partitions) == 0 {
+		return err
+	}
+
+	return fmt.Errorf("inbox: Repartition cannot merge the partitions of %s; keep WithPartitioning, or move to a new table with `inbox copy`",
+		ib.tables.Ledger)
+}
+
+// deprecatedConfig holds the deprecated options. A zero field means that the option was not given.
+type deprecatedConfig struct {
+	lockTimeout  time.Duration
+	maxTxRetries int
+	maxAttempts  int
+	crashGuard   bool
+}
+
+func (d deprecatedConfig) check(txTimeout time.Duration) error {
+	switch {
+	case txTimeout > 0 && d.lockTimeout >= txTimeout:
+		return fmt.Errorf("WithLockTimeout(%s) must be shorter than WithTxTimeout(%s)", d.lockTimeout, txTimeout)
+	case d.crashGuard && d.maxAttempts == 0:
+		return errors.New("WithCrashGuard requires WithMaxAttempts")
+	default:
+		return nil
+	}
+}
+
+func (d deprecatedConfig) configure(db *store.DB) {
+	db.Settings.MaxRetries = d.maxTxRetries
+
+	if d.lockTimeout > 0 {
+		db.Ledger = store.LimitClaimWait(db.Ledger, d.lockTimeout)
+	}
+}
+
+// WithLockTimeout limits how long the middleware waits for another transaction that is processing the same event (on
+// SQLite, for any writer) before it returns [ErrInFlight]. It does not affect the handler's statements, and costs up
+// to three more statements per transaction. d is rounded up to milliseconds (on MySQL, to seconds), and must be
+// shorter than [WithTxTimeout].
+//
+// Deprecated: Use [WithTxTimeout], or set the database's lock timeout in the DSN.
+func WithLockTimeout(d time.Duration) Option {
+	const longest = math.MaxInt32 * time.Millisecond // PostgreSQL's highest lock_timeout
+
+	return optionFunc(checked(d > 0 && d <= longest, func(c *config) { c.deprecated.lockTimeout = roundUp(d) },
+		"WithLockTimeout(%s) must be positive and at most %s", d, longest))
+}
+
+// WithMaxTxRetries sets how often a transaction is repeated after a serialization failure, a deadlock or SQLite's
+// "busy" before the error is returned. At least 1, default 10.
+//
+// Deprecated: Keep the default. A message that still fails is redelivered.
+func WithMaxTxRetries(n int) Option {
+	return optionFunc(checked(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n }, "WithMaxTxRetries(%d) must be positive", n))
+}
+
+// WithCrashGuard makes the middleware count each attempt before it begins, so that a message that kills the process
+// becomes a dead letter. It requires [WithMaxAttempts] as an option of [New], and costs two more transactions per
+// event. A crash counts for every message in flight, and concurrent deliveries of an event count separately.
+//
+// Deprecated: Use [Inbox.Subscriber], which counts crashes without an option.
+func WithCrashGuard() Option {
+	return optionFunc(func(c *config) error {
+		c.deprecated.crashGuard = true
+
+		return nil
+	})
+}
+
+// maxAttemptsOption makes [WithMaxAttempts] usable as an option of [New].
+type maxAttemptsOption struct{ SubscriberOption }
+
+func (o maxAttemptsOption) apply(c *config) error {
+	var settings worker.Settings
+
+	err := o.applySubscriber(&settings)
+	c.deprecated.maxAttempts = settings.MaxAttempts
+
+	return err
+}
+
+// limitAttempts wraps the middleware's handler if [WithMaxAttempts] is an option of [New].
+func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
+	if ib.deprecated.maxAttempts == 0 {
+		return next
+	}
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		ctx := msg.Context()
+		if worker.FromContext(ctx) != nil || ib.findNesting(msg).open != nil {
+			return next(msg) // the subscriber or the outer middleware counts
+		}
+
+		ev, err := ib.identify(msg, ib.consumer(msg))
+		if err != nil {
+			return next(msg) // reports the error
+		}
+
+		attempt := countedAttempt{ib: ib, msg: msg, event: ev, counter: store.NewAttemptCounter(ib.db, identity.Event(ev))}
+
+		return attempt.run(ctx, next)
+	}
+}
+
+// countedAttempt is one delivery of a message that the broker retries.
+type countedAttempt struct {
+	ib      *Inbox
+	msg     *message.Message
+	event   Event
+	counter store.AttemptCounter
+}
+
+func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outputs []*message.Message, err error) {
+	if a.ib.deprecated.crashGuard {
+		attempts, err := a.counter.Add(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("inbox: WithCrashGuard: counting an attempt at event %s: %w", a.event, err)
+		}
+
+		if earlier := attempts - 1; earlier >= a.ib.deprecated.maxAttempts {
+			return nil, a.storeDeadLetter(ctx, earlier, fmt.Errorf("out of attempts after %d: the last has no result on record, as when the process dies", earlier))
+		}
+	}
+
+	defer func() {
+		if r := recover(); r != nil && a.countFailure(ctx, fmt.Errorf("handler panicked: %v", r)) != nil {
+			panic(r)
+		}
+	}()
+
+	outputs, err = next(a.msg)
+	if err != nil && a.isHandlerFailure(ctx, err) {
+		return nil, a.countFailure(ctx, err)
+	}
+
+	if a.ib.deprecated.crashGuard {
+		if err := a.counter.Undo(ctx); err != nil {
+			a.ib.logger.Error("Inbox could not correct the number of attempts; requeue the message if it becomes a dead letter too early", err, fieldsOf(a.event))
+		}
+	}
+
+	return outputs, err
+}
+
+func (a countedAttempt) isHandlerFailure(ctx context.Context, err error) bool {
+	for _, refusal := range []error{ErrInFlight, ErrAlreadyAcked, ErrTooOld, ErrNotMigrated} {
+		if errors.Is(err, refusal) {
+			return false
+		}
+	}
+
+	return ctx.Err() == nil && !a.ib.db.Outages.Excuses(ctx, err)
+}
+
+// countFailure returns nil if the message has become a dead letter, and otherwise the error that nacks it.
+func (a countedAttempt) countFailure(ctx context.Context, cause error) error {
+	attempts, err := a.counter.Add(ctx)
+	if err != nil {
+		return errors.Join(cause, fmt.Errorf("inbox: counting an attempt at event %s: %w", a.event, err))
+	}
+
+	if attempts < a.ib.deprecated.maxAttempts {
+		return cause
+	}
+
+	return a.storeDeadLetter(ctx, attempts, cause)
+}
+
+func (a countedAttempt) storeDeadLetter(ctx context.Context, attempts int, cause error) error {
+	stored, err := a.counter.StoreDeadLetter(ctx, a.msg, attempts, cause)
+	if stored {
+		a.ib.logger.Error("Inbox keeps a message as a dead letter; fix the cause, then requeue it", cause, fieldsOf(a.event))
+		a.ib.callErrorHook(ctx, a.ib.hooks.Dead, a.event, cause)
+	}
+
+	switch {
+	case err != nil:
+		return errors.Join(cause, fmt.Errorf("inbox: keeping event %s as a dead letter: %w", a.event, err))
+	case !stored: // another delivery has recorded the event, so the redelivery will be a duplicate
+		return cause
+	default:
+		return nil
+	}
+}

@@ -1,0 +1,43 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// LimitLockWait sets innodb_lock_wait_timeout for fn, in whole seconds. If it cannot be restored, the connection is discarded.
+func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
+	const setTimeout = `SET @inbox_claim_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = %.0f`
+
+	altered := tx.Altered.Swap(true)
+
+	if _, err := tx.Exec(ctx, fmt.Sprintf(setTimeout, math.Ceil(d.Seconds()))); err != nil {
+		return err
+	}
+
+	err := fn()
+	_, restoreErr := tx.Exec(ctx, `SET @@innodb_lock_wait_timeout = @inbox_claim_wait`)
+	tx.Altered.Store(altered || restoreErr != nil)
+
+	return errors.Join(err, restoreErr)
+}
+
+// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
+	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE "key" = ? AND step LIKE ?`, key[:], pattern)
+
+	return err
+}
+
+// MarkExhausted records that a dead letter ran out of attempts.
+func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = ?, rejected = false WHERE "key" = ? AND dead_at IS NOT NULL`, attempts, key[:])
+
+	return err
+}

@@ -1,0 +1,46 @@
+package postgres
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// LimitLockWait sets lock_timeout for fn. After an error, the rollback restores it.
+func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
+	const setTimeout = `SELECT set_config('lock_timeout', $1, true)`
+
+	previous, err := store.Get[string](ctx, tx, `SELECT current_setting('lock_timeout')`)
+	if err != nil {
+		return err
+	}
+
+	if _, err := tx.Exec(ctx, setTimeout, strconv.FormatInt(d.Milliseconds(), 10)); err != nil {
+		return err
+	}
+
+	if err := fn(); err != nil {
+		return err
+	}
+
+	_, err = tx.Exec(ctx, setTimeout, previous)
+
+	return err
+}
+
+// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
+	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE key = $1 AND step LIKE $2`, key.String(), pattern)
+
+	return err
+}
+
+// MarkExhausted records that a dead letter ran out of attempts.
+func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = $1, rejected = false WHERE key = $2 AND dead_at IS NOT NULL`, attempts, key.String())
+
+	return err
+}

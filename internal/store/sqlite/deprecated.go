@@ -1,0 +1,38 @@
+package sqlite
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// LimitLockWait sets the connection's busy_timeout for fn.
+func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
+	previous, err := busyTimeout(ctx, tx)
+	if err != nil {
+		return err
+	}
+
+	if err = setBusyTimeout(ctx, tx, d.Milliseconds()); err == nil {
+		err = fn()
+	}
+
+	return errors.Join(err, setBusyTimeout(context.WithoutCancel(ctx), tx, previous))
+}
+
+// DeleteSteps deletes an event's steps whose names match a LIKE pattern.
+func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
+	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE key = ?1 AND step LIKE ?2`, key[:], pattern)
+
+	return err
+}
+
+// MarkExhausted records that a dead letter ran out of attempts.
+func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = ?1, rejected = false WHERE key = ?2 AND dead_at IS NOT NULL`, attempts, key[:])
+
+	return err
+}
