@@ -1,0 +1,133 @@
+package upgrades_test
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"sync"
+	"testing"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// holdLock locks a table until release is called.
+func holdLock(t *testing.T, db *testdb.DB, table, mode string) (release func()) {
+	t.Helper()
+
+	tx, err := db.BeginTx(t.Context(), nil)
+	require.OK(t, err)
+	_, err = tx.ExecContext(t.Context(), "LOCK TABLE "+db.Table(table)+" IN "+mode+" MODE")
+	require.OK(t, err)
+
+	return func() { require.OK(t, tx.Rollback()) }
+}
+
+func TestConversion(t *testing.T) {
+	t.Parallel()
+
+	ids, postgres := []string{"order-1", numericID}, []testdb.Engine{testdb.PQ}
+
+	testdb.ForEach(t, postgres, "can be run again after SIGKILL", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "035669b", db, ids)
+		before := describeSchema(t, db)
+		release := holdLock(t, db, "inbox_outputs", "SHARE") // stops the conversion at the keys, its last step
+
+		converting := launchService(t, current, db)
+		db.AwaitLock(t, "%UPDATE "+db.Table("inbox_outputs")+"%")
+		converting.kill()
+		release()
+		require.Equal(t, "schema", describeSchema(t, db), before)
+		requireUpgraded(t, db, ids, outputs)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "can be run again after an error", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "035669b", db, ids)
+		before := describeSchema(t, db)
+
+		db.Exec(t, "CREATE TRIGGER fault BEFORE UPDATE ON inbox BEGIN SELECT RAISE(ABORT, 'injected fault'); END")
+		require.ErrorNames(t, openInbox(t, db).Migrate(t.Context()), "injected fault")
+		require.Equal(t, "schema", describeSchema(t, db), before)
+		db.Exec(t, "DROP TRIGGER fault")
+		requireUpgraded(t, db, ids, outputs)
+	})
+
+	testdb.ForEach(t, postgres, "abandons an interrupted Repartition", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "035669b", db, ids)
+		release := holdLock(t, db, "inbox", "ACCESS SHARE") // prevents the exchange of the tables
+
+		old := launchService(t, "035669b", db, "-failing", "-repartition")
+		require.Eventually(t, "the copy of the ledger", func() bool { return db.Int(t, "SELECT count(to_regclass($1))", db.Table("inbox_p_new")) == 1 })
+		old.kill()
+		release()
+		requireUpgraded(t, db, ids, outputs, "-partitioned")
+	})
+
+	testdb.ForEach(t, postgres, "keeps the service's role working", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "ba85ce9", db, ids)
+
+		role := db.Schema + "_service"
+		db.Exec(t, fmt.Sprintf(`CREATE ROLE %[1]s LOGIN; GRANT USAGE ON SCHEMA %[2]s TO %[1]s;
+			GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA %[2]s TO %[1]s`, role, db.Schema))
+		t.Cleanup(func() { db.Exec(t, "DROP OWNED BY "+role+"; DROP ROLE "+role) })
+		db.New(t)
+
+		dsn, err := url.Parse(db.DSN)
+		require.OK(t, err)
+
+		dsn.User = url.User(role)
+		requireUpgraded(t, testdb.Reopen(t, db.Engine, dsn.String(), db.Schema), ids, outputs)
+	})
+
+	testdb.ForEach(t, legacyEngines, "is refused by the exported SQL, and done once by concurrent callers", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "035669b", db, ids)
+		before := describeSchema(t, db)
+
+		ddl, err := inbox.Schema(db.Engine.Dialect, inbox.WithTable(db.Inbox()))
+		require.OK(t, err)
+		_, err = db.ExecContext(t.Context(), ddl)
+		require.ErrorNames(t, err, "legacy format", "inbox migrate")
+		require.Equal(t, "schema", describeSchema(t, db), before)
+
+		var (
+			callers sync.WaitGroup
+			errs    [4]error
+		)
+
+		for i := range errs {
+			ib := openInbox(t, db)
+
+			callers.Go(func() { errs[i] = ib.Migrate(t.Context()) })
+		}
+
+		callers.Wait()
+		require.OK(t, errors.Join(errs[:]...))
+		requireUpgraded(t, db, ids, outputs)
+	})
+
+	testdb.ForEach(t, legacyEngines, "refuses unknown and half-converted schemas", func(t *testing.T, db *testdb.DB) {
+		outputs := seed(t, "035669b", db, ids)
+		ib := openInbox(t, db)
+		alter, migrations := "ALTER TABLE "+db.Table("inbox_payloads"), db.Table("inbox_migrations")
+
+		for _, c := range []struct{ damage, repair, found string }{
+			{alter + " RENAME lane TO ordering_key", alter + " RENAME ordering_key TO lane", "lacks the column lane"},
+			{alter + " ADD ordering_key bigint", alter + " DROP ordering_key", "the newer column ordering_key"},
+			{alter + " RENAME attempts TO tries", alter + " RENAME tries TO attempts", "lacks the columns attempts"},
+			{"INSERT INTO " + migrations + " (version) VALUES (7)", "DELETE FROM " + migrations + " WHERE version > 6", "delete the versions above 6"},
+		} {
+			db.Exec(t, c.damage)
+			before := describeSchema(t, db)
+
+			for _, err := range []error{ib.Migrate(t.Context()), ib.Ready(t.Context())} {
+				require.ErrorNames(t, err, "recorded version", "inbox_payloads", c.found, "then run inbox migrate")
+			}
+
+			require.Equal(t, "schema", describeSchema(t, db), before)
+			db.Exec(t, c.repair)
+		}
+
+		requireUpgraded(t, db, ids, outputs)
+	})
+}

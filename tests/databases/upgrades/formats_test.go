@@ -1,0 +1,188 @@
+package upgrades_test
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// numericID has another key than in the legacy format.
+const numericID = "20260115093012345678901234"
+
+var legacyEngines = []testdb.Engine{testdb.PGX, testdb.SQLite}
+
+// eventIDs returns an id for each way in which a key has changed or not.
+func eventIDs() []string {
+	return []string{
+		"order-1", uuid.Must(uuid.NewV7()).String(), watermill.NewULID(),
+		numericID, "01122026093012345678901234", "70260115093012345678901234", // read as ULIDs: implausible, plausible, no time
+		"00000000-0000-7abc-bdef-0123456789ab", "3ZZZZZZZZZZZZZZZZZZZZZZZZZ",
+		"epoch", "epoch\tescaped", "epoch" + strings.Repeat(" truncated", 30), // their event time is 1970
+	}
+}
+
+// requireUpgraded redelivers the seeded events to the current code while their dead letters exist, and again after requeuing them.
+func requireUpgraded(t *testing.T, db *testdb.DB, ids, outputs []string, flags ...string) {
+	t.Helper()
+
+	upgraded, ib := startService(t, current, db, flags...), openInbox(t, db)
+	require.OK(t, ib.Ready(t.Context()))
+	require.Equal(t, "outputs", upgraded.deliver(t, ids...), outputs)
+
+	dead := testdb.Dead(t, ib)
+	require.Equal(t, "dead letters", len(dead), len(ids))
+
+	for _, letter := range dead {
+		require.Equal(t, "last error", strings.Contains(letter.LastError, "provider is down"), true)
+
+		_, err := ib.Requeue(t.Context(), letter.Key)
+		require.OK(t, err)
+	}
+
+	requireHandledOnce(t, db, ids)
+
+	ids = slices.Concat(ids, []string{"new", "20270115093012345678901234"})
+	upgraded.deliver(t, ids...)
+	requireHandledOnce(t, db, ids)
+	upgraded.stop(t)
+
+	fresh := testdb.Open(t, db.Engine)
+	fresh.EffectsTable(t)
+	fresh.New(t)
+	require.Equal(t, "schema", describeSchema(t, db), describeSchema(t, fresh))
+}
+
+func TestEveryFormatOpensWhole(t *testing.T) {
+	t.Parallel()
+
+	postgres := []testdb.Engine{testdb.PQ}
+
+	for _, c := range []struct {
+		commit, oldFlags, newFlags string
+		engines                    []testdb.Engine
+	}{
+		{"ba85ce9", "", "", legacyEngines},
+		{"ba85ce9", "-event-time", "-event-time -partitioned", postgres},
+		{"035669b", "-event-time", "-event-time", legacyEngines},
+		{"035669b", "-partitioned", "-partitioned", postgres},
+		{"97f9429", "", "", []testdb.Engine{testdb.SQLite, testdb.MySQL}},
+		{"97f9429", "-partitioned", "-partitioned", postgres},
+	} {
+		testdb.ForEach(t, c.engines, c.commit+c.newFlags, func(t *testing.T, db *testdb.DB) {
+			ids := eventIDs()
+			outputs := seed(t, c.commit, db, ids, strings.Fields(c.oldFlags)...)
+
+			ib := db.New(t) // without the service's options, like the command line
+			requireUpgraded(t, db, ids, outputs, strings.Fields(c.newFlags)...)
+
+			m, err := ib.Migrations(t.Context())
+			require.OK(t, err)
+			require.Equal(t, "migrations", m, inbox.Migrations{Applied: m.Known, Known: m.Known})
+
+			partitions, err := ib.Partitions(t.Context())
+			require.OK(t, err)
+
+			for _, p := range partitions {
+				if !p.From.IsZero() {
+					require.Equal(t, "BRIN indexes of "+p.Name, queryStrings(t, db, `SELECT c.relname FROM pg_index AS i
+						JOIN pg_class AS c ON c.oid = i.indexrelid JOIN pg_am AS a ON a.oid = c.relam
+						WHERE a.amname = 'brin' AND i.indrelid = '`+db.Table(p.Name)+`'::regclass`), []string{strings.Replace(p.Name, "_p_", "_b_", 1)})
+				}
+			}
+
+			_, err = ib.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			for _, table := range []string{"inbox", "inbox_outputs"} {
+				require.Equal(t, "rows of "+table+" after a purge", db.Int(t, "SELECT count(*) FROM "+db.Table(table)), 0)
+			}
+		})
+	}
+}
+
+func TestChangedKeys(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, legacyEngines, "are refused by the version that does not match the tables", func(t *testing.T, db *testdb.DB) {
+		ids := []string{numericID}
+		old := startService(t, "035669b", db)
+		outputs := old.deliver(t, ids...)
+		requireHandledOnce(t, db, ids)
+
+		ib := openInbox(t, db, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+		_, err := ib.Middleware(message.PassthroughHandler)(message.NewMessage(numericID, nil))
+
+		for _, err := range []error{err, ib.Ready(t.Context())} {
+			require.ErrorIs(t, err, inbox.ErrNotMigrated)
+			require.ErrorNames(t, err, "legacy format", "inbox migrate")
+		}
+
+		require.OK(t, ib.Migrate(t.Context()))
+		old.send(t, numericID)
+		require.ErrorNames(t, errors.New(old.readLine(t)), "upgrade_the_inbox_library")
+
+		// 97f9429 knows no former keys, so it only finds converted rows.
+		require.Equal(t, "outputs", startService(t, "97f9429", db).deliver(t, ids...), outputs)
+		requireHandledOnce(t, db, ids)
+	})
+
+	testdb.ForEach(t, legacyEngines, "are forgotten together with their former keys", func(t *testing.T, db *testdb.DB) {
+		seed(t, "035669b", db, []string{numericID}, "-event-time")
+
+		upgraded := startService(t, current, db, "-event-time")
+		known, err := openInbox(t, db).Forget(t.Context(), inbox.Event{
+			Consumer: "billing", Source: "orders", ID: numericID, Time: time.Date(2026, time.January, 15, 0, 0, 0, 0, time.UTC),
+		})
+		require.OK(t, err)
+		require.Equal(t, "known", known, true)
+		upgraded.deliver(t, numericID, numericID)
+		require.Equal(t, "effects", db.Effects(t)["billing "+numericID], 2)
+	})
+}
+
+func TestARollingDeployFrom97f9429(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}, "handles each event once", func(t *testing.T, db *testdb.DB) {
+		ids := eventIDs()
+		for n := range 20 {
+			ids = append(ids, strconv.Itoa(n))
+		}
+
+		half := len(ids) / 2
+		old := startService(t, "97f9429", db)
+		old.send(t, ids[:half]...)
+
+		upgraded := startService(t, current, db)
+		upgraded.send(t, ids...)
+		old.send(t, ids[half:]...)
+		require.Equal(t, "outputs", upgraded.readOutputs(t, len(ids)), old.readOutputs(t, len(ids)))
+		requireHandledOnce(t, db, ids)
+		old.stop(t)
+		upgraded.stop(t)
+
+		// Roll back, with messages that the current code has stored.
+		outputs := seed(t, current, db, []string{"late"})
+		ib := openInbox(t, db)
+		_, err := ib.Requeue(t.Context(), testdb.Dead(t, ib)[0].Key)
+		require.OK(t, err)
+		require.Equal(t, "outputs", startService(t, "97f9429", db).deliver(t, "late"), outputs)
+		requireHandledOnce(t, db, append(ids, "late"))
+
+		if db.Engine.Dialect == inbox.Postgres {
+			require.Equal(t, "tables that keep row-level security",
+				db.Int(t, "SELECT count(*) FROM pg_tables WHERE schemaname = $1 AND rowsecurity", db.Schema), 6)
+		}
+	})
+}

@@ -1,0 +1,247 @@
+// Package upgrades_test opens databases that the released commits have written, and runs those commits beside the current code.
+// It builds them from the git history, so a shallow clone is not enough.
+package upgrades_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const current = "current"
+
+var (
+	buildDir string
+	binaries = make(map[string]func() (string, error)) // by commit
+)
+
+func TestMain(m *testing.M) {
+	var err error
+	if buildDir, err = os.MkdirTemp("", "inbox-upgrades-"); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(buildDir)
+
+	for _, commit := range []string{"ba85ce9", "035669b", "97f9429", current} {
+		binaries[commit] = sync.OnceValues(func() (string, error) { return buildService(commit) })
+	}
+
+	running.SetParallel(4) // the tests wait for processes
+	m.Run()
+}
+
+// buildReleased builds the service inside the tree of commit $1. It uses today's versions of the dependencies, which are already
+// in the build cache.
+const buildReleased = `set -e
+mkdir "$2.src"
+git -C ../../.. archive -o "$2.tar" "$1"
+tar -xf "$2.tar" -C "$2.src" --exclude testdata
+cp -R testdata/service "$2.src/service"
+cat ../../go.sum >>"$2.src/go.sum"
+requires=$(go list -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{end}}' ./testdata/service | grep -v watermill-inbox | sort -u)
+cd "$2.src"
+export GOWORK=off
+go mod edit $requires
+go build -mod=mod -tags "$1" -ldflags='-s -w' -o "$2" ./service`
+
+func buildService(commit string) (string, error) {
+	binary := filepath.Join(buildDir, commit)
+
+	cmd := exec.Command("sh", "-c", buildReleased, "sh", commit, binary)
+	if commit == current {
+		cmd = exec.Command("go", "build", "-ldflags=-s -w", "-o", binary, "./testdata/service")
+	}
+
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("building %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, output)
+	}
+
+	return binary, nil
+}
+
+// service is a process of testdata/service.
+type service struct {
+	cmd    *exec.Cmd
+	stdin  io.WriteCloser
+	stdout *bufio.Scanner
+}
+
+// launchService starts a process without waiting for its migration.
+func launchService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
+	t.Helper()
+
+	binary, err := binaries[commit]()
+	require.OK(t, err)
+
+	driver := strings.Replace(db.Engine.Driver, "pgx", "postgres", 1)
+	s := &service{cmd: exec.Command(binary, append([]string{
+		"-driver", driver, "-dsn", db.DSN, "-dialect", strconv.Itoa(int(db.Engine.Dialect)), "-schema", db.Schema,
+	}, flags...)...)}
+	s.cmd.Stderr = t.Output()
+
+	s.stdin, err = s.cmd.StdinPipe()
+	require.OK(t, err)
+
+	stdout, err := s.cmd.StdoutPipe()
+	require.OK(t, err)
+
+	s.stdout = bufio.NewScanner(stdout)
+
+	require.OK(t, servers.StartTied(s.cmd, syscall.SIGKILL))
+	t.Cleanup(s.kill)
+
+	return s
+}
+
+func startService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
+	t.Helper()
+
+	s := launchService(t, commit, db, flags...)
+	require.Equal(t, "first line", s.readLine(t), "running")
+
+	return s
+}
+
+func (s *service) readLine(t *testing.T) string {
+	t.Helper()
+
+	scanned := make(chan bool, 1)
+	go func() { scanned <- s.stdout.Scan() }()
+
+	require.Equal(t, "the service is alive", require.Await(t, "an answer", scanned), true)
+
+	return s.stdout.Text()
+}
+
+func (s *service) send(t *testing.T, ids ...string) {
+	t.Helper()
+
+	_, err := fmt.Fprintln(s.stdin, strings.Join(ids, "\n"))
+	require.OK(t, err)
+}
+
+// readOutputs returns the UUIDs of the outputs of the next events.
+func (s *service) readOutputs(t *testing.T, events int) (outputs []string) {
+	t.Helper()
+
+	for range events {
+		output := s.readLine(t)
+		if uuid.Validate(strings.Trim(output, "[]")) != nil {
+			t.Fatalf("want the UUID of an output, got %s", output)
+		}
+
+		outputs = append(outputs, output)
+	}
+
+	return outputs
+}
+
+func (s *service) deliver(t *testing.T, ids ...string) (outputs []string) {
+	t.Helper()
+	s.send(t, ids...)
+
+	return s.readOutputs(t, len(ids))
+}
+
+func (s *service) stop(t *testing.T) {
+	t.Helper()
+	require.OK(t, s.stdin.Close())
+	require.OK(t, s.cmd.Wait())
+}
+
+func (s *service) kill() {
+	_ = s.cmd.Process.Kill()
+	_ = s.cmd.Wait()
+}
+
+// seed leaves each event processed for billing, waiting for mailer and dead for audit. It returns billing's outputs.
+func seed(t *testing.T, commit string, db *testdb.DB, ids []string, flags ...string) (outputs []string) {
+	t.Helper()
+
+	old := startService(t, commit, db, append([]string{"-failing"}, flags...)...)
+	outputs = old.deliver(t, ids...)
+
+	require.Eventually(t, "audit's dead letters", func() bool {
+		return db.Int(t, "SELECT count(dead_at) FROM "+db.Table("inbox_payloads")) == len(ids)
+	})
+	old.stop(t)
+
+	return outputs
+}
+
+// openInbox does not migrate.
+func openInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
+	t.Helper()
+
+	ib, err := inbox.New(db.DB, db.Engine.Dialect, append(opts, inbox.WithTable(db.Inbox()))...)
+	require.OK(t, err)
+
+	return ib
+}
+
+// requireHandledOnce waits for the stored messages. It fails unless each consumer has handled each event once, and mailer in order.
+func requireHandledOnce(t *testing.T, db *testdb.DB, ids []string) {
+	t.Helper()
+	require.Eventually(t, "an empty queue", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == 0 })
+
+	var effects []string
+	for _, id := range ids {
+		effects = append(effects, "billing "+id, "mailer "+id, "audit "+id)
+	}
+
+	db.RequireOnce(t, effects...)
+	require.Equal(t, "mailer's order",
+		queryStrings(t, db, "SELECT substr(event, 8) FROM "+db.Table("effects")+" WHERE event LIKE 'mailer %' ORDER BY note"), ids)
+}
+
+func queryStrings(t *testing.T, db *testdb.DB, query string) (values []string) {
+	t.Helper()
+
+	rows, err := db.QueryContext(t.Context(), query)
+	require.OK(t, err)
+
+	defer rows.Close()
+
+	for rows.Next() {
+		var value string
+
+		require.OK(t, rows.Scan(&value))
+		values = append(values, value)
+	}
+
+	require.OK(t, rows.Err())
+
+	return values
+}
+
+// describeSchema lists the columns and indexes of all tables except partitions.
+func describeSchema(t *testing.T, db *testdb.DB) []string {
+	t.Helper()
+
+	return queryStrings(t, db, strings.ReplaceAll(map[inbox.Dialect]string{
+		inbox.Postgres: `SELECT concat_ws(' ', table_name, column_name, data_type, is_nullable, column_default) FROM information_schema.columns
+			WHERE table_schema = '{schema}' AND table_name !~ '_p_(\d|default|untimed)'
+			UNION SELECT replace(replace(pg_get_indexdef(oid), '{schema}', ''), 'ONLY ', '') FROM pg_class
+			WHERE relnamespace = '{schema}'::regnamespace AND relkind IN ('i', 'I') AND relname !~ '_[pb]_(\d|default|untimed)' ORDER BY 1`,
+		inbox.SQLite: `SELECT concat_ws(' ', t.name, c.name, c.type, c."notnull", c.dflt_value) FROM sqlite_master AS t, pragma_table_info(t.name) AS c
+			UNION SELECT sql FROM sqlite_master WHERE type = 'index' AND sql IS NOT NULL ORDER BY 1`,
+		inbox.MySQL: `SELECT concat_ws(' ', table_name, index_name, column_name) FROM information_schema.statistics
+			WHERE table_schema = '{schema}' ORDER BY 1`,
+	}[db.Engine.Dialect], "{schema}", db.Schema))
+}
