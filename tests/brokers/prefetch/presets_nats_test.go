@@ -1,0 +1,104 @@
+package prefetch_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+func TestNATSPresetContinuesWithAnExistingConsumer(t *testing.T) {
+	t.Parallel()
+
+	r := newRoute(t, "nats", address(t, "nats"))
+	r.publish("handled")
+
+	earlier, messages := r.subscribe(t, prefetchOf(10))
+	requireInOrder(t, messages, []string{"handled"})
+	require.OK(t, earlier.Close())
+
+	sub, err := nats.NewDurableSubscriber(r.addr, "billing")
+	require.OK(t, err)
+
+	messages = messagesOf(t, sub, r.topic)
+	r.publish("new")
+	requireInOrder(t, messages, []string{"new"})
+}
+
+func TestNATSPresetRefusesSetupsThatLoseMessages(t *testing.T) {
+	t.Parallel()
+
+	r := newRoute(t, "nats", address(t, "nats"))
+	_, err := r.jetStream(t).AddConsumer(r.topic, &natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy, MaxDeliver: 3})
+	require.OK(t, err)
+
+	sub, err := nats.NewDurableSubscriber(r.addr, "billing")
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, sub.Close()) })
+
+	_, err = sub.Subscribe(t.Context(), r.topic)
+	require.ErrorNames(t, err, "MaxDeliver 3")
+
+	require.OK(t, sub.SubscribeInitialize(r.topic+".placed"))
+	_, err = sub.Subscribe(t.Context(), r.topic+".*")
+	require.ErrorNames(t, err, "stores only", r.topic+".placed")
+}
+
+func TestNATSPresetReadsSeveralTopicsOfAnExistingStream(t *testing.T) {
+	t.Parallel()
+
+	p := directPreset(t, "nats")
+	js := (&route{addr: p.url}).jetStream(t)
+	stream, _, _ := strings.Cut(p.topic, ".")
+
+	_, err := js.AddStream(&natsgo.StreamConfig{Name: stream, Subjects: []string{stream + ".>"}})
+	require.OK(t, err)
+
+	sub := p.subscriber(t, "billing")
+
+	for _, event := range []string{"placed", "paid"} {
+		_, err := js.Publish(stream+"."+event, nil, natsgo.MsgId(event))
+		require.OK(t, err)
+		requireInOrder(t, messagesOf(t, sub, stream+"."+event), []string{event})
+	}
+}
+
+func TestNATSPresetRecreatesADeletedStream(t *testing.T) {
+	t.Parallel()
+
+	p := directPreset(t, "nats")
+	pub, messages := p.publisher(t), messagesOf(t, p.subscriber(t, "billing"), p.topic)
+	require.OK(t, pub.Publish(p.topic, keyedMessages("before")...))
+	requireInOrder(t, messages, []string{"before"})
+
+	require.OK(t, (&route{addr: p.url}).jetStream(t).DeleteStream(strings.ReplaceAll(p.topic, ".", "~2E")))
+	require.Eventually(t, "publishing works again", func() bool { return pub.Publish(p.topic, keyedMessages("after")...) == nil })
+	requireInOrder(t, messages, []string{"after"})
+}
+
+func TestNATSPresetReplicatesItsStreamInACluster(t *testing.T) {
+	t.Parallel()
+
+	cluster := servers.NewNATSCluster(t.TempDir(), t.TempDir(), t.TempDir())
+	for _, server := range cluster {
+		t.Cleanup(func() { require.OK(t, server.Kill()) })
+		require.OK(t, server.Start(t.Context()))
+	}
+
+	p := directPreset(t, "nats")
+	p.url, p.topic = fmt.Sprintf("%s,%s", cluster[0].Addr(), cluster[1].Addr()), "orders"
+	pub, sub := p.publisher(t), p.subscriber(t, "billing")
+
+	require.Eventually(t, "the cluster has formed", func() bool { return sub.SubscribeInitialize(p.topic) == nil })
+	require.OK(t, pub.Publish(p.topic, keyedMessages("m")...))
+	requireInOrder(t, messagesOf(t, sub, p.topic), []string{"m"})
+
+	info, err := (&route{addr: p.url}).jetStream(t).StreamInfo(p.topic)
+	require.OK(t, err)
+	require.Equal(t, "replicas", info.Config.Replicas, 3)
+}
