@@ -35,7 +35,14 @@ func (c *consumer) delivery(msg *nats.Msg) prefetch.Delivery {
 	}
 }
 
-func (d delivery) Unmarshal() (*message.Message, error) { return d.config.Unmarshaler.Unmarshal(d.msg) }
+func (d delivery) Unmarshal() (*message.Message, error) {
+	msg, err := d.config.Unmarshaler.Unmarshal(d.msg)
+	if err == nil && msg != nil {
+		markRedelivery(msg, d.numDelivered)
+	}
+
+	return msg, err
+}
 
 func (d delivery) Ack() {
 	if d.config.JetStream.AckAsync {

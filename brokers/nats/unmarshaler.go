@@ -22,6 +22,11 @@ const MetadataCoordinates = "nats_coordinates"
 // has a wildcard.
 const MetadataSubject = "nats_subject"
 
+// MetadataRedelivered is the metadata key that is "true" if JetStream has delivered the message before. [Subscriber] and
+// the unmarshalers set it. With inbox.WithStoreOnFailure, such a message is stored before it is handled, since it may have
+// crashed the process.
+const MetadataRedelivered = "nats_redelivered"
+
 // instructions are the beginnings of headers with which a publisher tells the stream what to do.
 var instructions = []string{"Nats-Msg-Id", "Nats-Expected-", "Nats-TTL", "Nats-Rollup", "Nats-Schedule", "Nats-Batch-", "Nats-Incr"}
 
@@ -53,14 +58,15 @@ func (Unmarshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
 		return nil, ErrNoMessage
 	}
 
-	return toWatermill(msg.Header, msg.Data, msg.Subject, func() string {
-		meta, err := msg.Metadata()
-		if err != nil { // not of JetStream
-			return ""
-		}
+	meta, err := msg.Metadata()
+	if err != nil { // not of JetStream
+		meta = &nats.MsgMetadata{}
+	}
 
-		return coordinates(meta.Stream, meta.Sequence.Stream)
-	}), nil
+	converted := toWatermill(msg.Header, msg.Data, msg.Subject, coordinates(meta.Stream, meta.Sequence.Stream))
+	markRedelivery(converted, meta.NumDelivered)
+
+	return converted, nil
 }
 
 // Unmarshal does the same as [Unmarshaler.Unmarshal].
@@ -69,17 +75,33 @@ func (JetStreamUnmarshaler) Unmarshal(msg jetstream.Msg) (*message.Message, erro
 		return nil, ErrNoMessage
 	}
 
-	return toWatermill(msg.Headers(), msg.Data(), msg.Subject(), func() string {
-		meta, err := msg.Metadata()
-		if err != nil {
-			return ""
-		}
+	meta, err := msg.Metadata()
+	if err != nil {
+		meta = &jetstream.MsgMetadata{}
+	}
 
-		return coordinates(meta.Stream, meta.Sequence.Stream)
-	}), nil
+	converted := toWatermill(msg.Headers(), msg.Data(), msg.Subject(), coordinates(meta.Stream, meta.Sequence.Stream))
+	markRedelivery(converted, meta.NumDelivered)
+
+	return converted, nil
 }
 
-func toWatermill(header nats.Header, data []byte, subject string, place func() string) *message.Message {
+// markRedelivery sets [MetadataRedelivered], or removes a value that the publisher copied from another message.
+func markRedelivery(msg *message.Message, numDelivered uint64) {
+	if numDelivered <= 1 {
+		delete(msg.Metadata, MetadataRedelivered)
+
+		return
+	}
+
+	if msg.Metadata == nil {
+		msg.Metadata = message.Metadata{}
+	}
+
+	msg.Metadata.Set(MetadataRedelivered, "true")
+}
+
+func toWatermill(header nats.Header, data []byte, subject, at string) *message.Message {
 	metadata := make(message.Metadata, len(header)+2)
 
 	for key, values := range header {
@@ -94,7 +116,7 @@ func toWatermill(header nats.Header, data []byte, subject string, place func() s
 	if uuid == "" {
 		uuid = header.Get(nats.MsgIdHdr)
 
-		if at := place(); at != "" {
+		if at != "" {
 			metadata[MetadataCoordinates], metadata[MetadataSubject] = at, subject
 		}
 	}

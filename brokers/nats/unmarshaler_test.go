@@ -34,8 +34,9 @@ func (m jsMsg) Metadata() (*jetstream.MsgMetadata, error) {
 	}
 
 	return &jetstream.MsgMetadata{
-		Stream:   meta.Stream,
-		Sequence: jetstream.SequencePair{Stream: meta.Sequence.Stream, Consumer: meta.Sequence.Consumer},
+		NumDelivered: meta.NumDelivered,
+		Stream:       meta.Stream,
+		Sequence:     jetstream.SequencePair{Stream: meta.Sequence.Stream, Consumer: meta.Sequence.Consumer},
 	}, nil
 }
 
@@ -90,6 +91,13 @@ func TestUnmarshal(t *testing.T) {
 		"Watermill's UUID comes first": {
 			reply: replyV1, header: nats.Header{nats.MsgIdHdr: {"m-1"}, header: {"u-1"}, "a": {"b"}},
 			uuid: "u-1", metadata: message.Metadata{"a": "b"},
+		},
+		"a second delivery is marked": {
+			reply: "$JS.ACK.ORDERS.billing.2.42.7.1.0", header: nats.Header{header: {"u-1"}},
+			uuid: "u-1", metadata: message.Metadata{MetadataRedelivered: "true"},
+		},
+		"a copied mark is dropped": {
+			reply: replyV1, header: nats.Header{MetadataRedelivered: {"true"}}, metadata: at,
 		},
 		"empty UUID is no UUID": {
 			reply: replyV1, header: nats.Header{nats.MsgIdHdr: {"m-1"}, header: {""}}, uuid: "m-1", metadata: at,
@@ -166,7 +174,7 @@ func FuzzWatermills_own_messages_pass_unchanged(f *testing.F) {
 		own := message.NewMessage("u"+uuid, payload)
 		own.Metadata.Set("event_id", "e")
 
-		if key != wmnats.WatermillUUIDHdr && key != MetadataCoordinates && !strings.HasPrefix(key, "Nats-") {
+		if key != wmnats.WatermillUUIDHdr && key != MetadataCoordinates && key != MetadataRedelivered && !strings.HasPrefix(key, "Nats-") {
 			own.Metadata.Set(key, value)
 		}
 
