@@ -1,6 +1,8 @@
 package amqp
 
 import (
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -15,40 +17,59 @@ import (
 type delivery struct {
 	*consumer
 	delivered amqp.Delivery
+	received  time.Time
+	failures  int // of a retained message, which the server has not counted
 }
 
 func (c *consumer) delivery(delivered amqp.Delivery) prefetch.Delivery {
+	d := &delivery{consumer: c, delivered: delivered, received: time.Now()}
+
 	return prefetch.Delivery{
-		BrokerMessage: delivery{c, delivered},
+		BrokerMessage: d,
+		Retain:        d.retain,
 		Context:       c.values,
 		Redelivered:   delivered.Redelivered,
 	}
 }
 
-func (d delivery) Unmarshal() (*message.Message, error) {
-	msg, err := d.config.Marshaler.Unmarshal(d.delivered)
+func (d *delivery) Unmarshal() (*message.Message, error) {
+	delivered := d.delivered
+	if d.settings.OrderingKey != nil { // a handler may change the payload in place, and a retry needs the original
+		delivered.Body = slices.Clone(delivered.Body)
+	}
+
+	msg, err := d.config.Marshaler.Unmarshal(delivered)
 	if err != nil {
 		return nil, err
 	}
 
-	if d.delivered.Redelivered {
+	if d.failures > 0 {
+		msg.Metadata.Set(deliveryCountHeader, strconv.Itoa(d.deliveryCount()))
+	}
+
+	if d.delivered.Redelivered || d.failures > 0 {
 		msg.Metadata.Set(wmamqp.MetadataRedeliveredKey, "true")
 	}
 
 	return msg, nil
 }
 
-func (d delivery) Ack() {
+func (d *delivery) Ack() {
 	d.report("ack", d.delivered.Ack(false))
 }
 
 // Nack uses basic.reject: since RabbitMQ 4.3 that counts for a queue's delivery limit, while basic.nack does not, see
 // https://www.rabbitmq.com/docs/4.3/nack.
-func (d delivery) Nack() time.Duration {
-	if d.config.Consume.NoRequeueOnNack {
+func (d *delivery) Nack() time.Duration {
+	if d.config.Consume.NoRequeueOnNack || d.exhausted() {
 		d.report("reject", d.delivered.Reject(false))
 
 		return prefetch.NoRedelivery
+	}
+
+	if d.retainTimedOut() {
+		d.logger.Error("Requeuing a failing message, which a quorum queue may reorder or drop; fix the handler, and use "+
+			"NewDurableSubscriber or set x-delivery-limit in Config.Queue.Arguments", errRetainTimeout, d.fields.Add(d.Fields()))
 	}
 
 	if !d.closeRequeues.Load() {
@@ -59,20 +80,20 @@ func (d delivery) Nack() time.Duration {
 }
 
 // Return always requeues, even with NoRequeueOnNack, since no handler has failed.
-func (d delivery) Return() {
+func (d *delivery) Return() {
 	if !d.closeRequeues.Load() {
 		d.report("return", d.delivered.Nack(false, true))
 	}
 }
 
 // report logs an error. It means that the channel is closed, so the server will deliver the message again.
-func (d delivery) report(what string, err error) {
+func (d *delivery) report(what string, err error) {
 	if err != nil {
 		d.logger.Info("Cannot "+what+" message, it will be delivered again",
 			d.fields.Add(d.Fields()).Add(watermill.LogFields{"err": err.Error()}))
 	}
 }
 
-func (d delivery) Fields() watermill.LogFields {
+func (d *delivery) Fields() watermill.LogFields {
 	return watermill.LogFields{"amqp_delivery_tag": d.delivered.DeliveryTag, "amqp_message_id": d.delivered.MessageId}
 }

@@ -60,6 +60,10 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 		}
 	}
 
+	if single, _ := config.Queue.Arguments[amqp.SingleActiveConsumerArg].(bool); single && set.Prefetch == 1 && set.OrderingKey == nil {
+		set.OrderingKey = func(*message.Message) string { return "all" } // so that a failing message is retained
+	}
+
 	conn, err := newConnection(config.Connection, set.client, logger)
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)

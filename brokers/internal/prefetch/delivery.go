@@ -26,6 +26,10 @@ type Delivery struct {
 	// and the next redelivered message with the same key counts as that one.
 	Redelivered bool
 	ID          uint64
+	// Retain is called after each nack of a message with an ordering key. If it returns true, the message is dispatched
+	// again from here instead of being given back. A message that was given back once is not retained again. Retain is
+	// called with the subscription locked, and must not block. It may be nil.
+	Retain func() bool
 }
 
 // BrokerMessage is a message as the client of its broker has it. Ack, Nack or Return tells the broker the outcome, once. These
@@ -66,12 +70,18 @@ type Entry struct {
 	cancel      context.CancelCauseFunc
 	failed      bool // its handler has nacked it, or it could not be unmarshaled; until the pause is over
 	interrupted bool // the source has ended its context, so a nack says nothing about the message
+	cameBack    bool // it is the redelivery that its key was waiting for
 	pause       time.Duration
 	pauseTimer  *time.Timer
 }
 
 // Return gives an entry that was never in the window back to the broker.
 func (e *Entry) Return() { e.delivery.Return() }
+
+// retained reports whether a nacked entry stays in the window; see [Delivery].Retain.
+func (e *Entry) retained() bool {
+	return e.key != "" && !e.cameBack && e.delivery.Retain != nil && e.delivery.Retain()
+}
 
 type state int
 

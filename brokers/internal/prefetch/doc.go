@@ -10,7 +10,7 @@
 //	dispatch        send it on the subscription's channel
 //	await           wait for its ack or nack
 //	                ack: tell the broker, move the mark, let the next message of the key go
-//	                nack: pause, then dispatch it again (Kafka) or give it back (AMQP, NATS); its key waits, at first until
+//	                nack: pause, then dispatch it again (Kafka, ordered AMQP) or give it back; its key waits, at first until
 //	                no other message of the key is out
 //	Source.Drain    at the end: stop dispatching, wait for running handlers, give back the rest
 //

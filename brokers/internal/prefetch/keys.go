@@ -51,6 +51,7 @@ func (k keys) add(e *Entry) bool {
 	if k.isAwaited(e) {
 		q.awaited.stopTimer()
 		q.awaited = nil
+		e.cameBack = true
 		q.entries = slices.Insert(q.entries, 0, e)
 	} else {
 		q.entries = append(q.entries, e)

@@ -75,7 +75,7 @@ func (s *Subscription) afterPause(e *Entry) {
 
 	e.failed = false
 
-	if s.opts.Resend {
+	if s.opts.Resend || e.retained() {
 		s.schedule(e)
 
 		return

@@ -1,0 +1,67 @@
+package amqp
+
+import (
+	"errors"
+	"strconv"
+	"time"
+)
+
+const (
+	deliveryCountHeader = "x-delivery-count"
+	// retainTimeout is how long a failing message is retained if the configuration has no delivery limit. The queue may
+	// still have one, from a policy or by default. After consumer_timeout, 30 minutes by default, the server would count a
+	// delivery for every message that waits behind the failing one, and would finally drop them all.
+	retainTimeout = 25 * time.Minute
+)
+
+var errRetainTimeout = errors.New("amqp: a message has blocked its ordering key for 25 minutes")
+
+// retain counts a failure of a message with an ordering key, and reports whether to retry it in this process.
+//
+// A quorum queue takes back a consumer's messages in the order of their latest delivery, so a message that was requeued
+// even once would reach the next consumer behind its successors. The server does not see local retries, so the delivery
+// limit is enforced here.
+func (d *delivery) retain() bool {
+	if d.config.Consume.NoRequeueOnNack {
+		return false
+	}
+
+	d.failures++
+
+	if _, known := d.deliveryLimit(); known {
+		return !d.exhausted()
+	}
+
+	return !d.retainTimedOut()
+}
+
+// deliveryLimit returns the configured x-delivery-limit. A negative value means no limit.
+func (d *delivery) deliveryLimit() (limit int, known bool) {
+	limit, err := strconv.Atoi(text(d.config.Queue.Arguments[deliveryLimitArg]))
+
+	return limit, err == nil
+}
+
+// deliveryCount returns the number of failed deliveries, both on the server and in this process.
+func (d *delivery) deliveryCount() int {
+	if !d.delivered.Redelivered { // the header may have been copied from another queue
+		return d.failures
+	}
+
+	earlier, _ := d.delivered.Headers[deliveryCountHeader].(int64)
+
+	return int(earlier) + d.failures
+}
+
+// exhausted reports whether local retries have used up the delivery limit.
+func (d *delivery) exhausted() bool {
+	limit, known := d.deliveryLimit()
+
+	return d.failures > 0 && known && limit >= 0 && d.deliveryCount() > limit
+}
+
+func (d *delivery) retainTimedOut() bool {
+	_, known := d.deliveryLimit()
+
+	return d.failures > 0 && !known && time.Since(d.received) > retainTimeout
+}
