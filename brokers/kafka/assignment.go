@@ -22,64 +22,115 @@ var (
 // sarama's buffers: if all partitions of a client are paused, it takes 100 ms to notice that one is resumed.
 const pauseAfter = 250 * time.Millisecond
 
-// assignment has the partitions that one generation of the consumer group assigned to this member. sarama calls Setup,
-// then ConsumeClaim for each partition concurrently, then Cleanup, and then commits what is marked.
+// assignment has this member's partitions during one session of the consumer group. sarama calls Setup, then ConsumeClaim
+// for each partition concurrently, then Cleanup, and then commits what is marked. With a cooperative strategy, partitions
+// also come and go in between, each time with a new ConsumeClaim.
 type assignment struct {
 	*consumer
 	subscribed context.Context // ends with the Subscribe
 	client     sarama.Client
 	group      sarama.ConsumerGroup
+	endSession context.CancelFunc
+	background *sync.WaitGroup // goroutines that may block until the client is closed
 
-	sources   map[int32]*prefetch.Source // written by Setup before ConsumeClaim reads it
-	marked    chan struct{}              // signals that something is marked
+	stamp     topicStamp    // written by Setup
+	marked    chan struct{} // signals that something is marked
 	committed sync.WaitGroup
+
+	mu       sync.Mutex
+	reserved map[int32]*prefetch.Source // opened by Setup, and not yet taken by ConsumeClaim
 }
 
-// Setup opens a source for each partition, all at once, so that they share the window from the beginning. Even
+// Setup opens a source for each initial partition, all at once, so that they share the window from the beginning. Even
 // after an error, sarama calls Cleanup.
 func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	partitions := session.Claims()[a.topic]
-	opts := make([]prefetch.SourceOptions, len(partitions))
-	marked := make(chan struct{}, 1)
+	a.reserved = a.openSources(session, partitions...)
 
-	for i, partition := range partitions {
-		opts[i].Mark = func(next int64) {
-			session.MarkOffset(a.topic, partition, next, "")
-
-			select {
-			case marked <- struct{}{}:
-			default:
-			}
-		}
-	}
-
-	a.sources = make(map[int32]*prefetch.Source, len(partitions))
-	for i, src := range a.subscription.Open(opts...) {
-		a.sources[partitions[i]] = src
-	}
-
-	a.marked = marked
+	a.marked = make(chan struct{}, 1)
 	if !a.config.OverwriteSaramaConfig.Consumer.Offsets.AutoCommit.Enable { // commit immediately, as Watermill's subscriber does
 		a.committed.Go(func() {
-			for range marked {
+			for range a.marked {
 				session.Commit()
 			}
 		})
 	}
 
 	for topic := range session.Claims() {
-		if topic != a.topic {
-			return fmt.Errorf("the group assigned topic %q to a member that subscribes to %q: another member has the same "+
-				"SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId", topic, a.topic)
+		if err := a.checkTopic(topic); err != nil {
+			return err
 		}
+	}
+
+	var err error
+	if a.stamp, err = a.fetchStamp(); err != nil {
+		return fmt.Errorf("reading the topic's id: %w", err)
+	}
+
+	a.background.Go(func() { a.watchStamp(session.Context()) })
+
+	return a.rewindRecreated(session, partitions...)
+}
+
+func (a *assignment) checkTopic(topic string) error {
+	if topic != a.topic {
+		return fmt.Errorf("the group assigned topic %q to a member that subscribes to %q: another member has the same "+
+			"SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId", topic, a.topic)
 	}
 
 	return nil
 }
 
+func (a *assignment) openSources(session sarama.ConsumerGroupSession, partitions ...int32) map[int32]*prefetch.Source {
+	opts := make([]prefetch.SourceOptions, len(partitions))
+
+	for i, partition := range partitions {
+		opts[i].Mark = func(next int64) {
+			session.MarkOffset(a.topic, partition, next, string(a.stamp))
+
+			select {
+			case a.marked <- struct{}{}:
+			default:
+			}
+		}
+	}
+
+	sources := make(map[int32]*prefetch.Source, len(partitions))
+	for i, src := range a.subscription.Open(opts...) {
+		sources[partitions[i]] = src
+	}
+
+	return sources
+}
+
+// takeSource returns the source that Setup reserved for the claim, or opens a source for a partition that was assigned
+// later. A source ends with its claim, so a partition that comes back gets a new source.
+func (a *assignment) takeSource(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (*prefetch.Source, error) {
+	if err := a.checkTopic(claim.Topic()); err != nil {
+		return nil, err
+	}
+
+	partition := claim.Partition()
+
+	a.mu.Lock()
+	src, ok := a.reserved[partition]
+	delete(a.reserved, partition)
+	a.mu.Unlock()
+
+	if ok {
+		return src, nil
+	}
+
+	if err := a.rewindRecreated(session, partition); err != nil {
+		return nil, err
+	}
+
+	return a.openSources(session, partition)[partition], nil
+}
+
 // Cleanup waits for the last commit.
 func (a *assignment) Cleanup(sarama.ConsumerGroupSession) error {
-	for _, src := range a.sources { // in case ConsumeClaim was not called for some
+	for _, src := range a.reserved { // in case ConsumeClaim was not called for some
 		src.Drop(errRevoked)
 	}
 
@@ -91,16 +142,22 @@ func (a *assignment) Cleanup(sarama.ConsumerGroupSession) error {
 
 // ConsumeClaim feeds the window from a partition until the partition is revoked or the Subscribe ends.
 func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
-	src := a.sources[claim.Partition()]
 	records := claim.Messages()
 
-	a.feed(src, session, claim, records)
-
 	// Empty the channel: a tracer between sarama and this package would otherwise block on sending a record.
-	go func() {
-		for range records { //revive:disable-line:empty-block // until it is closed
-		}
+	defer func() {
+		go func() {
+			for range records { //revive:disable-line:empty-block // until it is closed
+			}
+		}()
 	}()
+
+	src, err := a.takeSource(session, claim)
+	if err != nil {
+		return err // which ends the session
+	}
+
+	a.feed(src, session, claim, records)
 
 	why, grace := errRevoked, time.Duration(0)
 	if a.subscribed.Err() != nil { // let handlers finish before their contexts end
@@ -148,7 +205,7 @@ func (a *assignment) feed(
 			}
 
 			if invalid { // marks only raise the group's offset, and one that is out of range may be higher
-				session.ResetOffset(a.topic, record.Partition, record.Offset, "")
+				session.ResetOffset(a.topic, record.Partition, record.Offset, string(a.stamp))
 
 				invalid = false
 			}
@@ -168,8 +225,7 @@ func (a *assignment) feed(
 // that, the next owner of the partition would start at a newer one, and skip records that nobody has acked.
 func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (first int64) {
 	first = claim.HighWaterMarkOffset()
-	session.MarkOffset(a.topic, claim.Partition(), first, "")  // which only raises it
-	session.ResetOffset(a.topic, claim.Partition(), first, "") // which only lowers it
+	a.setOffset(session, claim.Partition(), first)
 
 	for session.Context().Err() == nil {
 		session.Commit() // which does not say whether it succeeded
@@ -191,14 +247,24 @@ func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.Con
 	return first
 }
 
-// confirm returns an error unless this is the group's committed offset.
-func (a *assignment) confirm(partition int32, offset int64) error {
+func (a *assignment) setOffset(session sarama.ConsumerGroupSession, partition int32, offset int64) {
+	session.MarkOffset(a.topic, partition, offset, string(a.stamp))  // which only raises it
+	session.ResetOffset(a.topic, partition, offset, string(a.stamp)) // which only lowers it
+}
+
+// fetchOffsets returns the group's committed offsets.
+func (a *assignment) fetchOffsets(partitions ...int32) (*sarama.OffsetFetchResponse, error) {
 	admin, err := sarama.NewClusterAdminFromClient(a.client) // not closed, since that would close the client
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	offsets, err := admin.ListConsumerGroupOffsets(a.config.ConsumerGroup, map[string][]int32{a.topic: {partition}})
+	return admin.ListConsumerGroupOffsets(a.config.ConsumerGroup, map[string][]int32{a.topic: partitions})
+}
+
+// confirm returns an error unless this is the group's committed offset.
+func (a *assignment) confirm(partition int32, offset int64) error {
+	offsets, err := a.fetchOffsets(partition)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -104,37 +105,30 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 		return
 	}
 
-	logged := make(chan struct{})
+	var background sync.WaitGroup
 
-	go func() {
-		defer close(logged)
-
+	background.Go(func() {
 		for err := range group.Errors() {
-			c.logger.Error("Sarama internal error", err, c.fields)
+			c.logClientError(err)
 		}
-	}()
+	})
 
 	defer func() {
 		if err := errors.Join(group.Close(), client.Close()); err != nil {
 			c.logger.Info("Consumer group closed with error", c.fields.Add(watermill.LogFields{"err": err.Error()}))
 		}
 
-		<-logged
+		background.Wait()
 	}()
 
-	var handler sarama.ConsumerGroupHandler = &assignment{consumer: c, subscribed: ctx, client: client, group: group}
-	if c.config.Tracer != nil {
-		handler = c.config.Tracer.WrapConsumerGroupHandler(handler)
-	}
-
 	for ctx.Err() == nil {
-		if err := group.Consume(ctx, []string{c.topic}, handler); err != nil {
+		if err := c.runSession(ctx, client, group, &background); err != nil {
 			if errors.Is(err, sarama.ErrInconsistentGroupProtocol) {
 				err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has none that "+
 					"the other members of the group have: %w", err)
 			}
 
-			if !errors.Is(err, context.Canceled) {
+			if !errors.Is(err, context.Canceled) && !errors.Is(err, errRecreated) {
 				c.logger.Error("Group consume error", err, c.fields)
 			}
 
@@ -142,6 +136,23 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 		}
 	}
 }
+
+// runSession joins the group, and consumes until the session ends.
+func (c *consumer) runSession(ctx context.Context, client sarama.Client, group sarama.ConsumerGroup, background *sync.WaitGroup) error {
+	sessionCtx, endSession := context.WithCancel(ctx)
+	defer endSession()
+
+	var handler sarama.ConsumerGroupHandler = &assignment{
+		consumer: c, subscribed: ctx, client: client, group: group, endSession: endSession, background: background,
+	}
+	if c.config.Tracer != nil {
+		handler = c.config.Tracer.WrapConsumerGroupHandler(handler)
+	}
+
+	return group.Consume(sessionCtx, []string{c.topic}, revocationWatcher{handler, c.logClientError})
+}
+
+func (c *consumer) logClientError(err error) { c.logger.Error("Sarama internal error", err, c.fields) }
 
 // handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time that
 // the group waits for this member, and that members which are joining wait for the group's answer. The rest is for noticing
