@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // Delivery is one message as a broker delivered it.
@@ -66,7 +66,7 @@ type Entry struct {
 	err         error            // of Unmarshal
 	keyKnown    bool
 	state       state
-	place       *line.Place // since its release; nil without a key
+	ticket      *ordering.Ticket // since its release; ordering.Unordered without a key
 	cancel      context.CancelCauseFunc
 	failed      bool // its handler has nacked it, or it could not be unmarshaled; until the pause is over
 	interrupted bool // the source has ended its context, so a nack says nothing about the message

@@ -1,5 +1,5 @@
 // Package prefetch is the common part of the subscribers in brokers/kafka, brokers/amqp and brokers/nats. It keeps many
-// messages in flight, but only one for each ordering key, unless the inbox takes care of their order (see internal/line). It
+// messages in flight, but only one for each ordering key, unless the inbox takes care of their order (see internal/ordering). It
 // loses none when a partition, a channel or the process goes away.
 //
 // A [Subscription] is one Subscribe. It has a [Source] for each group of deliveries that end together: those of one

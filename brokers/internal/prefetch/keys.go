@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // keys releases the entries of each ordering key for dispatch, in the order of arrival: one after another or, as far as the
-// inbox has those before (see package line), one behind another.
+// inbox has those before (see package ordering), one behind another.
 type keys map[string]*keyQueue
 
 // keyQueue has the entries with one ordering key. An entry is out from its release until it is finished or waits again.
@@ -17,11 +17,11 @@ type keys map[string]*keyQueue
 //	the inbox has the last one    the next is released behind it
 //	one is nacked                 no more are released until none is out
 type keyQueue struct {
-	entries  []*Entry    // in the order of arrival
-	released int         // how many of them were released since none was out
-	last     *line.Place // of the last one released; nil after a nack
-	inInbox  bool        // the inbox has the last one released
-	awaited  *redelivery // nothing is released before it; nil if there is none
+	entries  []*Entry         // in the order of arrival
+	released int              // how many of them were released since none was out
+	last     *ordering.Ticket // of the last one released; nil after a nack
+	inInbox  bool             // the inbox has the last one released
+	awaited  *redelivery      // nothing is released before it; nil if there is none
 }
 
 // redelivery is what a key waits for after one of its messages was nacked and given back to the broker.
@@ -67,8 +67,8 @@ func (k keys) isAwaited(e *Entry) bool {
 	return q != nil && q.awaited != nil && e.delivery.Redelivered && e.delivery.ID == q.awaited.id
 }
 
-// releaseNext is called when the inbox has the message at this place. It returns the entry that this releases, if any.
-func (k keys) releaseNext(key string, p *line.Place) *Entry {
+// releaseNext is called when the inbox has the message with this ticket. It returns the entry that this releases, if any.
+func (k keys) releaseNext(key string, p *ordering.Ticket) *Entry {
 	q := k[key]
 	if q == nil || q.last != p {
 		return nil
@@ -160,14 +160,14 @@ func (q *keyQueue) release() *Entry {
 	e := q.entries[q.released]
 
 	if q.released == 0 {
-		q.last = nil // a new line
+		q.last = ordering.Unordered // a new line
 	} else if !q.inInbox || e.failed { // a failed one pauses first, and so begins a line
 		return nil
 	}
 
-	e.place = q.last.Behind()
+	e.ticket = q.last.Next()
 	q.released++
-	q.last, q.inInbox = e.place, false
+	q.last, q.inInbox = e.ticket, false
 
 	return e
 }

@@ -60,7 +60,7 @@ func (s *Subscription) nacked(e *Entry, pause time.Duration) {
 	e.source.doneRunning()
 
 	e.state = waiting
-	e.failed, e.pause = !e.place.Refused() && !e.interrupted, pause
+	e.failed, e.pause = !e.ticket.WasRefused() && !e.interrupted, pause
 	s.schedule(s.keys.endLine(e))
 }
 

@@ -1,5 +1,7 @@
 package prefetch
 
+import "github.com/watermill-inbox/inbox/internal/ordering"
+
 // SourceOptions are the options of a [Source].
 type SourceOptions struct {
 	// Mark is called with the offset up to which all messages are finished, when it has grown. It is called with the
@@ -66,7 +68,7 @@ func (s *Subscription) resize() {
 
 // Prepare unmarshals a delivery, finds its ordering key, and returns an entry for [Source.Offer].
 func (src *Source) Prepare(d Delivery) *Entry {
-	e := &Entry{source: src, delivery: d, key: d.Key, keyKnown: src.s.opts.OrderingKey == nil}
+	e := &Entry{source: src, delivery: d, key: d.Key, ticket: ordering.Unordered, keyKnown: src.s.opts.OrderingKey == nil}
 
 	msg, key, err := e.unmarshal()
 	e.message, e.err = msg, err

@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // Options are the options of a [Subscription].
@@ -107,8 +107,8 @@ func (s *Subscription) dispatch() {
 			continue
 		}
 
-		if place := e.place; place != nil {
-			ctx = place.NewContext(ctx, msg, func() { s.dispatchNext(e.key, place) })
+		if ticket := e.ticket; ticket != ordering.Unordered {
+			ctx = ticket.NewContext(ctx, msg, func() { s.dispatchNext(e.key, ticket) })
 		}
 
 		msg.SetContext(ctx)
@@ -193,8 +193,8 @@ func (s *Subscription) schedule(e *Entry) {
 	}
 }
 
-// dispatchNext is called when the inbox has the message at this place.
-func (s *Subscription) dispatchNext(key string, p *line.Place) {
+// dispatchNext is called when the inbox has the message with this ticket.
+func (s *Subscription) dispatchNext(key string, p *ordering.Ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -12,10 +12,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
-func placeOf(msg *message.Message) *line.Place { return line.Around(msg.Context()) }
+func ticketOf(msg *message.Message) *ordering.Ticket { return ordering.FromContext(msg.Context()) }
 
 func TestTheNextOfAKeyComesWhenTheInboxHasTheOneBefore(t *testing.T) {
 	t.Parallel()
@@ -24,11 +24,11 @@ func TestTheNextOfAKeyComesWhenTheInboxHasTheOneBefore(t *testing.T) {
 		s.offer(src, "a", "1", "2")
 
 		first := s.expect("1")[0]
-		placeOf(first).DispatchNext()
-		placeOf(first).DispatchNext()
+		ticketOf(first).DispatchNext()
+		ticketOf(first).DispatchNext()
 
 		second := s.expect("2")[0]
-		placeOf(second).DispatchNext()
+		ticketOf(second).DispatchNext()
 		s.offer(src, "a", "3", "4") // they arrive after that
 		third := s.expect("3")[0]
 
@@ -55,17 +55,17 @@ func TestAfterANackAKeyGoesOnWhenAllAreBack(t *testing.T) {
 				for _, name := range []string{"1", "2", "3"} {
 					messages = append(messages, s.expect(name)...)
 					if name != "3" {
-						placeOf(messages[len(messages)-1]).DispatchNext()
+						ticketOf(messages[len(messages)-1]).DispatchNext()
 					}
 				}
 
 				messages[0].Nack()
 				s.expect()
-				placeOf(messages[2]).DispatchNext()
-				placeOf(messages[2]).Refuse()
+				ticketOf(messages[2]).DispatchNext()
+				ticketOf(messages[2]).NackAfterPredecessor()
 				time.Sleep(2 * nackPause)
 				s.expect()
-				placeOf(messages[1]).Refuse()
+				ticketOf(messages[1]).NackAfterPredecessor()
 				time.Sleep(nackPause)
 
 				if !resend {
@@ -110,7 +110,7 @@ func (s *subscription) consume(keys int) *consumer {
 }
 
 func (c *consumer) handle(msg *message.Message) {
-	place, now := placeOf(msg), func(percent int) bool { return rand.IntN(100) < percent }
+	ticket, now := ticketOf(msg), func(percent int) bool { return rand.IntN(100) < percent }
 	doze := func() { time.Sleep(time.Duration(rand.IntN(50)) * time.Millisecond) }
 
 	doze()
@@ -121,17 +121,17 @@ func (c *consumer) handle(msg *message.Message) {
 		return
 	}
 
-	place.DispatchNext()
+	ticket.DispatchNext()
 	doze()
 
-	if <-place.PreviousDecided(); place.PreviousFailed() {
-		place.Refuse()
+	if <-ticket.PredecessorDone(); ticket.PredecessorFailed() {
+		ticket.NackAfterPredecessor()
 
 		return
 	}
 
 	if now(5) {
-		place.Decide(errors.New("it fails"))
+		ticket.RecordOutcome(errors.New("it fails"))
 		doze()
 		msg.Nack()
 
@@ -139,7 +139,7 @@ func (c *consumer) handle(msg *message.Message) {
 	}
 
 	c.affect(msg)
-	place.Decide(nil)
+	ticket.RecordOutcome(nil)
 	doze()
 
 	if now(3) { // after the commit
