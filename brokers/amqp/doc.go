@@ -1,6 +1,15 @@
 // Package amqp has a Watermill subscriber that keeps many messages of a RabbitMQ queue in flight, and finds ids for
 // messages whose producer does not use Watermill.
 //
+// # Presets
+//
+// Start with [NewDurableSubscriber] and [NewDurablePublisher], which need no further configuration:
+//
+//	sub, err := amqp.NewDurableSubscriber("amqp://guest:guest@localhost/", "billing")
+//	pub, err := amqp.NewDurablePublisher("amqp://guest:guest@localhost/")
+//
+// The rest of this page describes the underlying subscriber, with the defaults of [NewSubscriber].
+//
 // # Many messages in flight
 //
 // Watermill's subscriber delivers the next message only after the previous one was acked, whatever its Qos says.
@@ -23,9 +32,13 @@
 // the contexts of its messages end, later acks do nothing, and the server delivers the unacked messages again.
 //
 // Nack: the message is requeued after 100 ms, which counts for the queue's delivery limit. With NoRequeueOnNack it is
-// dead-lettered at once. A message that cannot be unmarshaled is nacked. Messages with the same ordering key wait until
-// a nacked one is delivered again, but only for 5 s: it may not come back, because it reached the delivery limit
-// or another consumer has it, or only after all others, as in a quorum queue without a delivery limit.
+// dead-lettered at once. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
+// requeues behind all other messages.
+//
+// A nacked message with an ordering key is retried in this process instead, so that it stays first when another consumer
+// takes over. The same holds with WithPrefetch(1) and x-single-active-consumer. The subscriber counts these retries against
+// the x-delivery-limit in Config.Queue.Arguments, and then rejects the message. If that argument is missing, it starts to
+// requeue after 25 minutes, so that a limit from a policy takes effect. The key then waits up to 5 s for each redelivery.
 //
 // Close, or the end of the context of Subscribe, cancels the consumer and requeues messages that no handler has.
 // Running handlers have 30 s to finish; their contexts end after 10 s. With [WithOrderingKey] or WithPrefetch(1), the

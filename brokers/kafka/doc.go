@@ -1,6 +1,15 @@
 // Package kafka has a Watermill subscriber that keeps many records of a partition in flight, and finds event ids for
 // records whose producer does not use Watermill.
 //
+// # Presets
+//
+// Start with [NewDurableSubscriber] and [NewDurablePublisher], which need no further configuration:
+//
+//	sub, err := kafka.NewDurableSubscriber("localhost:9092", "billing")
+//	pub, err := kafka.NewDurablePublisher("localhost:9092")
+//
+// The rest of this page describes the underlying subscriber, with the defaults of [NewSubscriber].
+//
 // # Many messages in flight
 //
 // Watermill's subscriber delivers the next record of a partition only after the previous one was acked, so a handler
@@ -43,6 +52,11 @@
 // Running handlers have half of Net.ReadTimeout or of Consumer.Group.Rebalance.Timeout, whichever is shorter: 15 s by
 // default. What they ack in that time is committed. Later acks do nothing. A handler that takes longer
 // runs at the same time as the partition's next owner, and an inbox makes that harmless.
+//
+// With the cooperative-sticky strategy and sarama 1.61 or later, partitions that stay with this member are not interrupted.
+//
+// Recreated topics: commits carry the topic's id as metadata (Kafka 2.8 or later). If the topic is deleted and created
+// again, the subscriber notices within seconds, logs an error, and reads the new topic from its start.
 //
 // Close, or the end of the context of Subscribe, stops fetching. Running handlers have the same time as after a
 // rebalance, and their contexts end after a third of it.

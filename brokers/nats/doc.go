@@ -1,6 +1,15 @@
 // Package nats has a Watermill subscriber that keeps many messages of a JetStream consumer in flight, and finds event
 // ids for messages whose producer does not use Watermill.
 //
+// # Presets
+//
+// Start with [NewDurableSubscriber] and [NewDurablePublisher], which need no further configuration:
+//
+//	sub, err := nats.NewDurableSubscriber("nats://localhost:4222", "billing")
+//	pub, err := nats.NewDurablePublisher("nats://localhost:4222")
+//
+// The rest of this page describes the underlying subscriber, with the defaults of [NewSubscriber].
+//
 // # Many messages in flight
 //
 // The subscriber of Watermill's package pkg/nats delivers the next message only after the previous one was acked, for
