@@ -91,7 +91,9 @@ func (c *config) identify(msg *message.Message, consumer string) (Event, error) 
 	}
 
 	for _, fn := range c.eventID {
-		if ev.ID = fn(msg); ev.ID != "" {
+		if id := fn(msg); !identity.IsPlaceholder(id) {
+			ev.ID = id
+
 			break
 		}
 	}
@@ -102,7 +104,7 @@ func (c *config) identify(msg *message.Message, consumer string) (Event, error) 
 	}
 
 	if ev.ID == "" {
-		return ev, fmt.Errorf("inbox: %w: consumer %q, source %q, metadata keys %q",
+		return ev, fmt.Errorf("inbox: %w: consumer %q, source %q, metadata keys %q (a blank, null or the nil UUID is not an id)",
 			ErrNoEventID, identity.Printable(ev.Consumer), identity.Printable(ev.Source), printableKeys(msg.Metadata))
 	}
 

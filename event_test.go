@@ -130,3 +130,33 @@ func TestIdentify_refuses_a_message_without_identity_and_names_what_it_had(t *te
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestPlaceholders_are_missing_ids(t *testing.T) {
+	t.Parallel()
+
+	consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
+	custom := inbox.WithEventID(
+		func(msg *message.Message) string { return msg.Metadata.Get("event_id") },
+		func(msg *message.Message) string { return msg.UUID })
+
+	for _, id := range []string{
+		" ", "\t\r\n", "null", "NULL", " null ", "undefined", "None", "<nil>",
+		"00000000-0000-0000-0000-000000000000", strings.Repeat("0", 32), strings.Repeat("0", 26),
+	} {
+		for _, opts := range [][]inbox.Option{{consumer}, {consumer, custom}} {
+			msg := message.NewMessage(id, nil)
+			msg.Metadata.Set("event_id", id)
+
+			if ev, err := inbox.Identify(msg, opts...); !errors.Is(err, inbox.ErrNoEventID) || ev.ID != "" {
+				t.Errorf("%q: got id %q and %v, want ErrNoEventID", id, ev.ID, err)
+			}
+
+			for _, next := range []string{"0", " a ", "nullable", "00000000-0000-0000-0000-000000000001"} {
+				msg.UUID = next
+				if ev, err := inbox.Identify(msg, opts...); err != nil || ev.ID != next {
+					t.Errorf("%q: got id %q and %v, want the next candidate %q", id, ev.ID, err, next)
+				}
+			}
+		}
+	}
+}

@@ -13,7 +13,7 @@ import (
 )
 
 // FuzzIdentity holds two messages of any bytes against each other: identity never panics, is refused only for being
-// empty, and two of them have one key only if they are the same.
+// a placeholder, and two of them have one key only if they are the same.
 func FuzzIdentity(f *testing.F) {
 	f.Add("billing", "orders", "9b2d8a0e-4c1f-4d6a-8e0b-2f6a5c7d9e10", "", "billing", "orders", "")
 	f.Add("a", "bc", "d", "type", "ab", "c", "d")
@@ -54,7 +54,7 @@ func identify(t *testing.T, consumer, source, id, eventType string) *inbox.Event
 	ev, err := inbox.Identify(msg, inbox.WithConsumer(func(*message.Message) string { return consumer }))
 
 	switch {
-	case consumer == "" && errors.Is(err, inbox.ErrNoConsumer), id == "" && errors.Is(err, inbox.ErrNoEventID):
+	case consumer == "" && errors.Is(err, inbox.ErrNoConsumer), identity.IsPlaceholder(id) && errors.Is(err, inbox.ErrNoEventID):
 		return nil
 	case err != nil:
 		t.Fatalf("refused: %v", err)

@@ -52,13 +52,37 @@ func cloudEventsKeys(attribute string) []string {
 	}
 }
 
-// IDOf returns the id of a message with this metadata and UUID, as the inbox finds it by default. It may be "".
+// IDOf returns the id of a message with this metadata and UUID, as the inbox finds it by default. It skips
+// placeholders, and may return "".
 func IDOf(metadata map[string]string, uuid string) string {
-	if id := firstOf(metadata, idKeys); id != "" {
-		return id
+	for _, key := range idKeys {
+		if id := metadata[key]; !IsPlaceholder(id) {
+			return id
+		}
+	}
+
+	if IsPlaceholder(uuid) {
+		return ""
 	}
 
 	return uuid
+}
+
+// IsPlaceholder reports whether id is blank, or is the text that a producer's language prints for an unset value. All events
+// of such a producer would share this id, and every event after the first would be dropped as a duplicate.
+func IsPlaceholder(id string) bool {
+	const (
+		nilUUID    = "00000000-0000-0000-0000-000000000000"
+		nilUUIDHex = "00000000000000000000000000000000"
+		nilULID    = "00000000000000000000000000"
+	)
+
+	switch id = strings.TrimSpace(id); id {
+	case "", "None", "<nil>", nilUUID, "{" + nilUUID + "}", "urn:uuid:" + nilUUID, nilUUIDHex, nilULID:
+		return true
+	default:
+		return strings.EqualFold(id, "null") || strings.EqualFold(id, "undefined")
+	}
 }
 
 // SourceOf returns the source that metadata name, or "".

@@ -21,7 +21,7 @@ var oddIDs = []string{
 	"\xff", "\xfe", "order-1\xff", "\xc3\x28", "\xed\xa0\x80", "\uFFFD", "\uFFFD\uFFFD",
 	"caf\u00e9", "cafe\u0301", "CAF\u00c9", "ﬁ", "fi", "ß", "ss", "SS", "ı", "i", "İ", "\u2126", "\u03a9",
 	"a\u200bb", "ab", "a\u00adb", "a\u202eb", "\ufeffab",
-	"1", "01", "1.0", "1e0", "+1", "0x1", "NULL", "null", "''", `"`, `\x00`, `\\x00`, "'; DROP TABLE inbox; --", "%", "_", "$1", "?1",
+	"1", "01", "1.0", "1e0", "+1", "0x1", "TRUE", "true", "''", `"`, `\x00`, `\\x00`, "'; DROP TABLE inbox; --", "%", "_", "$1", "?1",
 	strings.Repeat("x", 255), strings.Repeat("x", 256), strings.Repeat("x", 255) + "y", strings.Repeat("x", 255) + "z",
 	strings.Repeat("é", 127) + "a", strings.Repeat("é", 128) + "a", strings.Repeat("é", 128) + "b",
 	strings.Repeat("l", 100_000), strings.Repeat("l", 100_000-1) + "m", strings.Repeat("l", 100_000-1) + "\x00",
