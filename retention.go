@@ -39,7 +39,8 @@ func WithDeadLetterRetention(d time.Duration) Option {
 // makes them dead letters. Events that are on record are duplicates as always.
 //
 // An event's age is that of the time in its id (UUIDv7 or ULID), or of [WithEventTime], on the clock of this process.
-// Events without a time are not refused. At least a minute, and not longer than the retention. Off by default.
+// Events without a time are not refused, and cause one warning. At least a minute,
+// and not longer than the retention. Off by default.
 func WithRefuseOlderThan(d time.Duration) Option {
 	return optionFunc(checked(d >= minRetention, func(c *config) { c.refuseOlderThan = d }, "WithRefuseOlderThan(%s) must be at least %s", d, minRetention))
 }
@@ -213,7 +214,16 @@ func (ib *Inbox) newUpkeep() *upkeep.Upkeep {
 
 // tooOld returns ErrTooOld for an event that [WithRefuseOlderThan] refuses unless it is on record.
 func (c *config) tooOld(ev identity.Event) error {
-	if c.refuseOlderThan == 0 || ev.Time.IsZero() {
+	if c.refuseOlderThan == 0 {
+		return nil
+	}
+
+	if ev.Time.IsZero() {
+		c.warnOnce(ev.Consumer, warning{
+			"Inbox cannot apply WithRefuseOlderThan to events whose ids contain no time",
+			"have the producer use UUIDv7 or ULID ids",
+		})
+
 		return nil
 	}
 

@@ -1,0 +1,165 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// AddHandler replaces [message.Router.AddHandler]. The handler's writes through [Inbox.DB] or [TxFromContext] are
+// committed once per event, and the messages that it returns are published at least once.
+//
+// It combines [Inbox.Subscriber] with [WithStoreOnFailure], [RecordErrors] and [Inbox.Middleware]: a failed message is
+// stored, retried with backoff, and finally kept as a dead letter. With [WithOrderingKey], every message is stored first.
+//
+// The transaction wraps only h. All middlewares of the router and of the returned handler run outside it, whatever their
+// order, and an [Inbox.Middleware] among them does nothing for this handler. If h calls Ack, the ack still waits for the
+// commit; if h calls Nack, the attempt fails.
+//
+// name is also the consumer, which is part of each event's identity, so it must not change. sub needs a queue or consumer
+// group that no other handler reads. A nil argument, an invalid name or option, and a name that the router already has
+// are errors.
+func (ib *Inbox) AddHandler(r *message.Router, name, topic string, sub message.Subscriber,
+	publishTopic string, pub message.Publisher, h message.HandlerFunc, opts ...SubscriberOption,
+) (*message.Handler, error) {
+	if pub == nil {
+		return nil, handlerError(name, errors.New("the publisher is nil: use AddConsumerHandler if the handler returns no messages"))
+	}
+
+	return ib.addToRouter(r, name, sub, h, opts, func(sub message.Subscriber, h message.HandlerFunc) *message.Handler {
+		return r.AddHandler(name, topic, sub, publishTopic, pub, h)
+	})
+}
+
+// AddConsumerHandler replaces [message.Router.AddConsumerHandler]. It is [Inbox.AddHandler] for a handler that returns
+// no messages.
+func (ib *Inbox) AddConsumerHandler(r *message.Router, name, topic string, sub message.Subscriber,
+	h message.NoPublishHandlerFunc, opts ...SubscriberOption,
+) (*message.Handler, error) {
+	if h == nil {
+		return nil, handlerError(name, errNilHandler)
+	}
+
+	consume := func(msg *message.Message) ([]*message.Message, error) { return nil, h(msg) }
+
+	return ib.addToRouter(r, name, sub, consume, opts, func(sub message.Subscriber, h message.HandlerFunc) *message.Handler {
+		return r.AddConsumerHandler(name, topic, sub, func(msg *message.Message) error {
+			_, err := h(msg)
+
+			return err
+		})
+	})
+}
+
+func (ib *Inbox) addToRouter(r *message.Router, name string, sub message.Subscriber, h message.HandlerFunc, opts []SubscriberOption,
+	add func(message.Subscriber, message.HandlerFunc) *message.Handler,
+) (_ *message.Handler, err error) {
+	if r == nil {
+		return nil, handlerError(name, errors.New("the router is nil"))
+	}
+
+	if sub, h, err = ib.WrapHandler(name, sub, h, opts...); err != nil {
+		return nil, err
+	}
+
+	defer func() { // Router.Handlers cannot be asked first: it is unsafe while the router runs
+		switch p := recover().(type) {
+		case nil:
+		case message.DuplicateHandlerNameError:
+			err = handlerError(name, p)
+		default:
+			panic(p)
+		}
+	}()
+
+	return add(sub, h), nil
+}
+
+// WrapHandler returns the subscriber and the function that [Inbox.AddHandler] would add to a router. It is for frameworks
+// that register handlers themselves, as the package cqrsinbox does. Register both together, under name.
+func (ib *Inbox) WrapHandler(name string, sub message.Subscriber, h message.HandlerFunc, opts ...SubscriberOption,
+) (message.Subscriber, message.HandlerFunc, error) {
+	if h == nil {
+		return nil, nil, handlerError(name, errNilHandler)
+	}
+
+	settings, err := ib.subscriberSettings(opts)
+	if err != nil {
+		return nil, nil, handlerError(name, err)
+	}
+
+	if settings.OrderingKey == nil {
+		opts = append(slices.Clip(opts), WithStoreOnFailure())
+	}
+
+	if sub, err = ib.Subscriber(name, sub, opts...); err != nil {
+		return nil, nil, err
+	}
+
+	inTransaction := RecordErrors(ib.Middleware(deferAck(h)))
+
+	return handlerSubscriber{sub}, func(msg *message.Message) ([]*message.Message, error) {
+		ctx := msg.Context()
+		defer msg.SetContext(ctx)
+
+		msg.SetContext(context.WithValue(ctx, enteredKey{}, worker.FromContext(ctx)))
+
+		return inTransaction(msg)
+	}, nil
+}
+
+var (
+	errNilHandler    = errors.New("the function is nil")
+	errHandlerNacked = errors.New("inbox: the handler nacked the message")
+)
+
+func handlerError(name string, err error) error {
+	return fmt.Errorf("inbox: handler %q: %w", identity.Printable(name), err)
+}
+
+// deferAck gives h a stand-in for the message, so that h cannot ack to the broker before the commit.
+func deferAck(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		standIn := message.NewMessage(msg.UUID, msg.Payload)
+		standIn.Metadata = msg.Metadata
+		standIn.SetContext(context.WithValue(msg.Context(), standInKey{}, standIn))
+
+		outputs, err := h(standIn)
+		if err == nil && isClosed(standIn.Nacked()) {
+			return nil, errHandlerNacked
+		}
+
+		return outputs, err
+	}
+}
+
+type (
+	enteredKey struct{} // the delivery that has passed the router's middlewares and entered a wrapped handler
+	standInKey struct{} // the message that deferAck has passed to the handler
+)
+
+// hasOwnTransaction reports whether [Inbox.Middleware] is redundant for a message, because a handler from
+// [Inbox.WrapHandler] will begin its transaction or has begun it.
+func (ib *Inbox) hasOwnTransaction(msg *message.Message) bool {
+	ctx := msg.Context()
+	if message.SubscriberNameFromCtx(ctx) != handlerSubscriberName {
+		return false
+	}
+
+	d := worker.FromContext(ctx)
+
+	return d != nil && d.DB().Same(ib.db) && (ctx.Value(enteredKey{}) != d || ctx.Value(standInKey{}) == msg)
+}
+
+// handlerSubscriber marks the messages of wrapped handlers: the router puts its name into their contexts.
+type handlerSubscriber struct{ message.Subscriber }
+
+const handlerSubscriberName = "inbox.HandlerSubscriber"
+
+func (handlerSubscriber) String() string { return handlerSubscriberName }

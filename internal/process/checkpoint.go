@@ -1,0 +1,34 @@
+package process
+
+import (
+	"fmt"
+	"maps"
+)
+
+// Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the AfterCommit functions
+// and Once names registered since. The savepoint lasts until the transaction ends or its level is used again.
+func (t *Tx) Checkpoint(level int) (restore func() error, err error) {
+	name := fmt.Sprintf("inbox_checkpoint_%d", level)
+
+	if _, err := t.SQL().ExecContext(t.ctx, "SAVEPOINT "+name); err != nil {
+		return nil, err
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	registered, onceNames := len(t.afterCommit), maps.Clone(t.onceNames)
+
+	return func() error {
+		if _, err := t.SQL().ExecContext(t.ctx, "ROLLBACK TO SAVEPOINT "+name); err != nil {
+			return err
+		}
+
+		t.mu.Lock()
+		defer t.mu.Unlock()
+
+		t.afterCommit, t.onceNames = t.afterCommit[:min(registered, len(t.afterCommit))], onceNames
+
+		return nil
+	}, nil
+}
