@@ -1,0 +1,112 @@
+package cqrsinbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/components/requestreply"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// Replies is the Publisher for the request-reply backends of a [NewRequestProcessor]. It stores each reply in the command's
+// transaction and publishes it after the commit. A repeated command gets the stored reply without running the handler.
+// Replies is safe for concurrent use.
+type Replies struct {
+	// Publisher sends the replies. It is required.
+	Publisher message.Publisher
+
+	// IsFinal reports whether a handler's error is the command's result, such as "out of stock". The handler's writes are
+	// then undone, the command is recorded as processed, and the caller gets the error. After any other error the command
+	// is retried, and the caller keeps waiting. By default no error is final. A backend with AckCommandErrors makes every
+	// error final.
+	IsFinal func(err error) bool
+}
+
+// topicKey is the metadata in which a stored reply keeps its topic.
+const topicKey = "reply_topic"
+
+type collectedKey struct{ replies *Replies }
+
+// Publish holds replies back until the commit. It fails outside a handler of [NewRequestProcessor].
+func (r *Replies) Publish(topic string, replies ...*message.Message) error {
+	for _, reply := range replies {
+		collected, ok := reply.Context().Value(collectedKey{r}).(*[]*message.Message)
+		if !ok {
+			return errors.New("cqrsinbox: cannot store the reply: add its handler to a NewRequestProcessor with these Replies")
+		}
+
+		reply.Metadata.Set(topicKey, topic)
+		*collected = append(*collected, reply)
+	}
+
+	return nil
+}
+
+// Close closes the Publisher.
+func (r *Replies) Close() error { return r.Publisher.Close() }
+
+var errAcked = errors.New("the command failed, and AckCommandErrors hid the error")
+
+// collect runs inside the transaction, and returns the replies as outputs for the inbox to store.
+func (r *Replies) collect(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if msg.Metadata.Get(requestreply.OperationIDMetadataKey) == "" {
+			return h(msg)
+		}
+
+		var (
+			ctx     = msg.Context()
+			replies []*message.Message
+			final   bool
+		)
+
+		msg.SetContext(context.WithValue(ctx, collectedKey{r}, &replies))
+
+		err := inbox.InTx(ctx, func(*sql.Tx) error {
+			_, err := h(msg)
+			if err == nil && slices.ContainsFunc(replies, reportsError) {
+				final = true
+
+				return errAcked
+			}
+
+			final = err != nil && len(replies) > 0 && r.IsFinal != nil && r.IsFinal(err)
+
+			return err
+		})
+		if err != nil && (!final || ctx.Err() != nil) { // an interrupted command has no result yet
+			return nil, err
+		}
+
+		return replies, nil
+	}
+}
+
+func reportsError(reply *message.Message) bool {
+	return reply.Metadata.Get(requestreply.HasErrorMetadataKey) == "1"
+}
+
+// send runs outside the transaction, and publishes new and stored replies to the current caller.
+func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		replies, err := h(msg)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, reply := range replies {
+			reply.Metadata.Set(requestreply.OperationIDMetadataKey, msg.Metadata.Get(requestreply.OperationIDMetadataKey))
+
+			if err := r.Publisher.Publish(reply.Metadata.Get(topicKey), reply); err != nil {
+				return nil, fmt.Errorf("cqrsinbox: publishing a reply: %w", err)
+			}
+		}
+
+		return nil, nil
+	}
+}
