@@ -1,0 +1,45 @@
+package worker
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// hasGeneratedID reports whether the subscriber made up the event's id, for a message that had none. Such an id is a
+// ULID, but unlike a producer's ULID it has not set the event's time.
+func hasGeneratedID(ev identity.Event) bool {
+	if !ev.Time.IsZero() {
+		return false
+	}
+
+	_, timed := identity.TimeOf(ev.ID)
+
+	return timed
+}
+
+// storeUnderRealID replaces a requeued dead letter whose real id can now be found, so that its copies are deduplicated. It
+// reports whether it has completed the delivery. After a crash between storing and completing, the next attempt stores a
+// duplicate, which is skipped.
+func (s *subscription) storeUnderRealID(d *Delivery) bool {
+	if !hasGeneratedID(d.event.Event) || d.IsProcessed() {
+		return false
+	}
+
+	a := s.identify(copyOf(d.msg))
+	if hasGeneratedID(a.Event.Event) || a.Key == d.event.Key {
+		return false
+	}
+
+	a.Received = []*message.Message{a.Message}
+	lease := s.newLease()
+
+	if err := s.store(&lease, []store.Arrival{a}); err != nil {
+		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: s.settings.InitialBackoff}, err)
+	} else {
+		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
+	}
+
+	return true
+}
