@@ -1,16 +1,12 @@
 package process
 
-import (
-	"fmt"
-	"maps"
-)
+import "maps"
 
 // Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the AfterCommit functions
 // and Once names registered since. The savepoint lasts until the transaction ends or its level is used again.
 func (t *Tx) Checkpoint(level int) (restore func() error, err error) {
-	name := fmt.Sprintf("inbox_checkpoint_%d", level)
-
-	if _, err := t.SQL().ExecContext(t.ctx, "SAVEPOINT "+name); err != nil {
+	rollBack, err := t.transaction.session.Checkpoint(level)
+	if err != nil {
 		return nil, err
 	}
 
@@ -20,7 +16,7 @@ func (t *Tx) Checkpoint(level int) (restore func() error, err error) {
 	registered, onceNames := len(t.afterCommit), maps.Clone(t.onceNames)
 
 	return func() error {
-		if _, err := t.SQL().ExecContext(t.ctx, "ROLLBACK TO SAVEPOINT "+name); err != nil {
+		if err := rollBack(); err != nil {
 			return err
 		}
 

@@ -1,0 +1,34 @@
+package session
+
+import "strconv"
+
+// Checkpoint sets a savepoint and returns a function that undoes all work since, on any goroutine. Unlike a nested
+// transaction, a checkpoint needs no end: it lasts until the transaction ends or its level is used again.
+func (s *Session) Checkpoint(level int) (restore func() error, err error) {
+	name := "inbox_checkpoint_" + strconv.Itoa(level)
+
+	send := func(command string) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		s.bufferResult()
+
+		if s.rollBackCanceled(); s.failure != nil {
+			return s.failure
+		}
+
+		if _, err := s.tx.SQL.ExecContext(s.ctx, command+name); err != nil {
+			return err
+		}
+
+		s.abortedBy = nil
+
+		return nil
+	}
+
+	if err := send("SAVEPOINT "); err != nil {
+		return nil, err
+	}
+
+	return func() error { return send("ROLLBACK TO SAVEPOINT ") }, nil
+}
