@@ -63,23 +63,27 @@ func (a *app) archiveExport(prefix *string) *cobra.Command {
 		Short: "Move old processed events to a bucket",
 		Long:  "Move old processed events to a bucket." + bucketHelp,
 		Args:  cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) (err error) {
+		RunE: func(c *cobra.Command, args []string) error {
 			if !c.Flags().Changed("older-than") {
 				return usage("--older-than is missing")
 			}
 
-			store, err := openArchive(c.Context(), args[0], *prefix)
-			if err != nil {
-				return err
-			}
-			defer func() { err = errors.Join(err, store.Close()) }()
-
-			return a.purgeOlder(c.Context(), age, inbox.WithArchive(store.Write))
+			return a.exportOlder(c.Context(), age, args[0], *prefix)
 		},
 	}
 	c.Flags().Var((*days)(&age), "older-than", "events processed longer ago than this, such as 30d or 12h")
 
 	return c
+}
+
+func (a *app) exportOlder(ctx context.Context, age time.Duration, bucket, prefix string) (err error) {
+	store, err := openArchive(ctx, bucket, prefix)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+
+	return a.purgeOlder(ctx, age, inbox.WithArchive(store.Write))
 }
 
 // maxFailures is how many objects and folders may be unreadable before a search gives up.

@@ -12,7 +12,10 @@ import (
 )
 
 func (a *app) purge() *cobra.Command {
-	var age time.Duration
+	var (
+		age    time.Duration
+		bucket string
+	)
 
 	c := &cobra.Command{
 		Use:   "purge --older-than 30d",
@@ -29,10 +32,15 @@ can interrupt it at any time; what was deleted until then stays deleted.`,
 				return usage("--older-than is missing")
 			}
 
+			if c.Flags().Changed("archive") { // an empty URL is an error, not a purge without an archive
+				return a.exportOlder(c.Context(), age, bucket, "")
+			}
+
 			return a.purgeOlder(c.Context(), age)
 		},
 	}
 	c.Flags().Var((*days)(&age), "older-than", "events processed longer ago than this, such as 30d or 12h")
+	c.Flags().StringVar(&bucket, "archive", "", "deprecated: use inbox archive export `BUCKET`")
 
 	return c
 }
