@@ -1,0 +1,67 @@
+//go:build release
+
+package compatibility_test
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// declarations find the names that scripts, links and dashboards depend on, which apidiff cannot see.
+var declarations = []struct{ kind, folder, pattern string }{
+	{"command", "cmd/inbox", `Use: +"([a-z-]+)`},
+	{"flag", "cmd/inbox", `VarP?\([^"\n]+, "([a-z-]+)"`},
+	{"environment variable", "cmd/inbox", `(INBOX_[A-Z_]+)`},
+	{"route", "console", `(?m)^\t"([a-z]+)":.*\(\*(?:console|inbox\.Inbox)\)`},
+	{"Prometheus metric", "metrics", `(?:\w\(|Name: )"([a-z_]+)",`},
+	{"OpenTelemetry name", "otelinbox", `"((?:inbox|messaging)\.[a-z_.]+)"`},
+	{"alert", "metrics/alerts", `- alert: (\w+)`},
+}
+
+func TestCommands_flags_routes_and_metrics_keep_their_names(t *testing.T) {
+	t.Parallel()
+
+	forEachRevision(t, releasedRevisions, func(t *testing.T, _, tree string) {
+		for _, d := range declarations {
+			current := findNames(t, filepath.Join(top, d.folder), d.pattern)
+			if len(current) == 0 {
+				t.Errorf("no %s matches %s; update the pattern", d.kind, d.pattern)
+			}
+
+			for name := range findNames(t, filepath.Join(tree, d.folder), d.pattern) {
+				if !current[name] {
+					t.Errorf("%s %q is gone; deprecate it instead", d.kind, name)
+				}
+			}
+		}
+	})
+}
+
+func findNames(t *testing.T, dir, pattern string) map[string]bool {
+	t.Helper()
+
+	files, err := filepath.Glob(filepath.Join(dir, "*.*"))
+	require.OK(t, err)
+
+	names, declaration := make(map[string]bool), regexp.MustCompile(pattern)
+
+	for _, file := range files {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+
+		text, err := os.ReadFile(file)
+		require.OK(t, err)
+
+		for _, match := range declaration.FindAllSubmatch(text, -1) {
+			names[string(match[1])] = true
+		}
+	}
+
+	return names
+}
