@@ -33,7 +33,7 @@ TEST      = $(SETTINGS) go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -tim
 .DEFAULT_GOAL = help
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z_]+:.*## / {printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z_]+:.*## / {printf "  %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: quickstart
 quickstart: ## Deliver events several times through a failing handler and show that each counted once
@@ -49,8 +49,12 @@ test_short: ## Run the tests that need nothing installed
 	@$(TEST) $(SHORT:%=./%/...)
 
 .PHONY: test_release
-test_release: ## Make a release in a copy of the repository, and install it as a stranger; compiles for minutes
-	@$(TEST) -tags release ./tests/repository/release
+test_release: $(SERVERS) ## Install every module of HEAD outside the checkout, from a git URL and from a trial release
+	@$(SERVERS) -with mariadb -- env $(TEST) -tags release ./tests/repository/release
+
+.PHONY: test_compat
+test_compat: ## Run apidiff against the released commits, and build their side modules against the current core
+	@$(TEST) -tags release ./tests/repository/compatibility
 
 .PHONY: test_batching
 test_batching: $(SERVERS) ## Run the suites in which every inbox batches

@@ -16,6 +16,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # tests build earlier commits
       - uses: actions/setup-go@v6
         with:
           go-version: "1.26"
@@ -24,6 +26,14 @@ jobs:
         with:
           distribution: temurin
           java-version: "17"
+      - uses: mamba-org/setup-micromamba@v2 # installs the MySQL servers
+      - name: Pin the merge result, in this checkout only
+        if: github.event_name == 'pull_request'
+        run: |
+          git config user.name CI
+          git config user.email ci@example.com
+          git checkout -B main
+          make pin
       - run: bash .ci/run
 
   oldest-go:
@@ -37,3 +47,4 @@ jobs:
       - run: go test -race ./...
         env:
           GOTOOLCHAIN: local
+          GOWORK: "off" # the workspace needs a newer Go than the core
