@@ -9,9 +9,9 @@ require (
 	github.com/libtnb/sqlite v1.3.0
 	github.com/uptrace/bun v1.3.0
 	github.com/uptrace/bun/dialect/sqlitedialect v1.3.0
-	github.com/watermill-inbox/inbox v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261225021929-3507eb2453dc
+	github.com/watermill-inbox/inbox v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261225022840-9b23959d25b0
 	go.uber.org/goleak v1.3.0
 	gorm.io/gorm v1.31.2
 )

@@ -9,11 +9,11 @@ require (
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
 	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
-	github.com/watermill-inbox/inbox v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225021929-3507eb2453dc
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225021929-3507eb2453dc
+	github.com/watermill-inbox/inbox v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225022840-9b23959d25b0
 	golang.org/x/sync v0.24.0
 )
 
