@@ -1,5 +1,9 @@
-// Package pgxinbox gives handlers the inbox's transaction as a [pgx.Tx], so that code that sqlc generates for pgx/v5,
-// COPY and [pgx.Batch] are committed together with the record of the event:
+// Package pgxinbox commits the writes of pgx code together with the record of the event. [NewPool] serves existing
+// repositories, which join the handler's transaction through the context:
+//
+//	queries := billing.New(pgxinbox.NewPool(ib, pool))
+//
+// [TxFromContext] returns the transaction itself as a [pgx.Tx]:
 //
 //	func charge(msg *message.Message) error {
 //		tx, ok := pgxinbox.TxFromContext(msg.Context())

@@ -36,9 +36,16 @@ func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 		return errNoHandler
 	}
 
-	return inbox.Raw(s.ctx, func(driverConn any) error {
+	return inbox.Raw(s.ctx, inOpenTx(fn))
+}
+
+// inOpenTx adapts fn to a connection of database/sql, and calls it only if the transaction is still open.
+func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
+	return func(driverConn any) error {
 		if traced, ok := driverConn.(interface{ Raw() driver.Conn }); ok { // by convention, see github.com/XSAM/otelsql/issues/98
 			driverConn = traced.Raw()
+		} else if wrapper, ok := driverConn.(interface{ Unwrap() driver.Conn }); ok {
+			driverConn = wrapper.Unwrap()
 		}
 
 		c, ok := driverConn.(interface{ Conn() *pgx.Conn })
@@ -52,7 +59,7 @@ func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 		}
 
 		return fn(c.Conn())
-	})
+	}
 }
 
 // query returns the rows of a query that send sends.

@@ -51,10 +51,10 @@ func (c *conn) Ping(ctx context.Context) error {
 
 func (c *conn) scopeFor(ctx context.Context, query string) (*session.Scope, error) {
 	if c.tx != nil {
-		return c.driver.scopeFor(ctx, query, &c.tx.route)
+		return c.driver.ScopeFor(ctx, query, &c.tx.route)
 	}
 
-	return c.driver.scopeFor(ctx, query, nil)
+	return c.driver.ScopeFor(ctx, query, nil)
 }
 
 // onReal calls fn when c.real is set. Like the pool itself, it passes over idle connections that turn out to be broken.

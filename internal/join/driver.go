@@ -53,12 +53,15 @@ func (*Driver) Open(string) (driver.Conn, error) {
 // Driver returns d.
 func (d *Driver) Driver() driver.Driver { return d }
 
+// Route returns the route of a context.
+func (d *Driver) Route(ctx context.Context) (Route, error) { return d.route(ctx) }
+
 var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
 	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
 
-// scopeFor returns the transaction that a statement joins, or nil. outer is the route of the context that began the
+// ScopeFor returns the transaction that a statement joins, or nil. outer is the route of the context that began the
 // caller's own transaction, or nil without one.
-func (d *Driver) scopeFor(ctx context.Context, query string, outer *Route) (*session.Scope, error) {
+func (d *Driver) ScopeFor(ctx context.Context, query string, outer *Route) (*session.Scope, error) {
 	if outer != nil && outer.Warn != nil {
 		outer.Warn(query)
 	}

@@ -32,7 +32,9 @@ type Cursor struct {
 func (sc *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (*Cursor, error) {
 	s := sc.session
 
-	s.mu.Lock()
+	if err := s.lock(); err != nil {
+		return nil, err
+	}
 	defer s.mu.Unlock()
 
 	st, err := sc.start(ctx, query)
@@ -69,7 +71,9 @@ func (sc *Scope) Query(ctx context.Context, query string, result Result, send fu
 func (c *Cursor) Read(read func() (done bool, err error)) error {
 	s := c.statement.scope.session
 
-	s.mu.Lock()
+	if err := s.lock(); err != nil {
+		return err
+	}
 	defer s.mu.Unlock()
 
 	if c.err != nil {

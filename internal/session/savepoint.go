@@ -17,8 +17,9 @@ var errOverlap = errors.New("inbox: rolling back a nested transaction would also
 type savepoint struct {
 	ctx       context.Context // its end rolls the savepoint back
 	number    int
-	goroutine string // that began it
-	inTx      bool   // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
+	parent    *savepoint // whose scope began it, or nil
+	goroutine string     // that began it
+	inTx      bool       // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
 
 	wrote         bool // its own statements may have written
 	foreignWrites bool // a rollback may also undo the writes of others
@@ -27,6 +28,10 @@ type savepoint struct {
 }
 
 func (sp *savepoint) name() string { return "inbox_" + strconv.Itoa(sp.number) }
+
+func (sp *savepoint) contains(inner *savepoint) bool {
+	return inner != nil && (inner == sp || sp.contains(inner.parent))
+}
 
 // Begin begins a nested transaction, which is rolled back if ctx ends first. It fails if level is stricter than the
 // isolation level of the real transaction.
@@ -37,7 +42,7 @@ func (sc *Scope) Begin(ctx context.Context, level sql.IsolationLevel) (*Scope, e
 		}
 	}
 
-	return sc.begin(&savepoint{ctx: ctx})
+	return sc.begin(&savepoint{ctx: ctx, parent: sc.savepoint})
 }
 
 // BeginInTx begins the savepoint of an inbox.InTx.
@@ -48,7 +53,9 @@ func (sc *Scope) BeginInTx() (*Scope, error) {
 func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
 	s := sc.session
 
-	s.mu.Lock()
+	if err := s.lock(); err != nil {
+		return nil, err
+	}
 	defer s.mu.Unlock()
 
 	if err := sc.awaitTurn(sp.ctx, sp.inTx); err != nil {
@@ -100,7 +107,9 @@ func (sc *Scope) Rollback() error { return sc.end(sc.session.rollBack) }
 func (sc *Scope) end(end func(*savepoint) error) error {
 	s := sc.session
 
-	s.mu.Lock()
+	if err := s.lock(); err != nil {
+		return err
+	}
 	defer s.mu.Unlock()
 
 	if !sc.handler.Open() {
@@ -122,7 +131,7 @@ func (sc *Scope) noteWrite() {
 
 	for _, sp := range sc.session.savepoints {
 		switch {
-		case sp == own:
+		case sp.contains(own):
 			sp.wrote = true
 		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != currentGoroutine():
 			sp.foreignWrites = true

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -28,6 +29,8 @@ type Session struct {
 	ctx     context.Context // limits the transaction
 	tx      *store.Tx
 	dialect store.Dialect
+
+	callback atomic.Pointer[string] // the goroutine that the running statement waits for, see Scope.EnterCallback
 
 	mu         sync.Mutex
 	isolation  sql.IsolationLevel // LevelDefault until it is known
@@ -122,11 +125,23 @@ func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h
 // Tx returns the transaction, for use in the functions that the scope calls.
 func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
 
+// Locked calls fn while nobody else uses the session. fn may use the driver's state, but must not send anything.
+func (sc *Scope) Locked(fn func() error) error {
+	if err := sc.session.lock(); err != nil {
+		return err
+	}
+	defer sc.session.mu.Unlock()
+
+	return fn()
+}
+
 // Use calls fn with exclusive use of the connection. fn must not write.
 func (sc *Scope) Use(ctx context.Context, fn func() error) error {
 	s := sc.session
 
-	s.mu.Lock()
+	if err := s.lock(); err != nil {
+		return err
+	}
 	defer s.mu.Unlock()
 
 	if err := sc.awaitTurn(ctx, false); err != nil {
@@ -138,7 +153,9 @@ func (sc *Scope) Use(ctx context.Context, fn func() error) error {
 
 // Exec calls send, which runs query, with exclusive use of the connection.
 func (sc *Scope) Exec(ctx context.Context, query string, send func() error) error {
-	sc.session.mu.Lock()
+	if err := sc.session.lock(); err != nil {
+		return err
+	}
 	defer sc.session.mu.Unlock()
 
 	st, err := sc.start(ctx, query)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"errors"
 	"runtime"
 	"time"
 )
@@ -11,6 +12,25 @@ import (
 // patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
 // them. They then run inside the savepoint, see Scope.noteWrite.
 const patience = time.Second
+
+// EnterCallback declares that the running statement waits for the calling goroutine, which runs the user's code. Until leave
+// is called, that goroutine gets an error from the session instead of a deadlock.
+func (sc *Scope) EnterCallback() (leave func()) {
+	id := currentGoroutine()
+	sc.session.callback.Store(&id)
+
+	return func() { sc.session.callback.Store(nil) }
+}
+
+func (s *Session) lock() error {
+	if id := s.callback.Load(); id != nil && *id == currentGoroutine() {
+		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
+	}
+
+	s.mu.Lock()
+
+	return nil
+}
 
 // awaitTurn waits until the scope may use the connection, and frees it. Savepoints form a stack, so goroutines take turns
 // with them. The lock is released while waiting.

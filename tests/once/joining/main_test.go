@@ -58,8 +58,13 @@ func on(t *testing.T, engines []testdb.Engine, sentence string, test func(t *tes
 // everywhere runs a test on all engines, with and without batching.
 func everywhere(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
 	t.Helper()
-	on(t, testdb.All, sentence, test)
-	testdb.ForEach(t, testdb.All, sentence+" in a batch", func(t *testing.T, db *testdb.DB) {
+	inBothModes(t, testdb.All, sentence, test)
+}
+
+func inBothModes(t *testing.T, engines []testdb.Engine, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+	on(t, engines, sentence, test)
+	testdb.ForEach(t, engines, sentence+" in a batch", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, inbox.WithBatching(8))
 		s.batched = true
 		test(t, s)

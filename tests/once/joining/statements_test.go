@@ -169,7 +169,7 @@ func TestStatements(t *testing.T) {
 	})
 }
 
-func errorOf(_ sql.Result, err error) error { return err }
+func errorOf[T any](_ T, err error) error { return err }
 
 // manyRows returns a query with 10^digits rows of a kilobyte.
 func manyRows(digits int) string {

@@ -1,0 +1,143 @@
+package pgxinbox
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// Pool is [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as sqlc's DBTX. With the
+// context of a handler, its statements run in the event's transaction and Begin sets a savepoint. With any other context
+// it is the pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is safe for concurrent use.
+//
+// Under a handler, the results of SendBatch are buffered, and these are errors: a batch with BeginTx, BeginQuery and
+// CommitQuery, large objects, and a [pgx.CopyFromSource] that uses the transaction. The method Conn of rows and
+// transactions returns nil there.
+type Pool struct {
+	statements
+
+	pool *pgxpool.Pool
+}
+
+// NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
+// pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
+func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
+	return &Pool{statements: statements{router: bridge.NewRouter(ib.DB()), outside: pool}, pool: pool}
+}
+
+// Ping checks the connection that a statement with this context would use.
+func (p *Pool) Ping(ctx context.Context) error {
+	_, err := p.Exec(ctx, "SELECT 1")
+
+	return err
+}
+
+// Begin is BeginTx without options.
+func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx, pgx.TxOptions{}) }
+
+var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
+	"":                  sql.LevelDefault,
+	pgx.ReadUncommitted: sql.LevelReadUncommitted,
+	pgx.ReadCommitted:   sql.LevelReadCommitted,
+	pgx.RepeatableRead:  sql.LevelRepeatableRead,
+	pgx.Serializable:    sql.LevelSerializable,
+}
+
+// BeginTx begins a transaction. Under a handler it sets a savepoint, and a stricter isolation level than that of the
+// running transaction is an error.
+func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
+	level, known := isolationLevels[pgx.TxIsoLevel(strings.ToLower(string(opts.IsoLevel)))]
+
+	t, err := p.begin(ctx, level, func() (pgx.Tx, error) { return p.pool.BeginTx(ctx, opts) })
+	if err != nil {
+		return nil, err
+	}
+
+	if t.savepoint != nil && (!known || opts.BeginQuery != "" || opts.CommitQuery != "") {
+		err = errors.New("pgxinbox: under a handler, BeginTx sets a savepoint, which cannot have a BeginQuery, a CommitQuery or a custom IsoLevel")
+
+		return nil, errors.Join(err, t.Rollback(ctx))
+	}
+
+	return t, nil
+}
+
+// poolTx is a transaction of a [Pool]: a savepoint under a handler, otherwise a real transaction.
+type poolTx struct {
+	statements
+
+	savepoint *bridge.Scope // or nil
+	real      pgx.Tx        // closedTx if there is a savepoint
+}
+
+func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginReal func() (pgx.Tx, error)) (t *poolTx, err error) {
+	t = &poolTx{real: closedTx}
+
+	if t.router, t.savepoint, err = s.router.Begin(ctx, level); err == nil && t.savepoint == nil {
+		t.real, err = beginReal()
+	}
+
+	t.outside = t.real
+
+	return t, err
+}
+
+func (t *poolTx) Begin(ctx context.Context) (pgx.Tx, error) {
+	inner, err := t.begin(ctx, sql.LevelDefault, func() (pgx.Tx, error) { return t.real.Begin(ctx) })
+	if err != nil {
+		return nil, err
+	}
+
+	return inner, nil
+}
+
+func (t *poolTx) Commit(ctx context.Context) error {
+	if t.savepoint == nil {
+		return t.real.Commit(ctx)
+	}
+
+	return asPgxError(t.savepoint.Commit())
+}
+
+func (t *poolTx) Rollback(ctx context.Context) error {
+	if t.savepoint == nil {
+		return t.real.Rollback(ctx)
+	}
+
+	return asPgxError(t.savepoint.Rollback())
+}
+
+// asPgxError translates the error that pgx's users expect from a deferred Rollback.
+func asPgxError(err error) error {
+	if err == sql.ErrTxDone { //nolint:errorlint // a wrapped error says more, and is not expected
+		return pgx.ErrTxClosed
+	}
+
+	return err
+}
+
+func (t *poolTx) Prepare(ctx context.Context, name, query string) (prepared *pgconn.StatementDescription, err error) {
+	if t.savepoint == nil {
+		return t.real.Prepare(ctx, name, query)
+	}
+
+	err = execIn(ctx, t.savepoint, query, func(conn *pgx.Conn) (err error) {
+		prepared, err = conn.Prepare(ctx, name, query)
+
+		return err
+	})
+
+	return prepared, err
+}
+
+func (t *poolTx) LargeObjects() pgx.LargeObjects { return t.real.LargeObjects() }
+
+func (t *poolTx) Conn() *pgx.Conn { return t.real.Conn() }

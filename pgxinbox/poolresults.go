@@ -1,0 +1,266 @@
+package pgxinbox
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// poolRows are the rows of a [Pool] under a handler.
+type poolRows struct {
+	scope  *bridge.Scope
+	cursor bridge.Cursor // nil in a batch, whose rows are buffered from the start
+	fields []pgconn.FieldDescription
+	types  *pgtype.Map // the connection's, which is not safe for concurrent use
+
+	// Guarded by the cursor, because another goroutine may buffer the rows.
+	source   pgx.Rows // nil after its end
+	buffered [][][]byte
+	tag      pgconn.CommandTag
+
+	current [][]byte
+	closed  bool
+	err     error
+}
+
+func (r *poolRows) open(source pgx.Rows, err error) error {
+	if err == nil {
+		r.source, r.fields, r.types = source, slices.Clone(source.FieldDescriptions()), source.TypeMap()
+	}
+
+	return err
+}
+
+// fetch buffers a row, or closes the source.
+func (r *poolRows) fetch() error {
+	if !r.source.Next() {
+		return r.closeSource()
+	}
+
+	values := slices.Clone(r.source.RawValues())
+	for i := range values {
+		values[i] = bytes.Clone(values[i])
+	}
+
+	r.buffered = append(r.buffered, values)
+
+	return nil
+}
+
+func (r *poolRows) fetchAll() (err error) {
+	for r.source != nil {
+		err = r.fetch()
+	}
+
+	return err
+}
+
+func (r *poolRows) closeSource() error {
+	source := r.source
+	source.Close()
+	r.source, r.tag = nil, source.CommandTag()
+
+	return source.Err()
+}
+
+// onSource calls fn, unless the source has ended. database/sql cannot roll back meanwhile.
+func (r *poolRows) onSource(fn func() error) error {
+	if r.source == nil {
+		return nil
+	}
+
+	return r.scope.Raw(func(any) error { return fn() })
+}
+
+// Buffer implements [bridge.Result].
+func (r *poolRows) Buffer() error { return r.onSource(r.fetchAll) }
+
+// Discard implements [bridge.Result].
+func (r *poolRows) Discard() error { return r.onSource(r.closeSource) }
+
+func (r *poolRows) read(fn func() error) error {
+	if r.cursor == nil {
+		return fn()
+	}
+
+	return r.cursor.Read(func() (bool, error) {
+		err := fn()
+
+		return r.source == nil, err
+	})
+}
+
+func (r *poolRows) Next() (more bool) {
+	if r.closed {
+		return false
+	}
+
+	r.err = r.read(func() error {
+		err := r.onSource(r.fetch)
+		if more = len(r.buffered) > 0; more {
+			r.current, r.buffered = r.buffered[0], r.buffered[1:]
+		}
+
+		return err
+	})
+	r.closed = !more
+
+	return more
+}
+
+func (r *poolRows) Close() {
+	if !r.closed {
+		r.closed, r.err = true, cmp.Or(r.err, r.read(r.Discard))
+	}
+}
+
+// closeOn closes the rows after an error, as pgx does.
+func (r *poolRows) closeOn(err error) error {
+	if err != nil {
+		r.err = cmp.Or(r.err, err)
+		r.Close()
+	}
+
+	return err
+}
+
+// decode calls fn with exclusive use of the type map.
+func (r *poolRows) decode(fn func() error) error {
+	return r.closeOn(r.scope.Locked(func() error { return r.scope.Raw(func(any) error { return fn() }) }))
+}
+
+func (r *poolRows) Scan(dest ...any) error {
+	if len(dest) == 1 {
+		if scanner, ok := dest[0].(pgx.RowScanner); ok {
+			return r.closeOn(scanner.ScanRow(r))
+		}
+	}
+
+	return r.decode(func() error { return pgx.ScanRow(r.types, r.fields, r.current, dest...) })
+}
+
+func (r *poolRows) Values() ([]any, error) {
+	values := make([]any, len(r.current))
+
+	return values, r.decode(func() (err error) {
+		for i := 0; i < len(values) && err == nil; i++ {
+			raw, field := r.current[i], r.fields[i]
+
+			switch known, ok := r.types.TypeForOID(field.DataTypeOID); {
+			case raw == nil:
+			case ok:
+				values[i], err = known.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
+			case field.Format == pgx.TextFormatCode:
+				values[i] = string(raw)
+			default:
+				values[i] = raw
+			}
+		}
+
+		return err
+	})
+}
+
+func (r *poolRows) Err() error                                   { return r.err }
+func (r *poolRows) CommandTag() pgconn.CommandTag                { return r.tag }
+func (r *poolRows) FieldDescriptions() []pgconn.FieldDescription { return r.fields }
+func (r *poolRows) RawValues() [][]byte                          { return r.current }
+func (r *poolRows) TypeMap() *pgtype.Map                         { return r.types }
+func (*poolRows) Conn() *pgx.Conn                                { return nil }
+
+type firstRow struct{ rows pgx.Rows }
+
+func (f firstRow) Scan(dest ...any) error {
+	_, err := pgx.CollectOneRow(f.rows, func(row pgx.CollectableRow) (struct{}, error) {
+		for _, target := range dest {
+			if _, ok := target.(*pgtype.DriverBytes); ok {
+				return struct{}{}, errors.New("pgxinbox: pgtype.DriverBytes would be invalid when QueryRow's Scan returns")
+			}
+		}
+
+		return struct{}{}, row.Scan(dest...)
+	})
+
+	return err
+}
+
+// bufferedResults are the results of a batch under a handler. They no longer occupy the connection, so the batch's
+// callbacks may send statements.
+type bufferedResults struct {
+	queued   []*pgx.QueuedQuery
+	received []*poolRows // up to the first error
+	next     int
+	err      error
+}
+
+func (b *bufferedResults) receive(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn) error {
+	var withoutCallbacks pgx.Batch
+	for _, query := range b.queued {
+		withoutCallbacks.Queue(query.SQL, query.Arguments...)
+	}
+
+	sent := conn.SendBatch(ctx, &withoutCallbacks)
+
+	for range b.queued {
+		result := &poolRows{scope: scope}
+		if err := cmp.Or(result.open(sent.Query()), result.fetchAll()); err != nil { //nolint:sqlclosecheck // fetchAll closes them
+			return cmp.Or(err, sent.Close())
+		}
+
+		b.received = append(b.received, result)
+	}
+
+	return sent.Close()
+}
+
+func (b *bufferedResults) Query() (pgx.Rows, error) {
+	if b.next >= len(b.received) {
+		return failedResults(cmp.Or(b.err, errors.New("pgxinbox: the batch has no further result"))).Query()
+	}
+
+	b.next++
+
+	return b.received[b.next-1], nil
+}
+
+func (b *bufferedResults) Exec() (pgconn.CommandTag, error) {
+	result, err := b.Query()
+	defer result.Close()
+
+	return result.CommandTag(), err
+}
+
+func (b *bufferedResults) QueryRow() pgx.Row {
+	result, _ := b.Query() //nolint:sqlclosecheck // Scan closes them, and returns the error
+
+	return firstRow{result}
+}
+
+// Close calls the callbacks of the unread results, up to the statement that failed.
+func (b *bufferedResults) Close() error {
+	for i := b.next; i < len(b.queued) && i <= len(b.received); i++ {
+		if b.next = i; b.queued[i].Fn == nil {
+			continue
+		}
+
+		if err := b.queued[i].Fn(b); err != nil {
+			b.err = err
+
+			break
+		}
+	}
+
+	b.next = len(b.queued)
+
+	return b.err
+}
+
+func (*bufferedResults) Tx() pgx.Tx { return nil }

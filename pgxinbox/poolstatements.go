@@ -1,0 +1,143 @@
+package pgxinbox
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// statements routes the statements of a [Pool] and of its transactions.
+type statements struct {
+	router  bridge.Router
+	outside querier // for statements that join no handler
+}
+
+type querier interface {
+	Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error)
+	Query(ctx context.Context, query string, args ...any) (pgx.Rows, error)
+	SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
+	CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error)
+}
+
+func execIn(ctx context.Context, scope *bridge.Scope, query string, send func(conn *pgx.Conn) error) error {
+	return asPgxError(scope.Exec(ctx, query, func() error { return scope.Raw(inOpenTx(send)) }))
+}
+
+// Exec runs a statement.
+func (s statements) Exec(ctx context.Context, query string, args ...any) (tag pgconn.CommandTag, err error) {
+	scope, err := s.router.Scope(ctx, query)
+	if err != nil {
+		return tag, err
+	}
+
+	if scope == nil {
+		return s.outside.Exec(ctx, query, args...)
+	}
+
+	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {
+		tag, err = conn.Exec(ctx, query, args...)
+
+		return err
+	})
+
+	return tag, err
+}
+
+// Query runs a query. Its rows stream until the handler sends another statement, which buffers the rest.
+func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
+	scope, err := s.router.Scope(ctx, query)
+	if err != nil {
+		return failedResults(err).Query()
+	}
+
+	if scope == nil {
+		return s.outside.Query(ctx, query, args...)
+	}
+
+	result := &poolRows{scope: scope}
+
+	result.cursor, err = scope.Query(ctx, query, result, func(ctx context.Context) error {
+		return scope.Raw(inOpenTx(func(conn *pgx.Conn) error {
+			return result.open(conn.Query(ctx, query, args...)) //nolint:sqlclosecheck // the caller closes them
+		}))
+	})
+	if err != nil {
+		return failedResults(asPgxError(err)).Query()
+	}
+
+	return result, nil
+}
+
+// QueryRow runs a query for one row.
+func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+	result, _ := s.Query(ctx, query, args...) //nolint:sqlclosecheck // Scan closes them, and returns the error
+
+	return firstRow{result}
+}
+
+// SendBatch runs the statements of a batch.
+func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	const query = "batch" // counts as a write
+
+	scope, err := s.router.Scope(ctx, query)
+
+	switch {
+	case err != nil:
+		return pgx.FailedBatchResults(b, err)
+	case scope == nil:
+		return s.outside.SendBatch(ctx, b)
+	case pgx.FailedBatchResults(b, nil).Tx() != nil:
+		return pgx.FailedBatchResults(b, errBegins)
+	}
+
+	results := &bufferedResults{queued: b.QueuedQueries}
+	results.err = execIn(ctx, scope, query, func(conn *pgx.Conn) error { return results.receive(ctx, scope, conn) })
+
+	return results
+}
+
+// CopyFrom writes rows with COPY.
+func (s statements) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (copied int64, err error) {
+	const query = "COPY"
+
+	scope, err := s.router.Scope(ctx, query)
+	if err != nil {
+		return 0, err
+	}
+
+	if scope == nil {
+		return s.outside.CopyFrom(ctx, table, columns, source)
+	}
+
+	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {
+		declared := &copySource{CopyFromSource: source, scope: scope}
+		copied, err = conn.CopyFrom(ctx, table, columns, declared)
+
+		if declared.leave != nil {
+			declared.leave()
+		}
+
+		return err
+	})
+
+	return copied, err
+}
+
+// copySource declares the goroutine on which pgx reads a source.
+type copySource struct {
+	pgx.CopyFromSource
+
+	scope *bridge.Scope
+	leave func()
+}
+
+func (c *copySource) Next() bool {
+	if c.leave == nil {
+		c.leave = c.scope.EnterCallback()
+	}
+
+	return c.CopyFromSource.Next()
+}
