@@ -59,6 +59,9 @@ type delivery struct {
 
 type reportKey struct{}
 
+// isOfMessage reports whether a context is derived from that of a delivered message.
+func isOfMessage(ctx context.Context) bool { return ctx.Value(reportKey{}) != nil }
+
 // deliver delivers a copy of the message, so that changes by the handler do not affect the next delivery.
 func (c *consumer) deliver(msg *message.Message) delivery {
 	reported := make(chan delivery, 1)

@@ -36,11 +36,11 @@
 // them outside of it or pass an idempotency key. Neither is what a handler writes in a goroutine that it
 // does not wait for.
 //
-// A handler behind [inbox.Inbox.Subscriber] without the middleware has rules of its own that are not tested: it may call
-// [inbox.InTx] only once, as its last step.
+// A handler behind [inbox.Inbox.Subscriber] without the middleware must call [inbox.InTx] as its last step, which is not
+// tested.
 //
-// Handlers cannot use statements that were prepared with a [sql.DB], as sqlc's emit_prepared_queries does: database/sql refuses
-// them, because the inbox of an [Env] has a pool of its own. Give such a handler queries that are not prepared.
+// Build repositories and prepare statements on env.Inbox.DB(). The inbox of an [Env] has a pool of its own, so its
+// transactions refuse statements that were prepared on env.DB.
 //
 // On PostgreSQL, a handler can wait forever for a row that it has locked itself on another connection. Then only the
 // timeout of the test ends it.

@@ -55,9 +55,15 @@ type conn struct {
 
 	taken *sql.Conn
 	inner innerConn
+
+	ranHandler      bool // in its transaction
+	begunForMessage bool // its transaction began with a message's context
 }
 
 func (c *conn) Close() error { return c.taken.Close() }
+
+// Unwrap lets the inbox recognise the driver.
+func (c *conn) Unwrap() driver.Conn { return c.inner }
 
 // Raw is called by pgxinbox each time it uses the connection, which counts as a statement. To make that fail, it gets nil.
 func (c *conn) Raw() driver.Conn {
@@ -92,7 +98,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 		return driver.RowsAffected(0), nil
 	}
 
-	if err := c.faults.onStatement(c, query); err != nil {
+	if err := c.faults.onExecution(ctx, c, query); err != nil {
 		return nil, err
 	}
 
@@ -100,7 +106,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if err := c.faults.onStatement(c, query); err != nil {
+	if err := c.faults.onExecution(ctx, c, query); err != nil {
 		return nil, err
 	}
 
@@ -123,6 +129,8 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 
+	c.ranHandler, c.begunForMessage = false, isOfMessage(ctx)
+
 	return tx{inner, c}, nil
 }
 
@@ -135,7 +143,7 @@ type stmt struct {
 }
 
 func (s stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if err := s.conn.faults.onStatement(s.conn, s.query); err != nil {
+	if err := s.conn.faults.onExecution(ctx, s.conn, s.query); err != nil {
 		return nil, err
 	}
 
@@ -143,7 +151,7 @@ func (s stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver
 }
 
 func (s stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	if err := s.conn.faults.onStatement(s.conn, s.query); err != nil {
+	if err := s.conn.faults.onExecution(ctx, s.conn, s.query); err != nil {
 		return nil, err
 	}
 

@@ -15,7 +15,7 @@ import (
 
 // Env is a database with an inbox, for one test at a time.
 type Env struct {
-	// DB is for the test, to create tables and read them. Handlers must use the transaction in their context instead.
+	// DB is for the test, to create tables and read them. Handlers must use Inbox.DB(), or the transaction in their context.
 	DB *sql.DB
 	// Inbox is the inbox in front of the handler, on the same database as DB.
 	Inbox *inbox.Inbox
@@ -75,6 +75,8 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 	if env.Inbox, err = inbox.New(failing, dialect, opts...); err != nil {
 		t.Fatalf("inboxtest: %v", err)
 	}
+
+	t.Cleanup(func() { _ = env.Inbox.DB().Close() })
 
 	if err := env.Inbox.Migrate(context.Background()); err != nil {
 		t.Fatalf("inboxtest: %v", err)

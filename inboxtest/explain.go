@@ -8,21 +8,23 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-const useTx = "Write through the transaction of inbox.TxFromContext(msg.Context()), and through nothing else."
+const useTx = "Write through Inbox.DB with the message's context, or through inbox.TxFromContext(msg.Context())."
 
 // checkEffect compares the effect after a delivery with the expected one: 0 until the first commit, and 1 from then on.
 func (r *requirement) checkEffect(when string, d delivery) {
 	r.t.Helper()
-	r.checkHandler(d)
+	r.checkFirstRun()
 
 	run := r.env.faults.latestRun()
-	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") { // inbox.InTx and the driver for ent roll back if they cannot undo a savepoint
+	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") { // the inbox rolls back if it cannot undo a savepoint
 		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. That is for the inbox to do, "+
 			"after the handler returned and together with the record of the event (%s).", when)
 	}
+
+	r.checkHandler(d)
 
 	fresh := !r.committed && (d.err == nil || errors.Is(d.err, errAnswerLost))
 	r.committed = r.committed || fresh
@@ -47,6 +49,22 @@ func (r *requirement) checkEffect(when string, d delivery) {
 	case r.committed && effect != 1:
 		r.t.Fatalf("inboxtest: %s. The effect is %+d instead of the +1 that it had been: something writes outside of the "+
 			"transaction and later than the handler, such as a goroutine or a hook.", when, effect)
+	}
+}
+
+// checkFirstRun reports the mistakes that the statements of an undisturbed run show.
+func (r *requirement) checkFirstRun() {
+	r.t.Helper()
+
+	switch run := r.firstRun; {
+	case run.withoutContext != "":
+		r.t.Fatalf("inboxtest: the handler sent a statement through Inbox.DB without the message's context, so it cannot join the "+
+			"transaction, and each attempt repeats it. db.Exec, db.Query and db.Begin have no context: pass msg.Context() to ExecContext, "+
+			"QueryContext, BeginTx or GORM's WithContext. To write outside the transaction on purpose, pass inbox.WithoutTx(msg.Context()). "+
+			"The statement: %s", run.withoutContext)
+	case run.inTx.completed > 1 && !run.inTx.wroteOutside:
+		r.t.Fatalf("inboxtest: the handler writes in %d separate calls of inbox.InTx. For a stored message without the middleware, the "+
+			"first call completes the event and a second InTx is an error. Put all writes into one InTx; calls may be nested.", run.inTx.completed)
 	}
 }
 
@@ -104,7 +122,7 @@ func (r *requirement) checkIDs() {
 	ids := make(map[string]bool)
 
 	for i, msg := range r.outputs {
-		id := identity.IDOf(msg.Metadata, msg.UUID)
+		id := bridge.DefaultEventID(msg)
 
 		switch {
 		case msg.UUID == "":
@@ -113,7 +131,7 @@ func (r *requirement) checkIDs() {
 		case ids[id]:
 			r.t.Fatalf("inboxtest: returned message %d of %d has the event id of another one, %q: an inbox takes it for a duplicate. Make a "+
 				"UUID for each, and do not copy metadata such as event_id or ce_id from the message that is being handled.",
-				i+1, len(r.outputs), identity.Printable(id))
+				i+1, len(r.outputs), bridge.Printable(id))
 		}
 
 		ids[id] = true

@@ -1,9 +1,12 @@
 package inboxtest
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"sync"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var (
@@ -29,6 +32,8 @@ type plan struct {
 	statement int     // number of the handler's statement that fails, from 1
 	commits   []error // errors of the next commits; with errAnswerLost, the commit succeeds
 
+	needsContext bool // refuse writes that lack the message's context; only if one message is in flight
+
 	inspect func(db *sql.DB) // looks into a transaction whose commit is refused; may be nil
 }
 
@@ -45,6 +50,33 @@ type handlerRun struct {
 	statements int    // sent in the transaction
 	failed     string // the statement that was made to fail
 	endedTx    bool   // it committed or rolled back
+
+	withoutContext string // a write that lacked the message's context
+	inTx           inTxUsage
+}
+
+// inTxUsage follows a handler's calls of inbox.InTx by their savepoints.
+type inTxUsage struct {
+	open         bool
+	completed    int  // outermost calls that succeeded
+	wroteOutside bool // so the handler needs the middleware, which allows any number of calls
+}
+
+func (u *inTxUsage) observe(query string) {
+	switch query {
+	case "SAVEPOINT " + bridge.OutermostInTx:
+		u.open = true
+	case "ROLLBACK TO SAVEPOINT " + bridge.OutermostInTx:
+		u.open = false
+	case "RELEASE SAVEPOINT " + bridge.OutermostInTx:
+		if u.open {
+			u.completed++
+		}
+
+		u.open = false
+	default:
+		u.wroteOutside = u.wroteOutside || !u.open && !bridge.IsPlainRead(query)
+	}
 }
 
 func (f *faults) arm(p plan) {
@@ -61,7 +93,7 @@ func (f *faults) enter(c *conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	f.working, f.run = c, handlerRun{}
+	f.working, f.run, c.ranHandler = c, handlerRun{}, true
 }
 
 // leave is called when the handler has finished its work, or has returned.
@@ -79,6 +111,25 @@ func (f *faults) latestRun() handlerRun {
 	return f.run
 }
 
+// onExecution is onStatement for a statement that runs. It refuses a write that cannot join the handler's transaction, which
+// could otherwise wait for the handler's locks.
+func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
+	if err := f.onStatement(c, query); err != nil {
+		return err
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if !f.plan.needsContext || f.working == nil || f.working == c || c.begunForMessage || isOfMessage(ctx) || bridge.IsPlainRead(query) {
+		return nil
+	}
+
+	f.run.withoutContext = query
+
+	return errors.New("inboxtest: the statement lacks the message's context")
+}
+
 // onStatement returns an error if a statement must fail.
 func (f *faults) onStatement(c *conn, query string) error {
 	f.mu.Lock()
@@ -87,6 +138,8 @@ func (f *faults) onStatement(c *conn, query string) error {
 	if f.working != c {
 		return nil
 	}
+
+	f.run.inTx.observe(query)
 
 	f.run.statements++
 	if f.run.statements != f.plan.statement {
@@ -98,8 +151,8 @@ func (f *faults) onStatement(c *conn, query string) error {
 	return errInjected
 }
 
-// onEnd is called for a commit or rollback, and returns the error for a commit. What others commit while the handler runs, such as
-// inbox.Once, does not count.
+// onEnd is called for a commit or rollback, and returns the error for a commit. The inbox's own transactions, such as those of
+// inbox.Once and of its probes, never fail.
 func (f *faults) onEnd(c *conn, commit bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -110,7 +163,7 @@ func (f *faults) onEnd(c *conn, commit bool) error {
 		return nil
 	}
 
-	if !commit || f.working != nil || len(f.plan.commits) == 0 {
+	if !commit || !c.ranHandler || f.working != nil || len(f.plan.commits) == 0 {
 		return nil
 	}
 

@@ -30,6 +30,9 @@ const (
 // message arrive at the same time, while the answer to the first commit is lost, followed by some more one by one. Now the
 // effect must be there once, and the returned messages must always have the same UUIDs. The first mistake ends the test
 // with an explanation.
+//
+// The test also fails if the handler writes through [inbox.Inbox.DB] without the message's context, or if it writes only in
+// [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
 func RequireOnce[H Handler](t testing.TB, env *Env, handler H, msg *message.Message, effect func(db *sql.DB) int) {
 	t.Helper()
 
@@ -91,12 +94,12 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 		defer msg.SetContext(live)
 	}
 
+	if r.runs == 1 {
+		defer func() { r.firstRun = r.env.faults.latestRun() }() // also after a panic, as of sqlx's MustExec
+	}
+
 	r.err = errPanicked
 	r.outputs, r.err = r.handler(msg)
-
-	if r.runs == 1 {
-		r.firstRun = r.env.faults.latestRun()
-	}
 
 	if r.err == nil && r.afterWork != nil {
 		return nil, r.afterWork()
@@ -108,6 +111,7 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 func (r *requirement) failAfterWork() {
 	r.t.Helper()
 
+	r.env.faults.arm(plan{needsContext: true})
 	r.afterWork = func() error { return errInjected }
 	r.checkEffect("the handler did its work and then an error was returned", r.consumer.deliver(r.msg))
 

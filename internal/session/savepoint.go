@@ -27,7 +27,16 @@ type savepoint struct {
 	ended         bool
 }
 
-func (sp *savepoint) name() string { return "inbox_" + strconv.Itoa(sp.number) }
+// InTxPrefix and a number, 1 for the outermost savepoint, name the savepoint of an inbox.InTx.
+const InTxPrefix = "inbox_intx_"
+
+func (sp *savepoint) name() string {
+	if sp.inTx {
+		return InTxPrefix + strconv.Itoa(sp.number)
+	}
+
+	return "inbox_" + strconv.Itoa(sp.number)
+}
 
 func (sp *savepoint) contains(inner *savepoint) bool {
 	return inner != nil && (inner == sp || sp.contains(inner.parent))
