@@ -1,5 +1,5 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the first two groups have.
+// the driver mysql, which the first three groups have.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
@@ -7,6 +7,7 @@
 //
 //   - transactions: handlers with and without an inbox
 //   - batching: events that share transactions
+//   - joining: statements through Inbox.DB, and directly on the transaction
 //   - growth: how the cost of an event depends on the number of events in flight, the number of handlers, and the size
 //     of payloads
 //   - stored: store-then-process, River, and a multi-row INSERT written by hand
@@ -55,6 +56,7 @@ type benchGroup struct {
 var groups = []benchGroup{
 	{"transactions", transactions},
 	{"batching", sharing},
+	{"joining", joining},
 	{"growth", growth},
 	{"stored", stored},
 	{"cold", cold},

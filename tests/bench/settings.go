@@ -35,7 +35,7 @@ type settings struct {
 func parse(args []string) (settings, error) {
 	var (
 		set = settings{
-			groups:    words{"transactions", "stored", "cold", "ordering", "counting", "partitions"},
+			groups:    words{"transactions", "joining", "stored", "cold", "ordering", "counting", "partitions"},
 			drivers:   words{"pq", "pgx"},
 			flights:   numbers{1, 16},
 			rows:      numbers{1_000_000, 10_000_000},
@@ -50,8 +50,8 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.groups, "group", "what to measure: all, or some of "+groupNames().String())
 	flags.IntVar(&set.rounds, "rounds", 5, "rounds to take the median of; a single one does not warm up")
 	flags.DurationVar(&set.duration, "duration", time.Second, "of one variant in one round")
-	flags.Var(&set.drivers, "drivers", "database/sql drivers; groups with brokers use the first; mysql is for transactions and batching")
-	flags.Var(&set.flights, "flight", "transactions: events in flight")
+	flags.Var(&set.drivers, "drivers", "database/sql drivers; groups with brokers use the first; mysql is for transactions, batching and joining")
+	flags.Var(&set.flights, "flight", "transactions, joining: events in flight")
 	flags.Var(&set.rows, "rows", "upkeep, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
@@ -80,7 +80,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"transactions", "batching"}
+		known = words{"transactions", "batching", "joining"}
 	}
 
 	return set, errors.Join(
