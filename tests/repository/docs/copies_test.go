@@ -11,8 +11,6 @@ import (
 
 // copies are files whose code a chapter offers for copying. The files have tests.
 var copies = map[string]string{
-	"_examples/datalayers/entdriver.go":         "docs/data-layers.md",
-	"tests/watermill/cqrs/replies_test.go":      "docs/request-reply.md",
 	"tests/brokers/foreign/googleid_test.go":    "docs/brokers.md",
 	"tests/brokers/foreign/redisconfig_test.go": "docs/brokers.md",
 }
