@@ -3,6 +3,7 @@ package archive
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
@@ -36,6 +37,8 @@ type matcher struct {
 	timesKnown bool
 
 	keys map[inbox.Key]struct{}
+	// untimedHashes find the rows that the legacy format archived under a timed key, although their event is untimed today.
+	untimedHashes map[[10]byte]bool
 
 	// isEvent says that consumer, source and id are all set, which is one event. Its key is untimed or, if the services use
 	// WithEventTime, any that differs from timed only in the time.
@@ -52,6 +55,7 @@ func (q Query) matcher() (*matcher, error) {
 
 	if q.Keys != nil {
 		m.keys = make(map[inbox.Key]struct{}, len(q.Keys))
+		m.untimedHashes = make(map[[10]byte]bool)
 		m.timesKnown = true
 	}
 
@@ -59,6 +63,10 @@ func (q Query) matcher() (*matcher, error) {
 		m.keys[key] = struct{}{}
 		m.times = append(m.times, key.Time())
 		m.timesKnown = m.timesKnown && !key.Time().IsZero()
+
+		if key.Time().IsZero() {
+			m.untimedHashes[hashIn(key)] = true
+		}
 	}
 
 	if q.Consumer != "" && q.Source != "" && q.ID != "" {
@@ -97,7 +105,7 @@ func (m *matcher) mayBeIn(from, to time.Time) bool {
 // matchesKey reports whether a row with this key can match.
 func (m *matcher) matchesKey(key inbox.Key) bool {
 	if m.keys != nil {
-		if _, ok := m.keys[key]; !ok {
+		if _, ok := m.keys[key]; !ok && !m.untimedHashes[hashIn(key)] {
 			return false
 		}
 	}
@@ -114,10 +122,33 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 
 // matchesRow reports whether a row matches whose key does.
 func (m *matcher) matchesRow(e *inbox.Entry) bool {
+	if _, ok := m.keys[e.Key]; m.keys != nil && !ok && !hasLegacyKey(e) {
+		return false
+	}
+
 	t := timeOf(e)
 
 	return m.mayBeIn(t, t) && (m.isEvent ||
 		(m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
 			(m.Source == "" || m.Source == e.Event.Source) &&
 			(m.ID == "" || m.ID == e.Event.ID))
+}
+
+// hashIn returns the bits of the event's hash that both timed and untimed keys contain, see [inbox.KeyOf].
+func hashIn(key inbox.Key) [10]byte {
+	if key.Time().IsZero() {
+		return [10]byte(key[:10])
+	}
+
+	key[6] |= 0x80
+
+	return [10]byte(key[6:])
+}
+
+// hasLegacyKey reports whether a row's key may contain a time that no longer counts: an implausible time, or the start of a
+// 26-digit number.
+func hasLegacyKey(e *inbox.Entry) bool {
+	at, id := e.Key.Time(), e.Event.ID
+
+	return !at.IsZero() && (inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero() || len(id) == 26 && strings.Trim(id, "0123456789") == "")
 }
