@@ -2,6 +2,7 @@ package upgrades_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -135,6 +136,38 @@ func TestChangedKeys(t *testing.T) {
 		// 97f9429 knows no former keys, so it only finds converted rows.
 		require.Equal(t, "outputs", startService(t, "97f9429", db).deliver(t, ids...), outputs)
 		requireHandledOnce(t, db, ids)
+	})
+
+	testdb.ForEach(t, legacyEngines, "are converted in several batches, unless the new key is on record", func(t *testing.T, db *testdb.DB) {
+		startService(t, "035669b", db).stop(t)
+
+		var rows []string
+
+		addRow := func(key []byte, id string) {
+			literal := map[inbox.Dialect]string{inbox.Postgres: "'%x'", inbox.SQLite: "x'%x'"}[db.Engine.Dialect]
+			rows = append(rows, fmt.Sprintf("("+literal+", 'billing', 'orders', '%s', '', CURRENT_TIMESTAMP)", key, id))
+		}
+
+		for n := range 2500 {
+			ev := inbox.Event{Consumer: "billing", Source: "orders", ID: strconv.Itoa(n)}
+			if key := inbox.KeyOf(ev); n == 0 {
+				addRow(key[:], ev.ID)
+			}
+
+			ev.Time = time.Now()
+			legacy := inbox.KeyOf(ev)
+			clear(legacy[:6]) // an event time of 1970
+			addRow(legacy[:], ev.ID)
+		}
+
+		db.Exec(t, "INSERT INTO "+db.Table("inbox")+" (key, consumer, source, event_id, event_type, processed_at) VALUES "+strings.Join(rows, ", "))
+
+		converted := make(map[bool]int)
+		for _, e := range testdb.Entries(t, db.New(t), inbox.Filter{State: inbox.StateProcessed}) {
+			converted[e.Key == inbox.KeyOf(e.Event)]++
+		}
+
+		require.Equal(t, "rows with the current key", converted, map[bool]int{true: 2500, false: 1})
 	})
 
 	testdb.ForEach(t, legacyEngines, "are forgotten together with their former keys", func(t *testing.T, db *testdb.DB) {
