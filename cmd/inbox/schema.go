@@ -11,18 +11,27 @@ import (
 
 func (a *app) schema() *cobra.Command {
 	var (
-		dialect string
-		period  time.Duration
+		dialect, format, dir string
+		period               time.Duration
 	)
 
 	c := &cobra.Command{
 		Use:   "schema",
-		Short: "Print the SQL that creates the tables, for other migration tools",
+		Short: "Print the SQL that creates the tables, or write files for a migration tool",
 		Args:  cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			d, ok := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}[dialect]
 			if !ok {
 				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
+			}
+
+			if format != "" || dir != "" {
+				versions, err := inbox.SchemaVersions(d, a.options(c, period)...)
+				if err != nil {
+					return usageError{err}
+				}
+
+				return a.writeMigrationFiles(format, dir, versions)
 			}
 
 			ddl, err := inbox.Schema(d, a.options(c, period)...)
@@ -36,7 +45,10 @@ func (a *app) schema() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&dialect, "dialect", "postgres", "postgres, mysql or sqlite")
+	c.Flags().StringVar(&format, "format", "", "write one file per version for this `tool`: goose or golang-migrate")
+	c.Flags().StringVar(&dir, "dir", "", "the `directory` for the files of --format")
 	a.partitioning(c, &period)
+	addRowSecurityFlag(c)
 
 	return c
 }
@@ -95,6 +107,7 @@ func (a *app) migrate() *cobra.Command {
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the SQL without running it")
 	a.partitioning(c, &period)
+	addRowSecurityFlag(c)
 
 	return c
 }
@@ -103,10 +116,18 @@ func (a *app) partitioning(c *cobra.Command, period *time.Duration) {
 	c.Flags().DurationVar(period, "partitioning", 0, "partition the ledger by this `period`, such as 24h")
 }
 
+func addRowSecurityFlag(c *cobra.Command) {
+	c.Flags().Bool("row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
+}
+
 func (a *app) options(c *cobra.Command, period time.Duration) []inbox.Option {
 	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
 	if c.Flags().Changed("partitioning") {
 		opts = append(opts, inbox.WithPartitioning(period))
+	}
+
+	if on, _ := c.Flags().GetBool("row-level-security"); on { // false for commands without the flag
+		opts = append(opts, inbox.WithRowLevelSecurity())
 	}
 
 	return opts
