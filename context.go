@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -101,7 +102,7 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 //
 // For a message from [Inbox.Subscriber] without the middleware, InTx begins a transaction of its own, which also
 // completes the message. No transaction is open before or after it, so make slow calls before InTx. Once InTx returns
-// nil the message is finished, whatever the handler returns, and a second InTx does nothing. If the event was already
+// nil the message is finished, whatever the handler returns, and a second InTx is an error. If the event was already
 // processed, InTx returns nil without calling fn. If the worker has lost the message, it returns [ErrLeaseLost]. As
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
@@ -194,7 +195,7 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 	handlerCtx := process.NewContext(parent, tx)
 
 	msg.SetContext(handlerCtx)
-	msg.Metadata = maps.Clone(metadata)
+	msg.Metadata, msg.Payload = maps.Clone(metadata), bytes.Clone(payload)
 
 	return func() {
 		tx.Revoke()

@@ -2,11 +2,13 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -23,7 +25,7 @@ import (
 // It returns err as it is, and has an effect only if the handler then fails. ctx is the context of a message from
 // [Inbox.Subscriber], with and without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
 func RetryAfter(ctx context.Context, d time.Duration, err error) error {
-	if delivery := worker.FromContext(ctx); delivery != nil {
+	if delivery := deliveryForVerdict(ctx); delivery != nil {
 		delivery.RetryAfter(roundUp(max(0, d)), err)
 	}
 
@@ -38,11 +40,21 @@ func RetryAfter(ctx context.Context, d time.Duration, err error) error {
 // It returns err as it is, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last error,
 // and [Entry].Rejected.
 func Reject(ctx context.Context, err error) error {
-	if delivery := worker.FromContext(ctx); delivery != nil {
+	if delivery := deliveryForVerdict(ctx); delivery != nil {
 		delivery.Reject(err)
 	}
 
 	return err
+}
+
+// deliveryForVerdict returns the delivery to which RetryAfter and Reject apply, or nil. They do not apply in a shared
+// transaction, where ctx may belong to an innocent message: after a failure each message runs again alone.
+func deliveryForVerdict(ctx context.Context) *worker.Delivery {
+	if tx := openTx(ctx); tx != nil && tx.StoreTx().Batch {
+		return nil
+	}
+
+	return worker.FromContext(ctx)
 }
 
 // RecordErrors is a middleware that records the errors of handlers of stored messages: in [Entry].LastError, and for the
@@ -52,6 +64,7 @@ func Reject(ctx context.Context, err error) error {
 //
 //	router.AddMiddleware(inbox.RecordErrors)
 //
+// It acks a message whose handler returns [ErrSkip].
 // It does not call a handler without a publisher for an event that the handler has processed when it had one.
 func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
@@ -69,7 +82,11 @@ func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 		d.Begin(false)
 
 		err = call.Observe(func() (err error) {
-			outputs, err = h(msg)
+			if outputs, err = h(msg); errors.Is(identity.Usable(err), ErrSkip) {
+				d.Skip()
+
+				outputs, err = nil, nil
+			}
 
 			return err
 		}, func(how call.Ending, err error) {

@@ -89,6 +89,10 @@ func (ib *Inbox) identifyWork(msg *message.Message, nesting nesting) (w *process
 		return nil, nil, err
 	}
 
+	if own := worker.FromContext(ctx); own != nil {
+		own.NoteTransactional()
+	}
+
 	switch {
 	case inherited == nil || !inherited.HasEvent(w.Key):
 	case inherited.DB().Same(ib.db): // also if an outer middleware has replaced the message

@@ -29,6 +29,9 @@ import (
 // Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the transaction
 // of [Inbox.Middleware], but that stays open, and the pool needs twice as many connections as there are handlers at once. If it
 // has none left, Once returns an error without calling fn. On SQLite it cannot work there, and returns an error, too.
+//
+// With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event makes
+// the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and they are acked.
 func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte, error)) ([]byte, error) {
 	failed := func(err error) ([]byte, error) {
 		return nil, fmt.Errorf("inbox: Once: step %q: %w", identity.Printable(step), err)
@@ -42,11 +45,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	var (
-		db    *store.DB
-		event store.Event
-		kept  []store.Step
-		isNew bool
-		err   error
+		db        *store.DB
+		event     store.Event
+		kept      []store.Step
+		isNew     bool
+		duplicate bool
+		err       error
 	)
 
 	tx, d := openTx(ctx), worker.FromContext(ctx)
@@ -62,13 +66,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		})
 	case d != nil:
 		db, event, isNew = d.DB(), d.Event(), d.AddOnceName(step)
-		err = db.Outages.Hold(ctx, func() error {
-			return db.Read(ctx, func(tx *store.Tx) (err error) {
-				kept, err = db.Ledger.Steps(ctx, tx, event.Key)
-
-				return err
-			})
-		})
+		kept, duplicate, err = readSteps(ctx, d)
 	default:
 		return failed(errNoTx)
 	}
@@ -85,6 +83,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		if k.Name == step {
 			return k.Result, nil
 		}
+	}
+
+	if duplicate {
+		d.SkipDuplicate()
+
+		return failed(fmt.Errorf("the event is finished, or another delivery is handling it: %w", ErrSkip))
 	}
 
 	keeper, err := db.StepKeeper(ctx, tx != nil)
@@ -104,4 +108,22 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	return result, nil
+}
+
+// readSteps returns the kept results for a handler that has no transaction, and whether its message is a duplicate.
+func readSteps(ctx context.Context, d *worker.Delivery) (kept []store.Step, duplicate bool, err error) {
+	if duplicate, err = d.StoreNow(); err != nil {
+		return nil, false, err
+	}
+
+	db := d.DB()
+	err = db.Outages.Hold(ctx, func() error {
+		return db.Read(ctx, func(tx *store.Tx) (err error) {
+			kept, err = db.Ledger.Steps(ctx, tx, d.Event().Key)
+
+			return err
+		})
+	})
+
+	return kept, duplicate, err
 }

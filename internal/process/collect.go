@@ -1,6 +1,7 @@
 package process
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 
@@ -28,6 +29,11 @@ type collection struct {
 func (t *Tx) Collect(ctx context.Context, fn *BatchFunc, msg *message.Message) error {
 	if t.Work.batches != nil {
 		t.Work.batches.collects.Store(true)
+	}
+
+	if t.Work.InTx { // under the middleware, the handler already has a copy of the payload
+		msg = msg.CopyWithContext()
+		msg.Payload = bytes.Clone(msg.Payload)
 	}
 
 	if !t.transaction.tx.Batch || t.transaction.ordered {

@@ -15,11 +15,10 @@ import (
 type completion struct {
 	store.Completion
 
-	delivery  *Delivery
-	stage     stage
-	err       error
-	reported  bool // to the hook Failed
-	hasNoSlot bool // the message came straight from the broker
+	delivery *Delivery
+	stage    stage
+	err      error
+	reported bool // to the hook Failed
 }
 
 // complete ends a lease. It blocks while too many completions are waiting for the database.
@@ -28,7 +27,10 @@ func (s *subscription) complete(c completion) {
 
 	if c.stage == gone { // there is nothing to write
 		s.leases.forget(d)
-		s.releaseSlots(1)
+
+		if d.hasSlot() {
+			s.releaseSlots(1)
+		}
 
 		return
 	}
@@ -134,7 +136,7 @@ func (s *subscription) completeBatch(batch []completion) {
 	for i, c := range batch {
 		completions[i] = c.Completion
 
-		if !c.hasNoSlot {
+		if c.delivery.hasSlot() {
 			slots++
 		}
 	}

@@ -16,12 +16,16 @@ import (
 // Delivery is a message that this process has dispatched: a stored one that it has leased or, with WithStoreOnFailure, one
 // that came straight from the broker. The context of its handler leads to it.
 type Delivery struct {
-	sub    *subscription
-	event  store.Event
-	msg    *message.Message
-	ctx    context.Context // the message's context when it is dispatched
-	cancel context.CancelCauseFunc
-	lease  *held // nil as long as the message is not stored; guarded by mu until then
+	sub      *subscription
+	event    store.Event
+	msg      *message.Message
+	ctx      context.Context // the message's context when it is dispatched
+	cancel   context.CancelCauseFunc
+	arrived  *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
+	delayEnd time.Time        // zero without a delay
+
+	storing sync.Mutex // held while the message is being stored during its attempt; taken before mu
+	lease   *held      // nil as long as the message is not stored; guarded by mu until then
 
 	mu         sync.Mutex // guards what follows
 	stage      stage
@@ -29,6 +33,8 @@ type Delivery struct {
 	txRecorded chan struct{}   // closed when it is known how that has ended; nil without one
 	reported   bool            // the Failed hook was called
 	failed     bool            // the handler has returned an error
+	inTx       bool            // a top-level InTx is running
+	completed  bool            // a transaction has completed the event in this call of the handler
 	timed      bool            // the middleware reports how long the handler took
 	handlerCtx context.Context // of the last transaction, with the values that middlewares have set; or nil
 	err        error           // the last error that the inbox saw
@@ -120,7 +126,7 @@ func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg 
 }
 
 func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *message.Message) *Delivery {
-	d := &Delivery{sub: s, event: ev, msg: msg}
+	d := &Delivery{sub: s, event: ev, msg: msg, delayEnd: delayEndOf(msg, ev.Time)}
 
 	ctx, d.cancel = context.WithCancelCause(ctx)
 	d.ctx = context.WithValue(ctx, contextKey{}, d)
@@ -226,6 +232,8 @@ func (d *Delivery) SetState(state process.State, publishes bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
+	d.completed = state != process.Skipped
+
 	switch {
 	case d.stage == gone:
 	case state == process.Skipped:
@@ -234,6 +242,16 @@ func (d *Delivery) SetState(state process.State, publishes bool) {
 		d.stage = publishing
 	default:
 		d.stage = processed
+	}
+}
+
+// Skip finishes the message without an effect, unless a transaction has completed it or its lease is lost.
+func (d *Delivery) Skip() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.stage == handling {
+		d.stage = skipped
 	}
 }
 
@@ -299,7 +317,7 @@ func (d *Delivery) Begin(timed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	d.timed, d.failed, d.verdict = d.timed || timed, false, verdict{}
+	d.timed, d.failed, d.completed, d.verdict = d.timed || timed, false, false, verdict{}
 
 	if d.stage == skipped {
 		d.stage = handling
@@ -374,6 +392,8 @@ func (d *Delivery) isExcused() bool {
 
 	return d.sub.host.DB.Outages.Excuses(d.sub.life.messages, err)
 }
+
+func (d *Delivery) hasSlot() bool { return d.arrived == nil }
 
 func (d *Delivery) attempts() int {
 	if d.lease == nil {

@@ -2,7 +2,9 @@ package worker
 
 import (
 	"context"
+	"fmt"
 	"reflect"
+	"runtime"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -48,14 +50,25 @@ type Settings struct {
 	StoreOnFailure bool
 }
 
-// same reports whether two subscribers have the same settings. Functions are the same if their code is.
+// same reports whether two subscribers have the same settings. Functions are the same if their source is.
 func (s Settings) same(other Settings) bool {
-	a, b := reflect.ValueOf(s.OrderingKey), reflect.ValueOf(other.OrderingKey)
-	if a.Pointer() != b.Pointer() {
+	if sourceOf(s.OrderingKey) != sourceOf(other.OrderingKey) {
 		return false
 	}
 
 	s.OrderingKey, other.OrderingKey = nil, nil
 
 	return reflect.DeepEqual(s, other)
+}
+
+// sourceOf returns where a function is declared. Its address would not do: inlining makes copies of a closure's code.
+func sourceOf(fn func(*message.Message) string) string {
+	if fn == nil {
+		return ""
+	}
+
+	entry := reflect.ValueOf(fn).Pointer()
+	file, line := runtime.FuncForPC(entry).FileLine(entry)
+
+	return fmt.Sprintf("%s:%d", file, line)
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -242,31 +241,6 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 	}
 
 	return err
-}
-
-// delayOf returns how long a message has to wait, as Watermill's component delay says it: until a time or, from some
-// publishers, only for how long.
-func delayOf(msg *message.Message) (time.Duration, error) {
-	if until := msg.Metadata[delay.DelayedUntilKey]; until != "" {
-		at, err := time.Parse(time.RFC3339, until)
-		if err != nil {
-			return 0, fmt.Errorf("inbox: metadata %s: %w", delay.DelayedUntilKey, err)
-		}
-
-		return max(0, time.Until(at)), nil
-	}
-
-	wait := msg.Metadata[delay.DelayedForKey]
-	if wait == "" {
-		return 0, nil
-	}
-
-	d, err := time.ParseDuration(wait)
-	if err != nil {
-		return 0, fmt.Errorf("inbox: metadata %s: %w", delay.DelayedForKey, err)
-	}
-
-	return max(0, d), nil
 }
 
 // store stores the arrivals in one transaction and acks all of their messages. New messages are dispatched from memory,

@@ -31,6 +31,7 @@ type subscription struct {
 	slots       slots
 	leases      leases
 	postponing  postponing
+	mistakes    mistakes
 	batches     *process.Batches // nil without batching
 
 	ready       chan *Delivery // leased, but not received by a handler yet; never more than there are slots

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -9,11 +10,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// dispatchUnstored dispatches a message that has just arrived, without storing it (WithStoreOnFailure). It returns false if no handler may have
-// it now, so that it has to be stored: it is refused, or due later, or the consumer is paused.
+// dispatchUnstored dispatches a message that has just arrived (WithStoreOnFailure). It returns false if the message has to go
+// through the table instead: it is refused or delayed, or no handler may start now.
 func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
 	if s.slots.isPaused() {
 		return false
@@ -24,31 +26,59 @@ func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
 		return false
 	}
 
-	until := time.Now().Add(store.LongestHold) // also if both the handler and storeOnFailure wait for the database
-	d := s.newDelivery(arrived.Context(), a.Event, copyOf(arrived))
-	start := s.host.Processor.Timed.Now()
+	msg := copyOf(arrived)
+	msg.Payload = bytes.Clone(msg.Payload) // the original is stored if the handler fails
 
-	select {
-	case s.out <- d.msg:
-	case <-s.life.receiving.Done():
-		d.cancel(errCompleted)
-		arrived.Nack()
+	d := s.newDelivery(arrived.Context(), a.Event, msg)
+	d.arrived = arrived
 
-		return true
+	if s.offerUnstored(d) {
+		s.handlers.Go(func() { s.awaitUnstored(d) })
 	}
 
-	s.handlers.Go(func() {
-		switch c, ok := s.await(d, start); {
-		case c.Outcome == store.Done:
-			s.answer(arrived, nil)
-		case !ok, c.Outcome == store.Returned && (s.life.isEnding() || takenBack(arrived)):
-			arrived.Nack()
-		default: // also after the broker's ack deadline, or the next delivery would overrun it, too
-			s.answer(arrived, s.storeOnFailure(a, c, until))
-		}
-	})
-
 	return true
+}
+
+// offerUnstored reports whether the reader has received the message. Otherwise the subscription is ending.
+func (s *subscription) offerUnstored(d *Delivery) bool {
+	select {
+	case s.out <- d.msg:
+		return true
+	case <-s.life.receiving.Done():
+	}
+
+	if d.lease != nil {
+		s.completeUnhandled(d, store.Completion{Outcome: store.Returned}, nil)
+	}
+
+	d.cancel(errCompleted)
+	d.arrived.Nack()
+
+	return false
+}
+
+// awaitUnstored waits for the handler, and answers the broker.
+func (s *subscription) awaitUnstored(d *Delivery) {
+	until := time.Now().Add(store.LongestHold) // also if both the handler and storeOnFailure wait for the database
+
+	switch c, ok := s.await(d, s.host.Processor.Timed.Now()); {
+	case !ok:
+		s.leases.forget(d)
+		d.arrived.Nack()
+	case d.Lease() != nil: // see StoreNow
+		s.complete(c)
+		d.arrived.Ack()
+	case c.Outcome == store.Done:
+		if c.stage == handling && !c.Forgets {
+			d.warnOfNoTransaction()
+		}
+
+		d.arrived.Ack()
+	case c.Outcome == store.Returned && (s.life.isEnding() || takenBack(d.arrived)):
+		d.arrived.Nack()
+	default: // also after the broker's ack deadline, or the next delivery would overrun it, too
+		s.answer(d.arrived, s.storeOnFailure(c, until))
+	}
 }
 
 // takenBack reports whether a subscriber of brokers/ has taken a message back. Only these say why, and have no ack deadline. If it
@@ -77,49 +107,97 @@ func (s *subscription) answer(arrived *message.Message, failed error) {
 	arrived.Nack()
 }
 
-// storeOnFailure stores a message after its first attempt, as if it had been leased for that, and then records the outcome.
-// It does not wait for the database any longer than until.
-func (s *subscription) storeOnFailure(a store.Arrival, c completion, until time.Time) error {
-	var (
-		d      = c.delivery
-		lease  = s.newLease()
-		stored []store.Result
-	)
+// storeOnFailure stores a message after its first attempt, and then records the outcome of that attempt.
+func (s *subscription) storeOnFailure(c completion, until time.Time) error {
+	switch stored, err := s.storeLeased(c.delivery, until); {
+	case err != nil:
+		return err
+	case stored == store.StoredLeased:
+		s.complete(c)
+	case stored == store.StoredBefore:
+		s.host.Hooks.Duplicate(c.delivery.ctx, c.delivery.event.Event)
+	}
 
-	waiting, cancel := context.WithDeadline(a.Message.Context(), until)
+	return nil
+}
+
+var errPredecessorFailed = errors.New("an earlier message of the ordering key has failed")
+
+// StoreNow stores a message that came straight from the broker before its attempt ends, so that a lease excludes other
+// copies of the event and a crash counts as an attempt. It reports whether the event is already on record instead. It does
+// nothing if a lease or a transaction already covers the event, or if the message is too large to store.
+func (d *Delivery) StoreNow() (duplicate bool, err error) {
+	d.storing.Lock()
+	defer d.storing.Unlock()
+
+	d.mu.Lock()
+	covered := d.lease != nil || d.timed || d.inTx || d.stage != handling && d.stage != skipped
+	d.mu.Unlock()
+
+	if storable := !covered && d.sub.sizeLimit.check(d.arrived) == nil; !storable {
+		return false, nil
+	}
+
+	if !ordering.FromContext(d.ctx).AwaitTurn() { // once stored, it could not go back behind its predecessor
+		d.Skip()
+
+		return false, errPredecessorFailed
+	}
+
+	stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold))
+	if err != nil {
+		return false, err
+	}
+
+	if stored == store.StoredLeased {
+		d.sub.leases.track(d)
+	}
+
+	return stored != store.StoredLeased, nil
+}
+
+// SkipDuplicate finishes a delivery for which StoreNow has found the event on record.
+func (d *Delivery) SkipDuplicate() {
+	d.Skip()
+	d.sub.host.Hooks.Duplicate(d.ctx, d.event.Event)
+}
+
+// storeLeased stores the broker's message as leased for its first attempt, and gives that lease to the delivery. It does
+// not wait for the database any longer than until.
+func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, error) {
+	if err := s.sizeLimit.check(d.arrived); err != nil {
+		return 0, err
+	}
+
+	waiting, cancel := context.WithDeadline(d.arrived.Context(), until)
 	defer cancel()
 	defer context.AfterFunc(s.life.receiving, cancel)()
 
-	a.Lease = true
-
-	if err := s.sizeLimit.check(a.Message); err != nil {
-		return err
-	}
+	var (
+		lease  = s.newLease()
+		stored []store.Result
+		start  time.Time
+	)
 
 	err := s.retryWhileLocked(waiting, func() error {
 		return s.hold(waiting, s.life.messages, func(ctx context.Context) (err error) {
-			stored, _, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, []store.Arrival{a})
+			stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, []store.Arrival{{Event: d.event, Message: d.arrived, Lease: true}})
 
 			return err
 		})
 	})
 	if err != nil {
-		return err
+		return 0, err
 	}
 
 	switch stored[0] {
 	case store.StoredLeased:
-		d.mu.Lock() // the handler may go on after its nack
-		d.lease = &held{Token: store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}, attempts: 1}
+		d.mu.Lock() // the handler may be running
+		d.lease = &held{Token: store.Token{Key: d.event.Key, Owner: lease.Owner, Number: lease.Number}, attempts: 1, end: start.Add(lease.Duration)}
 		d.mu.Unlock()
-
-		c.hasNoSlot = true
-		s.complete(c)
 	case store.StoredDue: // the event is processed, and its outputs are to be published
 		s.backlog.wakeUp()
-	case store.StoredBefore:
-		s.host.Hooks.Duplicate(a.Message.Context(), a.Event.Event)
 	}
 
-	return nil
+	return stored[0], nil
 }

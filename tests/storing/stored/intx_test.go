@@ -158,17 +158,17 @@ func TestInTx(t *testing.T) {
 		db.RequireOnce(t, "e1")
 	})
 
-	forEachEngine(t, "does nothing if it has succeeded before", func(t *testing.T, db *testdb.DB) {
+	forEachEngine(t, "is an error if it has succeeded before", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t))
 		p.store(t, "e1")
 
 		msg := p.next(t)
 		require.OK(t, write(db, msg, nil))
-		require.OK(t, inbox.InTx(msg.Context(), func(*sql.Tx) error {
+		require.ErrorNames(t, inbox.InTx(msg.Context(), func(*sql.Tx) error {
 			t.Error("a second function runs")
 
 			return errBroken
-		}))
+		}), "second InTx", "e1")
 		db.RequireOnce(t, "e1")
 	})
 
