@@ -112,6 +112,9 @@ func (f subscriberOptionFunc) applySubscriber(s *worker.Settings) error { return
 // has succeeded, and each redelivery is handled again. What is acked was never stored, and costs nothing more than without
 // this subscriber. The broker decides how many messages are in flight; [WithConcurrency] applies to those that come again. It
 // excludes [WithOrderingKey], which is about the order of storing.
+//
+// A message that RabbitMQ or NATS marks as redelivered is stored before its attempt, so that a message that kills the process
+// becomes a dead letter, too.
 func WithStoreOnFailure() SubscriberOption {
 	return subscriberOptionFunc(func(s *worker.Settings) error {
 		s.StoreOnFailure = true
@@ -125,6 +128,9 @@ func WithStoreOnFailure() SubscriberOption {
 // killed the process count, too, once the message is stored. What the surroundings refuse does not count: an outage of the
 // database, a lock timeout, an open circuit breaker of Watermill. For that, the inbox must see the error: in its middleware, in
 // [InTx], or by [RecordErrors].
+//
+// Messages whose leases expire repeatedly run one at a time, and only a message that kills the process while it runs alone
+// becomes a dead letter for that. If its last attempt died beside other messages, it gets one more.
 //
 // Passing it to [New] is deprecated: use [WithStoreOnFailure]. There it sets the default for subscribers, and makes the
 // middleware store a message that has no inbox subscriber as a dead letter after n failed deliveries.

@@ -47,6 +47,10 @@ func (s *subscription) complete(c completion) {
 	again := c.Outcome == store.Retry || c.Outcome == store.Postponed
 	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected
 
+	if failed && d.lease.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
+		c.Err = identity.LastError(c.err)
+	}
+
 	if again && c.Delay == 0 {
 		c.Delay = s.backoff(c)
 	}

@@ -49,6 +49,9 @@ func (c *cursor) next(now time.Time) store.Cursor {
 	}
 }
 
+// rewind makes the next fetch start at the beginning.
+func (c *cursor) rewind() { *c = cursor{} }
+
 // untilWider returns how long there will be no fetch that starts further back than the last one.
 func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -23,6 +24,7 @@ type Delivery struct {
 	cancel   context.CancelCauseFunc
 	arrived  *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
 	delayEnd time.Time        // zero without a delay
+	recorded atomic.Bool      // the outcome is in the database, or was given up
 
 	storing sync.Mutex // held while the message is being stored during its attempt; taken before mu
 	lease   *held      // nil as long as the message is not stored; guarded by mu until then
@@ -81,7 +83,9 @@ type held struct {
 
 	orderingKey store.OrderingKey
 	seq         int64
-	attempts    int       // including this one
+	attempts    int // including this one
+	crashes     crashRecord
+	suspect     bool      // it has to run alone
 	unpublished bool      // the event was processed before: only its outputs remain to be published
 	end         time.Time // of the lease, on the clock of this process; not later than on the database's. Guarded by Delivery.mu
 }
@@ -118,7 +122,7 @@ var (
 func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg *message.Message, start time.Time) *Delivery {
 	d := s.newDelivery(s.life.messages, store.Event{Event: ev, Key: l.Key}, msg)
 	d.lease = &held{
-		Token: l.Token, orderingKey: l.OrderingKey, seq: l.Seq, attempts: l.Attempts,
+		Token: l.Token, orderingKey: l.OrderingKey, seq: l.Seq, attempts: l.Attempts, crashes: parseCrashRecord(l.LastError),
 		unpublished: l.Processed && l.Outputs, end: start.Add(s.settings.Lease),
 	}
 

@@ -16,6 +16,7 @@
 //	complete.go                       one that records outcomes; postponing.mu
 //	slots (slots.go)                  the number of messages to lease; slots.mu
 //	Delivery (delivery.go)            one message; Delivery.mu
+//	isolation (isolation.go)          suspects of a crash run alone, led by the goroutine that fetches; atomics
 //	lifetime (lifetime.go)            the end of a Subscribe; only channels and contexts
 //	Workers (workers.go)              the subscribers of one inbox; Workers.mu
 package worker

@@ -89,15 +89,24 @@ func (s *subscription) fetchAll() {
 		s.backlog.behind.Store(true)
 
 		for s.backlog.behind.Load() && !s.life.isEnding() {
-			var slots int
+			var (
+				slots      int
+				deliveries []*Delivery
+			)
 
-			err := s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) error {
-				if slots = s.slots.take(maxFetch); slots == 0 {
+			err := s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) (err error) {
+				if slots = s.takeSlots(maxFetch); slots == 0 {
 					return nil
 				}
 
-				return s.fetch(ctx, &cursor, slots)
+				deliveries, err = s.fetch(ctx, &cursor, slots)
+
+				return err
 			})
+
+			if isolated := s.dispatchFetched(deliveries); isolated {
+				cursor.rewind() // returned messages are before its position
+			}
 
 			if s.life.isEnding() {
 				return
@@ -120,8 +129,8 @@ func (s *subscription) fetchAll() {
 	}
 }
 
-// fetch leases up to n messages, for which slots are reserved.
-func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) error {
+// fetch leases up to n messages, for which slots are reserved, and returns the deliveries that need a handler.
+func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) (deliveries []*Delivery, err error) {
 	from := cursor.next(time.Now())
 
 	var (
@@ -129,7 +138,7 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) error {
 		start   time.Time // before the leases began
 	)
 
-	err := s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
+	err = s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
 		start = time.Now()
 		fetched, err = s.host.DB.Queue.Fetch(ctx, tx, s.queue, s.newLease(), from, n)
 
@@ -141,19 +150,19 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) error {
 
 	slices.SortFunc(fetched.Messages, func(a, b store.Leased) int { return cmp.Compare(a.Seq, b.Seq) })
 
+	deliveries = make([]*Delivery, 0, len(fetched.Messages))
+
 	for _, l := range fetched.Messages {
-		s.makeReady(l, start)
+		if d := s.admit(l, start); d != nil {
+			deliveries = append(deliveries, d)
+		}
 	}
 
 	s.slots.give(n - len(fetched.Messages)) // without a wake-up
 	cursor.advance(from, fetched, n, time.Since(start), err, time.Now())
 
-	if err != nil {
-		return err
-	}
-
-	if len(fetched.Messages) == n {
-		return nil
+	if err != nil || len(fetched.Messages) == n {
+		return deliveries, err
 	}
 
 	s.backlog.behind.Store(false)
@@ -162,11 +171,11 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) error {
 		s.backlog.wakeIn(cursor.untilWider(time.Now()))
 	}
 
-	return nil
+	return deliveries, nil
 }
 
-// makeReady makes a leased message ready for dispatch, unless its outcome is already known.
-func (s *subscription) makeReady(l store.Leased, start time.Time) {
+// admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns nil.
+func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
 	msg := stored.Message
@@ -176,6 +185,7 @@ func (s *subscription) makeReady(l store.Leased, start time.Time) {
 
 	d := s.newLeasedDelivery(l, stored.Event, msg, start)
 	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
+	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
 
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
@@ -185,12 +195,15 @@ func (s *subscription) makeReady(l store.Leased, start time.Time) {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
 	case err != nil:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
-	case l.Attempts > s.settings.MaxAttempts && !l.Processed:
-		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, fmt.Errorf("inbox: out of attempts after %d: the last ended without an answer, as when the process dies"+
-			" or loses its lease, or WithMaxAttempts was lowered since", l.Attempts-1))
+	case exhausted != nil:
+		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, exhausted)
 	default:
-		s.ready <- d
+		d.lease.suspect = suspect
+
+		return d
 	}
+
+	return nil
 }
 
 // completeUnhandled completes a message that no handler gets.

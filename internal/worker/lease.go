@@ -31,6 +31,8 @@ func (l *leases) track(d *Delivery) {
 
 // forget stops renewing the delivery's lease.
 func (l *leases) forget(d *Delivery) {
+	d.recorded.Store(true)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

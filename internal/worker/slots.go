@@ -41,6 +41,13 @@ func (s *slots) give(n int) {
 	s.free += n
 }
 
+func (s *slots) available() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.free
+}
+
 func (s *slots) setPaused(paused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

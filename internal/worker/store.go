@@ -98,6 +98,12 @@ func (s *subscription) storeBatch(batch []*message.Message) {
 		return
 	}
 
+	if slices.ContainsFunc(batch, isRedelivered) {
+		s.storingRedeliveries.Add(1)
+		defer s.storingRedeliveries.Add(-1)
+		defer s.noteRedelivery()
+	}
+
 	lease := s.newLease()
 
 	failed, err := s.storeOrSplit(&lease, arrivals)
@@ -248,7 +254,7 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error {
 	reserved := 0
 	if !s.backlog.behind.Load() && !s.life.isEnding() {
-		reserved = s.slots.take(len(arrivals))
+		reserved = s.takeSlots(len(arrivals))
 	}
 
 	n := reserved

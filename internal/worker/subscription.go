@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -18,6 +19,7 @@ import (
 // subscription is one running Subscribe.
 type subscription struct {
 	host        Host
+	workers     *Workers
 	settings    Settings
 	life        lifetime
 	consumer    string
@@ -39,6 +41,10 @@ type subscription struct {
 	out         chan *message.Message
 
 	handlers sync.WaitGroup // one for each message that a handler has
+
+	unstored            atomic.Int64 // running handlers that have no slot
+	storingRedeliveries atomic.Int64 // batches with redelivered messages that are being stored
+	lastRedelivery      atomic.Pointer[time.Time]
 }
 
 var errBrokerEnded = errors.New("the broker's subscriber closed its messages")
@@ -46,6 +52,7 @@ var errBrokerEnded = errors.New("the broker's subscriber closed its messages")
 func newSubscription(ctx context.Context, s *subscriber, topic string, paused bool, limit sizeLimit) *subscription {
 	sub := &subscription{
 		host:        s.host,
+		workers:     s.workers,
 		settings:    s.settings,
 		life:        newLifetime(ctx, s.open),
 		consumer:    s.consumer,
@@ -61,6 +68,7 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 	}
 	sub.backlog.wake = make(chan struct{}, 1)
 	sub.backlog.behind.Store(true)
+	sub.noteRedelivery() // redeliveries arrive right after subscribing
 	sub.batches = s.host.Processor.NewBatches(s.host.Batching)
 
 	return sub

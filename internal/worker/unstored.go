@@ -17,7 +17,8 @@ import (
 // dispatchUnstored dispatches a message that has just arrived (WithStoreOnFailure). It returns false if the message has to go
 // through the table instead: it is refused or delayed, or no handler may start now.
 func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
-	if s.slots.isPaused() {
+	redelivered := isRedelivered(arrived)
+	if s.slots.isPaused() || redelivered && s.workers.isolation.exclusive.Load() {
 		return false
 	}
 
@@ -32,11 +33,58 @@ func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
 	d := s.newDelivery(arrived.Context(), a.Event, msg)
 	d.arrived = arrived
 
-	if s.offerUnstored(d) {
-		s.handlers.Go(func() { s.awaitUnstored(d) })
+	switch {
+	case redelivered:
+		s.unstored.Add(1)
+		s.handlers.Go(func() { s.dispatchRedelivered(d) })
+	case !s.tryStartUnstored():
+		s.handlers.Go(func() { s.dispatchAfterIsolation(d) })
+	case s.offerUnstored(d):
+		s.handlers.Go(func() {
+			defer s.unstored.Add(-1)
+
+			s.awaitUnstored(d)
+		})
+	default:
+		s.unstored.Add(-1)
 	}
 
 	return true
+}
+
+// dispatchRedelivered stores a message before its attempt, because it may have crashed a process. The attempt then counts,
+// and the next redelivery is acked as a duplicate. This ack still waits for the attempt, which keeps the broker's order.
+func (s *subscription) dispatchRedelivered(d *Delivery) {
+	defer s.unstored.Add(-1)
+	defer s.noteRedelivery()
+	defer d.cancel(errCompleted)
+
+	switch duplicate, err := d.StoreNow(); {
+	case errors.Is(err, errPredecessorFailed): // already nacked
+	case err != nil:
+		s.answer(d.arrived, err)
+	case duplicate:
+		d.SkipDuplicate()
+		d.arrived.Ack()
+	case s.offerUnstored(d):
+		s.awaitUnstored(d)
+	}
+}
+
+// dispatchAfterIsolation dispatches a message when suspects no longer run alone.
+func (s *subscription) dispatchAfterIsolation(d *Delivery) {
+	if !pollUntil(s.life.receiving, s.tryStartUnstored) {
+		d.cancel(errCompleted)
+		d.arrived.Nack()
+
+		return
+	}
+
+	defer s.unstored.Add(-1)
+
+	if s.offerUnstored(d) {
+		s.awaitUnstored(d)
+	}
 }
 
 // offerUnstored reports whether the reader has received the message. Otherwise the subscription is ending.

@@ -11,7 +11,8 @@ import (
 
 // Workers are the open subscribers of one inbox. It is safe for concurrent use.
 type Workers struct {
-	host Host
+	host      Host
+	isolation isolation
 
 	mu            sync.Mutex
 	subscribers   map[*subscriber]struct{}
@@ -54,6 +55,20 @@ func (w *Workers) Wake() {
 	for s := range w.subscriptions {
 		s.backlog.wakeUp()
 	}
+}
+
+// areIdle reports whether all subscriptions are idle.
+func (w *Workers) areIdle() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	for s := range w.subscriptions {
+		if !s.isIdle() {
+			return false
+		}
+	}
+
+	return true
 }
 
 func (w *Workers) remove(s *subscriber) {

@@ -1,0 +1,62 @@
+package worker
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
+// suspect when its lease expires repeatedly, and suspects run alone (see isolation.go). Only a message whose lease expired
+// while it ran alone becomes a dead letter for that. All processes read this state from the message's last error.
+
+// suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes, and
+// must not slow the consumer down.
+const suspectAfter = 2
+
+// errSuspect is the last error of a suspect. Its text is stored data: do not change it.
+var errSuspect = errors.New("inbox: suspected of crashing its process, so it runs alone")
+
+// crashRecord is the part of a message's last error that tells about crashes.
+type crashRecord struct {
+	expiries int  // leases that have expired since the last recorded outcome
+	marked   bool // as a suspect, before those leases began
+}
+
+func parseCrashRecord(lastError string) (r crashRecord) {
+	for strings.HasPrefix(lastError, store.LeaseExpired) {
+		lastError = lastError[len(store.LeaseExpired):]
+		r.expiries++
+	}
+
+	r.marked = lastError == errSuspect.Error()
+
+	return r
+}
+
+// judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message whose last
+// allowed attempt died beside other messages gets an extra attempt.
+func judgeAttempt(l store.Leased, maxAttempts int) (suspect bool, exhausted error) {
+	switch r := parseCrashRecord(l.LastError); {
+	case l.Processed: // only its outputs remain to be published
+		return false, nil
+	case r.marked && r.expiries > 0 && l.Attempts > maxAttempts:
+		return false, fmt.Errorf("inbox: out of attempts after %d: the process died, or lost its lease, while it handled this message alone", l.Attempts-1)
+	case r.marked, r.expiries >= suspectAfter, r.expiries > 0 && l.Attempts >= maxAttempts:
+		return true, nil
+	case l.Attempts > maxAttempts:
+		return false, fmt.Errorf("inbox: out of attempts after %d: WithMaxAttempts was lowered", l.Attempts-1)
+	default:
+		return false, nil
+	}
+}
+
+// isRedelivered reports whether the broker has delivered a message before, perhaps to a process that it crashed. Watermill's
+// AMQP subscriber and the modules in brokers/ set these keys.
+func isRedelivered(msg *message.Message) bool {
+	return msg.Metadata["_watermill_amqp_redelivered"] == "true" || msg.Metadata["nats_redelivered"] == "true"
+}

@@ -1,0 +1,179 @@
+package worker
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// redeliveryQuiet is how long no redelivery must have arrived before a suspect runs. After a restart, this lets the broker's
+	// redeliveries be stored first: each crash costs an unacked message one of its limited deliveries.
+	redeliveryQuiet = 500 * time.Millisecond
+	// isolationWait limits the wait for running handlers, and then for each suspect.
+	isolationWait = 30 * time.Second
+	// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
+	isolationPoll = 5 * time.Millisecond
+)
+
+// isolation lets one suspect of an inbox run at a time, while no other handler starts.
+type isolation struct {
+	taken     atomic.Bool // a subscription is running its suspects
+	exclusive atomic.Bool // other messages have to wait
+}
+
+// tryBegin begins an isolation, unless another is under way.
+func (i *isolation) tryBegin() bool {
+	if !i.taken.CompareAndSwap(false, true) {
+		return false
+	}
+
+	i.exclusive.Store(true)
+
+	return true
+}
+
+// takeSlots reserves up to n slots, and none during an isolation.
+func (s *subscription) takeSlots(n int) int {
+	if n = s.slots.take(n); s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
+		s.slots.give(n)
+
+		return 0
+	}
+
+	return n
+}
+
+// tryStartUnstored counts a running handler that has no slot, and returns false during an isolation.
+func (s *subscription) tryStartUnstored() bool {
+	if s.unstored.Add(1); s.workers.isolation.exclusive.Load() {
+		s.unstored.Add(-1)
+
+		return false
+	}
+
+	return true
+}
+
+// noteRedelivery makes suspects wait for redeliveryQuiet from now on.
+func (s *subscription) noteRedelivery() {
+	now := time.Now()
+	s.lastRedelivery.Store(&now)
+}
+
+// isIdle reports whether a crash would cost no message of this subscription an attempt.
+func (s *subscription) isIdle() bool {
+	return s.slots.available() >= s.settings.Concurrency && s.unstored.Load() == 0 &&
+		s.storingRedeliveries.Load() == 0 && time.Since(*s.lastRedelivery.Load()) >= redeliveryQuiet
+}
+
+// setAside returns a leased message to the table without counting the attempt, and marks it if it is a suspect.
+func (s *subscription) setAside(d *Delivery, end store.Completion) {
+	var mark error
+	if d.lease.suspect {
+		mark = errSuspect
+	}
+
+	s.completeUnhandled(d, end, mark)
+}
+
+// dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
+func (s *subscription) dispatchFetched(deliveries []*Delivery) (isolated bool) {
+	if slices.ContainsFunc(deliveries, func(d *Delivery) bool { return d.lease.suspect }) && s.workers.isolation.tryBegin() {
+		s.isolate(deliveries)
+
+		return true
+	}
+
+	for _, d := range deliveries {
+		if d.lease.suspect { // another suspect is running
+			s.setAside(d, store.Completion{Outcome: store.Postponed, Delay: pollInterval})
+		} else {
+			s.ready <- d
+		}
+	}
+
+	return false
+}
+
+// isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
+// against them.
+func (s *subscription) isolate(deliveries []*Delivery) {
+	s.host.Logger.Error("Inbox runs messages one at a time, because their leases expired; find out why the process died",
+		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
+
+	for _, d := range deliveries {
+		s.setAside(d, store.Completion{Outcome: store.Returned})
+	}
+
+	s.awaitBriefly(s.workers.areIdle)
+
+	finished := func() bool { return true }
+
+	for range deliveries {
+		d := s.dispatchOne()
+		if d == nil {
+			break
+		}
+
+		if finished = d.recorded.Load; !s.awaitBriefly(finished) {
+			break
+		}
+	}
+
+	s.workers.isolation.exclusive.Store(false)
+	s.workers.Wake()
+
+	s.handlers.Go(func() { // a slow suspect goes on beside other messages, but not beside other suspects
+		pollUntil(s.life.working, finished)
+		s.workers.isolation.taken.Store(false)
+	})
+}
+
+// dispatchOne leases and dispatches the first due message. It returns nil if that is not possible now.
+func (s *subscription) dispatchOne() *Delivery {
+	if s.life.isEnding() || s.slots.take(1) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(s.life.messages, statementTimeout)
+	defer cancel()
+
+	deliveries, _ := s.fetch(ctx, new(cursor), 1) // the next regular fetch reports a lasting error
+	if len(deliveries) == 0 {
+		return nil
+	}
+
+	d := deliveries[0]
+	if d.lease.suspect && !d.lease.crashes.marked { // without the mark, a crash would not convict it
+		s.setAside(d, store.Completion{Outcome: store.Returned})
+	} else {
+		s.ready <- d
+	}
+
+	return d
+}
+
+// awaitBriefly waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
+func (s *subscription) awaitBriefly(condition func() bool) bool {
+	ctx, cancel := context.WithTimeout(s.life.receiving, isolationWait)
+	defer cancel()
+
+	return pollUntil(ctx, condition)
+}
+
+// pollUntil reports whether a condition has become true before ctx ended.
+func pollUntil(ctx context.Context, condition func() bool) bool {
+	for !condition() {
+		if store.Sleep(ctx, isolationPoll); ctx.Err() != nil {
+			return false
+		}
+	}
+
+	return true
+}
