@@ -91,6 +91,7 @@ func (ib *Inbox) identifyWork(msg *message.Message, nesting nesting) (w *process
 
 	if own := worker.FromContext(ctx); own != nil {
 		own.NoteTransactional()
+		w.Watchdog = own.Watchdog()
 	}
 
 	switch {

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -54,6 +55,13 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	)
 
 	tx, d := openTx(ctx), worker.FromContext(ctx)
+
+	if d != nil && d.Watchdog() != nil { // only the call counts as the handler's time
+		d.Watchdog().Pause()
+		defer d.Watchdog().Resume()
+
+		fn = watched(d.Watchdog(), fn)
+	}
 
 	switch {
 	case tx != nil:
@@ -126,4 +134,18 @@ func readSteps(ctx context.Context, d *worker.Delivery) (kept []store.Step, dupl
 	})
 
 	return kept, duplicate, err
+}
+
+// watched returns fn with the paused watchdog running meanwhile. An abandoned handler makes no further calls.
+func watched(dog *process.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
+	return func(ctx context.Context) ([]byte, error) {
+		if err := dog.Err(); err != nil {
+			return nil, err
+		}
+
+		dog.Resume()
+		defer dog.Pause()
+
+		return fn(ctx)
+	}
 }

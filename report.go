@@ -55,7 +55,7 @@ func (ib *Inbox) reportResult(w *process.Work, d *worker.Delivery, result proces
 			ib.reportDuplicate(w.Context, ev)
 		}
 	case process.Failed:
-		if !w.InTx { // after InTx the handler may still recover, so the subscriber reports its nack
+		if !w.InTx && w.TimeoutErr() == nil { // the subscriber reports timeouts, and nacks after InTx, from which a handler may recover
 			ib.callErrorHook(w.Context, ib.hooks.Failed, ev, result.Err)
 		}
 

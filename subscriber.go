@@ -143,6 +143,19 @@ func WithMaxAttempts(n int) interface {
 	return maxAttemptsOption{subscriberOptionFunc(set)}
 }
 
+// WithHandlerTimeout limits one attempt at a message, from its dispatch to its ack or nack. Time in which the inbox itself
+// waits, for the database or for a batch, does not count. d must be positive. By default there is no limit, and a handler is
+// logged after ten leases.
+//
+// When the time is over, the handler's context is cancelled with a cause that wraps [context.DeadlineExceeded], its
+// transaction is rolled back, and it can commit nothing more. The attempt counts as failed, and its slot is free again.
+//
+// Go cannot stop a handler that ignores its context, so it may still run beside the next attempt. While 100 such handlers
+// remain, or four times [WithConcurrency] if that is more, the subscription only stores messages, and logs an error.
+func WithHandlerTimeout(d time.Duration) SubscriberOption {
+	return subscriberOptionFunc(checked(d > 0, func(s *worker.Settings) { s.HandlerTimeout = d }, "WithHandlerTimeout(%s) must be positive", d))
+}
+
 // WithConcurrency sets how many stored messages each Subscribe in each process has leased at a time, and thus how many
 // handlers run at once. From 1 to 10,000, default 16. Handlers that write to the database need as many connections in
 // its pool.

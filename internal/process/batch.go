@@ -31,7 +31,7 @@ type Batches struct {
 
 	mu         sync.Mutex
 	slotsInUse int
-	running    map[identity.Key]bool // events that have been taken, and not ended
+	running    map[identity.Key]*member // events that have been taken, and not ended
 	waiting    []*member
 	cooldown   cooldown
 	suspects   map[identity.Key]struct{} // events that failed alone, and so would fail a batch
@@ -56,7 +56,7 @@ func (p *Processor) NewBatches(most int) *Batches {
 		return nil
 	}
 
-	return &Batches{p: p, most: most, running: make(map[identity.Key]bool)}
+	return &Batches{p: p, most: most, running: make(map[identity.Key]*member)}
 }
 
 func (b *Batches) slots() int {
@@ -75,6 +75,7 @@ func (b *Batches) slots() int {
 // member is an event that waits for its turn.
 type member struct {
 	work  *Work
+	slot  *slot     // while it is running
 	alone bool      // it has failed in a batch, or would fail one
 	turn  chan turn // with a buffer, since it gets only one
 }
@@ -170,6 +171,10 @@ func (b *Batches) fillSlotsLocked() {
 		b.slotsInUse++
 		s := &slot{}
 
+		for _, m := range members {
+			m.slot = s
+		}
+
 		if len(members) > 1 {
 			b.start(s, members)
 		} else {
@@ -199,12 +204,12 @@ func (b *Batches) take(mayBatch bool) (members []*member) {
 		case ticket.PredecessorFailed():
 			m.work.result.State = Refused
 			m.turn <- turn{done: true}
-		case b.running[m.work.Key], ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
+		case b.running[m.work.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
 			rest = append(rest, m)
 		case !m.alone && !mayBatch:
 			rest, last = append(rest, m), true // nothing else goes before it
 		default:
-			b.running[m.work.Key], batch[ticket.Outcome()] = true, true
+			b.running[m.work.Key], batch[ticket.Outcome()] = m, true
 			members = append(members, m)
 			last = m.alone || len(members) == b.most
 		}
@@ -240,8 +245,33 @@ func (b *Batches) finish(w *Work, s *slot, err error) {
 		b.suspects[w.Key] = struct{}{}
 	}
 
-	delete(b.running, w.Key)
+	b.forgetRunning(w)
 	b.releaseLocked(s)
+}
+
+// forgetRunning lets other deliveries of an event start. It returns the member, or nil if the work was not running. The
+// caller holds the mutex.
+func (b *Batches) forgetRunning(w *Work) *member {
+	m := b.running[w.Key]
+	if m == nil || m.work != w {
+		return nil
+	}
+
+	delete(b.running, w.Key)
+
+	return m
+}
+
+// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may start.
+func (b *Batches) abandon(w *Work) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if m := b.forgetRunning(w); m != nil && !m.slot.freed {
+		m.slot.timer.Reset(0)
+	}
+
+	b.fillSlotsLocked()
 }
 
 // release releases a slot, and starts what waits.
@@ -274,6 +304,7 @@ type batch struct {
 
 	// Guarded by the mutex of the Batches.
 	running    *Work // whose function is running, or nil
+	started    bool  // the events are claimed
 	committing bool
 	overdue    bool // it is given up
 }
@@ -319,31 +350,33 @@ func (r *batch) advance(running *Work, committing bool) error {
 		return errOverdue
 	}
 
-	r.running, r.committing = running, committing
+	r.running, r.started, r.committing = running, true, committing
 	r.slot.timer.Reset(slotTimeout)
 
 	return nil
 }
 
 // giveUp ends a batch in which a function takes too long. The transaction is rolled back while that runs, and then all other
-// events are processed alone. If no per-event handler is running, members stay until the batch returns.
+// events are processed alone. If no per-event handler is running, members stay until the batch returns, unless
+// they have watchdogs: a shared function that hangs must run again for each message, where its time counts.
 func (r *batch) giveUp() {
-	running, committing := r.cancelUnlessCommitting()
+	running, started, committing := r.cancelUnlessCommitting()
 	if committing { // perhaps on a host that has vanished
 		r.batches.release(r.slot)
 
 		return
 	}
 
-	if running != nil {
-		running.transaction.stop(errOverdue)
+	disband := running != nil || started && r.works[0].Watchdog != nil
+	if disband {
+		r.works[0].transaction.stop(errOverdue)
 	}
 
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
 	for i := range slices.Backward(r.members) {
-		if running != nil && r.works[i] != running {
+		if disband && r.works[i] != running {
 			r.dismiss(i, false)
 		}
 	}
@@ -351,7 +384,7 @@ func (r *batch) giveUp() {
 	r.batches.releaseLocked(r.slot)
 }
 
-func (r *batch) cancelUnlessCommitting() (running *Work, committing bool) {
+func (r *batch) cancelUnlessCommitting() (running *Work, started, committing bool) {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
@@ -360,7 +393,7 @@ func (r *batch) cancelUnlessCommitting() (running *Work, committing bool) {
 		r.cancel(errOverdue)
 	}
 
-	return r.running, r.committing
+	return r.running, r.started, r.committing
 }
 
 // end tells the members the result.
@@ -399,7 +432,7 @@ func (r *batch) dismiss(i int, ended bool) {
 	}
 
 	r.members[i] = nil
-	delete(r.batches.running, m.work.Key)
+	r.batches.forgetRunning(m.work)
 
 	if ended && r.works[i].result.State != unclaimed {
 		m.work.result, m.work.record = r.works[i].result, r.works[i].record

@@ -44,6 +44,7 @@ type Work struct {
 	Context        context.Context // has the values for Run; its end stops the waiting for a transaction, but not the transaction
 	Parent         *Tx             // the transaction of a handler around this one, or nil
 	Lease          Lease           // of a stored message, or nil
+	Watchdog       *Watchdog       // or nil
 	HasSubscriber  bool            // a subscriber of the inbox stores the message if it fails
 	MayHaveOutputs bool            // the outputs of a duplicate are read
 	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
@@ -109,6 +110,10 @@ func (p *Processor) Process(w *Work, b *Batches) Result {
 		return Result{State: Duplicate}
 	}
 
+	if w.Watchdog != nil {
+		defer w.watch(b)()
+	}
+
 	if err := p.attemptUntilFinal(w, b); err != nil {
 		return Result{State: Failed, Err: err}
 	}
@@ -128,7 +133,7 @@ func (p *Processor) Process(w *Work, b *Batches) Result {
 // attemptUntilFinal returns when the event's state is final, or with an error.
 func (p *Processor) attemptUntilFinal(w *Work, b *Batches) error {
 	return p.DB.Outages.Hold(w.Context, func() error {
-		if b == nil || w.Parent != nil { // a handler inside another one must not wait for a slot that the other holds
+		if b == nil || w.Parent != nil || w.TimeoutErr() != nil { // a handler inside another one must not wait for a slot that the other holds
 			return p.alone(w)
 		}
 
@@ -148,7 +153,11 @@ func (p *Processor) attemptUntilFinal(w *Work, b *Batches) error {
 // alone processes one event in a transaction of its own, and again after a conflict.
 func (p *Processor) alone(w *Work) error {
 	return p.DB.Retry(func() error {
-		ctx, cancel := p.bound(context.WithoutCancel(w.Context))
+		if err := w.TimeoutErr(); err != nil { // the fence for a message that has no lease
+			return &store.Failure{Err: err, Origin: store.FromHandler}
+		}
+
+		ctx, cancel := p.bound(w.txContext())
 		defer cancel()
 
 		return p.attemptAlone(ctx, w)
@@ -331,7 +340,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 		switch err = identity.Usable(err); {
 		case errors.Is(err, ErrSkip):
 			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
-		case err != nil && ctx.Err() != nil: // it may only say that the connection is closed
+		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
 			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
 

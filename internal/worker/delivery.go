@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -22,9 +23,10 @@ type Delivery struct {
 	msg      *message.Message
 	ctx      context.Context // the message's context when it is dispatched
 	cancel   context.CancelCauseFunc
-	arrived  *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
-	delayEnd time.Time        // zero without a delay
-	recorded atomic.Bool      // the outcome is in the database, or was given up
+	arrived  *message.Message  // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
+	delayEnd time.Time         // zero without a delay
+	watchdog *process.Watchdog // nil without WithHandlerTimeout
+	recorded atomic.Bool       // the outcome is in the database, or was given up
 
 	storing sync.Mutex // held while the message is being stored during its attempt; taken before mu
 	lease   *held      // nil as long as the message is not stored; guarded by mu until then
@@ -131,6 +133,9 @@ func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg 
 
 func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *message.Message) *Delivery {
 	d := &Delivery{sub: s, event: ev, msg: msg, delayEnd: delayEndOf(msg, ev.Time)}
+	if s.settings.HandlerTimeout > 0 {
+		d.watchdog = process.NewWatchdog(s.settings.HandlerTimeout)
+	}
 
 	ctx, d.cancel = context.WithCancelCause(ctx)
 	d.ctx = context.WithValue(ctx, contextKey{}, d)
@@ -272,7 +277,7 @@ func (d *Delivery) IsOver() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	return d.stage != handling && d.stage != skipped
+	return d.stage != handling && d.stage != skipped || d.timeoutErr() != nil
 }
 
 // Transaction returns the running transaction, or nil.
@@ -351,14 +356,22 @@ func (d *Delivery) NoteError(err error) {
 
 // settle decides what happens to the message after its ack or nack.
 func (d *Delivery) settle(acked bool) completion {
-	ending := d.ctx.Err() != nil // its context had ended before
+	timeout := d.timeoutErr()
+	ending := d.ctx.Err() != nil && timeout == nil // its context had ended before
 	excused := !acked && !ending && d.isExcused()
+
+	d.storing.Lock()
+	defer d.storing.Unlock()
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	c := completion{delivery: d, stage: d.stage, err: d.err, reported: d.reported}
 	unpublished := d.lease != nil && d.lease.unpublished
+
+	if timeout != nil { // it overrides whatever the handler has said
+		acked, c.err, c.reported, d.verdict = false, timeout, false, verdict{}
+	}
 
 	switch {
 	case acked && d.failed && (d.stage == handling || d.stage == lost) && !unpublished: // as a poison queue does
@@ -391,7 +404,7 @@ func (d *Delivery) settle(acked bool) completion {
 // isExcused reports whether the infrastructure has caused the handler's error. It may probe the database.
 func (d *Delivery) isExcused() bool {
 	d.mu.Lock()
-	err := d.err
+	err := cmp.Or(d.timeoutErr(), d.err)
 	d.mu.Unlock()
 
 	return d.sub.host.DB.Outages.Excuses(d.sub.life.messages, err)

@@ -60,14 +60,16 @@ func (s *subscription) dispatched(d *Delivery) {
 
 // await waits for the message's ack or nack, and decides about its outcome. It returns false if the subscription gives up before.
 func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok bool) {
-	acked := false
-
-	select {
-	case <-d.msg.Acked():
-		acked = true
-	case <-d.msg.Nacked():
-	case <-s.life.working.Done():
+	acked, ok := s.awaitAnswer(d)
+	if !ok {
 		return c, false
+	}
+
+	if err := d.timeoutErr(); err != nil {
+		d.NoteError(err)
+		s.reportHandler(d, start, false)
+
+		return s.abandon(d, err)
 	}
 
 	s.slots.readerIsBack()

@@ -45,6 +45,7 @@ type Settings struct {
 	Lease          time.Duration
 	InitialBackoff time.Duration
 	MaxBackoff     time.Duration
+	HandlerTimeout time.Duration // 0: none
 	MaxAttempts    int
 	OrderingKey    func(*message.Message) string
 	StoreOnFailure bool

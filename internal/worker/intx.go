@@ -25,7 +25,8 @@ func (d *Delivery) InTx(ctx context.Context, fn func(t *process.Tx) error) error
 	d.warnOfUnkeptOutputs(ctx)
 
 	w := &process.Work{
-		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true, HasSubscriber: true,
+		Event: d.event, Message: d.msg, Context: ctx, Parent: process.InheritedTx(ctx), Lease: d.Lease(), Ticket: ordering.Unordered, InTx: true,
+		Watchdog: d.watchdog, HasSubscriber: true,
 		Run: func(_ context.Context, t *process.Tx) ([]*message.Message, error) {
 			d.SetTransaction(t)       // also without a lease, so that nested calls find the transaction
 			d.setVerdict(nil, before) // drops the verdict of a run that was rolled back

@@ -76,6 +76,8 @@ func (s *subscription) renewAll(completed <-chan struct{}) {
 		case <-ticker.C:
 		}
 
+		s.beat.tick()
+
 		now := time.Now()
 
 		// On the clock of this process, in case the database cannot be reached.

@@ -14,6 +14,8 @@ type slots struct {
 	paused   bool
 	noReader bool      // nobody reads
 	retryAt  time.Time // when to try again with one message
+
+	abandoned, maxAbandoned int // handlers that still run after their timeout
 }
 
 // take reserves up to n slots, and returns how many it got.
@@ -22,7 +24,7 @@ func (s *slots) take(n int) int {
 	defer s.mu.Unlock()
 
 	switch {
-	case s.paused, s.noReader && time.Now().Before(s.retryAt):
+	case s.isPausedLocked(), s.noReader && time.Now().Before(s.retryAt):
 		return 0
 	case s.noReader:
 		n = 1
@@ -59,7 +61,21 @@ func (s *slots) isPaused() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	return s.paused
+	return s.isPausedLocked()
+}
+
+func (s *slots) isPausedLocked() bool {
+	return s.paused || s.abandoned > 0 && s.abandoned >= s.maxAbandoned
+}
+
+// addAbandoned changes the number of abandoned handlers, and returns it.
+func (s *slots) addAbandoned(n int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.abandoned += n
+
+	return s.abandoned
 }
 
 // readerIsBack records that somebody reads the channel.

@@ -34,6 +34,8 @@ type subscription struct {
 	leases      leases
 	postponing  postponing
 	mistakes    mistakes
+	beat        beat // ticks with the renewal of leases
+	slowLogged  atomic.Pointer[time.Time]
 	batches     *process.Batches // nil without batching
 
 	ready       chan *Delivery // leased, but not received by a handler yet; never more than there are slots
@@ -60,7 +62,7 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 		queue:       store.QueueOf(s.consumer, topic),
 		sizeLimit:   limit,
 		owner:       identity.Key(uuid.New()),
-		slots:       slots{free: s.settings.Concurrency, paused: paused},
+		slots:       slots{free: s.settings.Concurrency, paused: paused, maxAbandoned: s.settings.maxAbandoned()},
 		leases:      leases{taken: make(map[identity.Key]*Delivery)},
 		ready:       make(chan *Delivery, s.settings.Concurrency),
 		completions: make(chan completion, 2*s.settings.Concurrency),
@@ -68,6 +70,7 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 	}
 	sub.backlog.wake = make(chan struct{}, 1)
 	sub.backlog.behind.Store(true)
+	sub.beat.tick()
 	sub.noteRedelivery() // redeliveries arrive right after subscribing
 	sub.batches = s.host.Processor.NewBatches(s.host.Batching)
 
