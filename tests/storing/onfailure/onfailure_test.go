@@ -28,6 +28,7 @@ import (
 
 func TestMain(m *testing.M) {
 	process.Main(childVariable, childSpec.run)
+	process.Main(crashVariable, crashSpec.run)
 	running.SetParallel(8)
 	leaks.Verify(m)
 }
@@ -116,13 +117,18 @@ func (s *station) handle(msg *message.Message) ([]*message.Message, error) {
 
 func (s *station) start(t *testing.T) {
 	t.Helper()
+	s.startOn(t, s.broker)
+}
+
+func (s *station) startOn(t *testing.T, broker message.Subscriber) {
+	t.Helper()
 
 	opts := append([]inbox.SubscriberOption{inbox.WithBackoff(time.Millisecond, 20*time.Millisecond)}, s.opts...)
 	if !s.stores {
 		opts = append(opts, inbox.WithStoreOnFailure())
 	}
 
-	sub, err := s.inbox.Subscriber(billing, s.broker, opts...)
+	sub, err := s.inbox.Subscriber(billing, broker, opts...)
 	require.OK(t, err)
 
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})

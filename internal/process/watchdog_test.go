@@ -1,0 +1,42 @@
+package process
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		w := &Work{Watchdog: NewWatchdog(10 * time.Second), Run: func(context.Context, *Tx) ([]*message.Message, error) {
+			time.Sleep(6 * time.Second)
+
+			return nil, nil
+		}}
+
+		w.Watchdog.Resume()
+		time.Sleep(time.Second)
+
+		stop := w.watch(nil)
+
+		for range 3 {
+			time.Sleep(time.Hour) // an outage
+
+			if _, err := w.Run(t.Context(), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		stop()
+
+		start := time.Now()
+		if <-w.Watchdog.Expired(); time.Since(start) != 3*time.Second {
+			t.Errorf("it expired after another %s, want 3s", time.Since(start))
+		}
+	})
+}

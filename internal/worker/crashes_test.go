@@ -1,0 +1,35 @@
+package worker
+
+import (
+	"testing"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func TestJudgeAttempt(t *testing.T) {
+	t.Parallel()
+
+	const expired, maxAttempts = store.LeaseExpired, 5
+
+	mark := errSuspect.Error()
+
+	for name, c := range map[string]struct {
+		leased             store.Leased
+		suspect, exhausted bool
+	}{
+		"ordinary failures":                  {leased: store.Leased{Attempts: 5, LastError: "no customer"}},
+		"one crash":                          {leased: store.Leased{Attempts: 4, LastError: expired + "no customer"}},
+		"two crashes":                        {leased: store.Leased{Attempts: 3, LastError: expired + expired}, suspect: true},
+		"a crash before the last attempt":    {leased: store.Leased{Attempts: 5, LastError: expired}, suspect: true},
+		"a shared crash in the last attempt": {leased: store.Leased{Attempts: 6, LastError: expired}, suspect: true},
+		"the extra attempt":                  {leased: store.Leased{Attempts: 6, LastError: mark}, suspect: true},
+		"a lone crash":                       {leased: store.Leased{Attempts: 4, LastError: expired + mark}, suspect: true},
+		"a lone crash in the last attempt":   {leased: store.Leased{Attempts: 6, LastError: expired + mark}, exhausted: true},
+		"a lowered limit":                    {leased: store.Leased{Attempts: 9, LastError: "no customer"}, exhausted: true},
+		"unpublished outputs":                {leased: store.Leased{Attempts: 9, LastError: expired + mark, Processed: true}},
+	} {
+		if suspect, err := judgeAttempt(c.leased, maxAttempts); suspect != c.suspect || (err != nil) != c.exhausted {
+			t.Errorf("%s: suspect %t, error %v", name, suspect, err)
+		}
+	}
+}

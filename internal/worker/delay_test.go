@@ -1,0 +1,32 @@
+package worker
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func TestLag_leaves_out_a_delay(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		ev := store.Event{Event: identity.Event{Time: time.Now().Add(-10 * time.Second)}}
+
+		for want, metadata := range map[time.Duration]message.Metadata{
+			10 * time.Second: {},
+			2 * time.Second:  {delay.DelayedForKey: "8s"},
+			time.Second:      {delay.DelayedUntilKey: time.Now().Add(-time.Second).Format(time.RFC3339)},
+		} {
+			d := new(subscription).newDelivery(t.Context(), ev, &message.Message{Metadata: metadata})
+			if got := Lag(d.ctx, ev.Time); got != want {
+				t.Errorf("with %v: lag %s, want %s", metadata, got, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,79 @@
+package onfailure_test
+
+import (
+	"database/sql"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// captureErrors gives the station an inbox with a logger, and returns a function that counts logged errors by their text.
+func (s *station) captureErrors(t *testing.T) func(text string) int {
+	t.Helper()
+
+	logger := watermill.NewCaptureLogger()
+	s.inbox = s.New(t, inbox.WithLogger(logger))
+
+	return func(text string) (n int) {
+		for _, line := range logger.Captured()[watermill.ErrorLogLevel] {
+			if strings.Contains(line.Msg, text) {
+				n++
+			}
+		}
+
+		return n
+	}
+}
+
+func TestWiringMistakes(t *testing.T) {
+	t.Parallel()
+
+	sqlite := []testdb.Engine{testdb.SQLite}
+	ignore := func(ids ...string) []message.HandlerMiddleware {
+		return []message.HandlerMiddleware{func(h message.HandlerFunc) message.HandlerFunc {
+			return func(msg *message.Message) ([]*message.Message, error) {
+				if slices.Contains(ids, msg.UUID) {
+					return nil, nil
+				}
+
+				return h(msg)
+			}
+		}}
+	}
+
+	for warning, wire := range map[string]func(s *station){
+		"remove WithStoreOnFailure": func(s *station) { s.outer = ignore("e1", "e2") },
+		"add Inbox.Middleware":      func(s *station) { s.pub = make(graveyard) },
+		"put all writes into one InTx": func(s *station) {
+			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
+				return nil, inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
+			}
+		},
+	} {
+		testdb.ForEach(t, sqlite, "are logged once: "+warning, func(t *testing.T, db *testdb.DB) {
+			s := newStation(t, db)
+			logged := s.captureErrors(t)
+			s.plain = true
+			wire(s)
+			s.start(t)
+			s.deliver(t, "e1", "e2")
+			require.Equal(t, "warnings", logged(warning), 1)
+		})
+	}
+
+	testdb.ForEach(t, sqlite, "do not include ignoring some events", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		logged := s.captureErrors(t)
+		s.plain, s.outer = true, ignore("e2")
+		s.start(t)
+		s.deliver(t, "e1", "e2", "e1")
+		require.Equal(t, "errors", logged(""), 0)
+	})
+}
