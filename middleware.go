@@ -34,12 +34,13 @@ import (
 // [ErrInFlight], [ErrLeaseLost], [ErrTooOld], [ErrNotMigrated] and the database's. While the database is away, the
 // middleware holds the message until it is back, or until the message's context ends.
 //
-// What follows from an error is decided outside: [WithStoreOnFailure] gives failed messages further attempts with growing
-// pauses, and keeps them as dead letters in the end. Add metrics and Throttle before this middleware, so that they run
-// outside of it, and Timeout, CircuitBreaker and CorrelationID after it. It may be added to both the router and a handler,
-// and is safe for concurrent use.
+// [Inbox.AddHandler] applies this middleware together with retries and dead letters. When you add it yourself, add Retry,
+// PoisonQueue, IgnoreErrors, metrics and Throttle before it, so that they run outside the transaction, and Timeout,
+// CircuitBreaker and CorrelationID after it. If one of the first three runs inside, the inbox logs a warning, and rolls back
+// the failed attempts that it can detect. The middleware may be added to both the router and a handler, and is safe for
+// concurrent use.
 func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
-	return ib.transactional(h)
+	return ib.guarded(h, ib.transactional)
 }
 
 // transactional returns a handler that calls h in the transaction that claims the event.

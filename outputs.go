@@ -34,7 +34,7 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 
 	ib.warnOfSharedIDs(Event(tx.Work.Event.Event), outputs)
 
-	if ib.outbox != nil {
+	if ib.outbox != nil && !isReply(ctx, tx.Work.Message) {
 		if err := ib.publishInTx(ctx, tx, outputs); err != nil {
 			return nil, tx.Work.Wrap(ctx, "keeping the outputs of", err)
 		}
@@ -52,6 +52,11 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 	}
 
 	return outputs, nil
+}
+
+// isReply reports whether the outputs of a message answer a request. Replies have no publish topic for an outbox.
+func isReply(ctx context.Context, msg *message.Message) bool {
+	return identity.IsRequest(msg.Metadata) && message.PublishTopicFromCtx(ctx) == ""
 }
 
 func (ib *Inbox) publishInTx(ctx context.Context, tx *process.Tx, outputs []*message.Message) error {

@@ -207,7 +207,7 @@ func (s *subscription) followUp(c completion, owned bool) {
 		case committed, c.stage == skipped:
 		case c.Forgets:
 			s.host.Logger.Error("Inbox forgets a stored event whose handler failed, because the handler or a middleware outside had acked the message, as PoisonQueue does; "+
-				"remove that, since the subscriber has retries and dead letters", c.err, d.event.LogFields())
+				"remove that, since the subscriber has retries and dead letters, or give the requeuer a Delay of a few seconds", c.err, d.event.LogFields())
 		default:
 			s.host.Hooks.Processed(d.ctx, d.event.Event)
 		}

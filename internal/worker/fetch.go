@@ -197,6 +197,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
 	case exhausted != nil:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, exhausted)
+	case s.storeUnderRealID(d):
 	default:
 		d.lease.suspect = suspect
 
