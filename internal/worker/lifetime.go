@@ -22,8 +22,6 @@ type lifetime struct {
 	working   context.Context // ends when nobody waits for handlers any more
 
 	endReceiving, endMessages, endWorking context.CancelCauseFunc
-
-	isAskedToEnd func() bool // true a moment before receiving ends
 }
 
 // newLifetime returns one that begins to end with the context of Subscribe, or when the subscriber is closed.
@@ -32,7 +30,6 @@ func newLifetime(subscribing, open context.Context) (l lifetime) {
 	l.receiving, l.endReceiving = context.WithCancelCause(values)
 	l.messages, l.endMessages = context.WithCancelCause(values)
 	l.working, l.endWorking = context.WithCancelCause(values)
-	l.isAskedToEnd = func() bool { return subscribing.Err() != nil || open.Err() != nil }
 
 	for _, ctx := range []context.Context{subscribing, open} {
 		stop := context.AfterFunc(ctx, func() { l.endReceiving(errClosed) })

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Limits of one transaction that stores messages. Messages that arrive meanwhile wait for the next one.
@@ -74,6 +76,7 @@ func (s *subscription) receive(messages <-chan *message.Message) {
 func (s *subscription) awaitBroker() {
 	s.receiver.receiving.Wait()
 	close(s.receiver.arrivals)
+	store.Sleep(s.life.receiving, time.Second) // in a clean shutdown, the broker may only be first
 	s.life.endReceiving(errBrokerEnded)
 }
 

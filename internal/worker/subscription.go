@@ -94,7 +94,7 @@ func (s *subscription) run() {
 
 	<-s.life.receiving.Done()
 
-	if errors.Is(context.Cause(s.life.receiving), errBrokerEnded) && !s.life.isAskedToEnd() {
+	if errors.Is(context.Cause(s.life.receiving), errBrokerEnded) {
 		s.host.Logger.Error("Inbox subscriber stops, because the broker's subscriber did; find out why, and subscribe again", errBrokerEnded, s.fields())
 	}
 
