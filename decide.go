@@ -83,7 +83,9 @@ func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 
 		err = call.Observe(func() (err error) {
 			if outputs, err = h(msg); errors.Is(identity.Usable(err), ErrSkip) {
-				d.Skip()
+				if d.HasMessage(msg, d.DB()) { // and not just a part of it, whose siblings may have failed
+					d.Skip()
+				}
 
 				outputs, err = nil, nil
 			}
