@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/line"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -21,12 +21,12 @@ func inLine(ids ...string) []*message.Message {
 
 // follow is inLine with the context of a router. next is called when the inbox lets the next message come.
 func follow(ctx context.Context, next func(), ids ...string) []*message.Message {
-	var place *line.Place
+	ticket := ordering.Unordered
 
 	messages := deliveries(ids...)
 	for _, msg := range messages {
-		place = place.Behind()
-		msg.SetContext(place.NewContext(ctx, msg, next))
+		ticket = ticket.Next()
+		msg.SetContext(ticket.NewContext(ctx, msg, next))
 	}
 
 	return messages
