@@ -1,6 +1,7 @@
 package main
 
 import (
+	"database/sql"
 	"encoding/json"
 	"errors"
 
@@ -9,6 +10,23 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 )
+
+// addBilling adds a handler that only writes to the database, and so runs in the inbox's transaction.
+func addBilling(ib *inbox.Inbox, router *message.Router, cfg config) error {
+	orders, err := newSubscriber(cfg.brokerURL, "billing")
+	if err != nil {
+		return err
+	}
+
+	publisher, err := newPublisher(cfg.brokerURL)
+	if err != nil {
+		return err
+	}
+
+	_, err = ib.AddHandler(router, "billing", "orders", orders, "invoices", publisher, billing{ib.DB()}.charge)
+
+	return err
+}
 
 type order struct {
 	ID       string `json:"order_id"`
@@ -34,8 +52,10 @@ type invoice struct {
 	Cents   int64  `json:"amount_cents"`
 }
 
-// charge writes with the inbox's transaction, and returns a message that is published after the commit.
-func charge(msg *message.Message) ([]*message.Message, error) {
+type billing struct{ db *sql.DB }
+
+// charge returns an invoice, which is published after the commit.
+func (b billing) charge(msg *message.Message) ([]*message.Message, error) {
 	ctx := msg.Context()
 
 	o, err := orderIn(msg)
@@ -43,12 +63,7 @@ func charge(msg *message.Message) ([]*message.Message, error) {
 		return nil, inbox.Reject(ctx, err) // a dead letter at once, since no further attempt will help
 	}
 
-	tx, ok := inbox.TxFromContext(ctx)
-	if !ok {
-		return nil, errors.New("no inbox in front of this handler")
-	}
-
-	_, err = tx.ExecContext(ctx, `INSERT INTO charges (order_id, customer, cents) VALUES ($1, $2, $3)`, o.ID, o.Customer, o.Cents)
+	_, err = b.db.ExecContext(ctx, `INSERT INTO charges (order_id, customer, cents) VALUES ($1, $2, $3)`, o.ID, o.Customer, o.Cents)
 	if err != nil {
 		return nil, err
 	}

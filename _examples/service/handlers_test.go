@@ -21,7 +21,7 @@ func TestOrderIsChargedOnce(t *testing.T) {
 	env := inboxtest.New(t)
 	env.Exec(t, `CREATE TABLE charges (order_id text, customer text, cents bigint)`)
 
-	inboxtest.RequireOnce(t, env, charge, newOrder(), inboxtest.Count(t, `SELECT count(*) FROM charges`))
+	inboxtest.RequireOnce(t, env, billing{env.Inbox.DB()}.charge, newOrder(), inboxtest.Count(t, `SELECT count(*) FROM charges`))
 }
 
 // The handler of mails needs PostgreSQL, because inboxtest has a transaction open around it, and inbox.Once then uses a

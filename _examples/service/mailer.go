@@ -15,6 +15,23 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
+// addMailer adds a handler that calls a slow service. Its messages are stored first, and no transaction is open meanwhile.
+func addMailer(ib *inbox.Inbox, router *message.Router, cfg config) error {
+	orders, err := newSubscriber(cfg.brokerURL, "mailer")
+	if err != nil {
+		return err
+	}
+
+	stored, err := ib.Subscriber("mailer", orders, inbox.WithConcurrency(8))
+	if err != nil {
+		return err
+	}
+
+	router.AddConsumerHandler("mailer", "orders", stored, mailer{cfg.mailURL}.send).AddMiddleware(inbox.RecordErrors)
+
+	return nil
+}
+
 // mailer sends mails with a service that has this URL.
 type mailer struct{ url string }
 

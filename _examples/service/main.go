@@ -1,17 +1,15 @@
-// Command service charges customers for their orders, and mails them. It is a service with an inbox as it would run in
-// production, to copy from. docs/production.md says why each line is there.
+// Command service charges customers for their orders and mails them. It is a template for a production service, explained
+// in docs/production.md. BROKER_URL selects RabbitMQ, Kafka or NATS.
 //
 //	export DATABASE_URL='postgres://localhost/shop?sslmode=disable&connect_timeout=5'
 //	export BROKER_URL=amqp://guest:guest@localhost/
 //	export MAIL_URL=http://localhost:8025/mails
 //	go run .
-//
-// Start reading here. The handlers are in billing.go and mailer.go. Everything about the broker is in rabbitmq.go; with
-// `go run -tags kafka .` it is kafka.go instead, and nothing else changes.
 package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,6 +21,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	_ "github.com/lib/pq"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"golang.org/x/sync/errgroup"
@@ -60,15 +59,24 @@ func start(ctx context.Context) error {
 	return run(ctx, config{os.Getenv("DATABASE_URL"), os.Getenv("BROKER_URL"), os.Getenv("MAIL_URL")}, listener)
 }
 
+const poolSize = 30
+
+// tables are created in one transaction. The lock serialises processes that start at the same time.
+const tables = `
+SELECT pg_advisory_xact_lock(hashtext('tables of the service'));
+CREATE TABLE IF NOT EXISTS charges (order_id text PRIMARY KEY, customer text NOT NULL, cents bigint NOT NULL);
+CREATE TABLE IF NOT EXISTS mails (order_id text NOT NULL, receipt text NOT NULL);`
+
 // run returns when ctx has ended and the running handlers have finished, or with the first error.
 func run(ctx context.Context, cfg config, listener net.Listener) error {
-	logger := watermill.NewSlogLogger(slog.Default())
-
-	db, err := openDatabase(cfg.databaseURL)
+	db, err := sql.Open("postgres", cfg.databaseURL)
 	if err != nil {
 		return err
 	}
 	defer db.Close()
+
+	db.SetMaxOpenConns(poolSize)
+	db.SetMaxIdleConns(poolSize) // with the default of 2, the pool keeps reconnecting
 
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewDBStatsCollector(db, "shop"))
@@ -83,20 +91,27 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 		inbox.WithRetention(14*24*time.Hour),
 		inbox.WithRefuseOlderThan(13*24*time.Hour),
 		inbox.WithDeadLetterRetention(90*24*time.Hour),
-		inbox.WithHooks(m.Hooks()),
-		inbox.WithLogger(logger))
+		inbox.WithHooks(m.Hooks()))
 	if err != nil {
 		return err
 	}
 
 	m.Watch(ib)
 
-	if err := migrate(ctx, db, ib); err != nil {
+	if _, err := db.ExecContext(ctx, tables); err != nil {
 		return err
 	}
 
-	router, err := newRouter(ib, broker{cfg.brokerURL, logger}, mailer{cfg.mailURL})
+	if err := ib.Migrate(ctx); err != nil {
+		return err
+	}
+
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 40 * time.Second}, watermill.NewSlogLogger(nil))
 	if err != nil {
+		return err
+	}
+
+	if err := errors.Join(addBilling(ib, router, cfg), addMailer(ib, router, cfg)); err != nil {
 		return err
 	}
 
@@ -106,61 +121,6 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 	group.Go(func() error { return serveHTTP(ctx, listener, ib, router, registry) })
 
 	return group.Wait()
-}
-
-// queues must exist before anything is published to their topic: an exchange without a queue drops it.
-var queues = []struct{ topic, consumer string }{
-	{"orders", "billing"},
-	{"orders", "mailer"},
-	{"invoices", "accounting"}, // another service
-}
-
-func newRouter(ib *inbox.Inbox, b broker, m mailer) (*message.Router, error) {
-	for _, q := range queues {
-		if err := b.declare(q.topic, q.consumer); err != nil {
-			return nil, err
-		}
-	}
-
-	publisher, err := b.publisher()
-	if err != nil {
-		return nil, err
-	}
-
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 40 * time.Second}, b.logger)
-	if err != nil {
-		return nil, err
-	}
-
-	router.AddMiddleware(inbox.RecordErrors) // so that dead letters say why
-
-	// Same transaction: the handler is fast and only writes to the database.
-	billing, err := b.subscriber("billing", chargesAtOnce)
-	if err != nil {
-		return nil, err
-	}
-
-	billing, err = ib.Subscriber("billing", billing, inbox.WithStoreOnFailure(), inbox.WithConcurrency(retriesAtOnce))
-	if err != nil {
-		return nil, err
-	}
-
-	router.AddHandler("billing", "orders", billing, "invoices", publisher, charge).AddMiddleware(ib.Middleware)
-
-	// Store, then process: the handler calls a slow service, and no transaction is open meanwhile.
-	mails, err := b.subscriber("mailer", 100) // this many can be stored in one transaction
-	if err != nil {
-		return nil, err
-	}
-
-	mails, err = ib.Subscriber("mailer", mails, inbox.WithConcurrency(mailsAtOnce))
-	if err != nil {
-		return nil, err
-	}
-
-	router.AddConsumerHandler("mailer", "orders", mails, m.send)
-
-	return router, nil
 }
 
 // consume runs the router until ctx ends, and then lets running handlers finish.

@@ -21,11 +21,21 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// TestEveryOrderIsHandledOnce runs the service. It needs PostgreSQL and RabbitMQ, whose addresses are in
-// INBOX_TEST_POSTGRES and INBOX_TEST_RABBITMQ: `make test` starts them and sets these. With the build tag kafka, it needs
-// Kafka instead, in INBOX_TEST_KAFKA.
+// TestEveryOrderIsHandledOnce runs the service on each broker. `make test` starts the servers and sets their variables,
+// including INBOX_TEST_POSTGRES.
 func TestEveryOrderIsHandledOnce(t *testing.T) {
 	t.Parallel()
+
+	for _, variable := range []string{"INBOX_TEST_RABBITMQ", "INBOX_TEST_KAFKA", "INBOX_TEST_NATS"} {
+		t.Run(variable, func(t *testing.T) {
+			t.Parallel()
+			requireOrdersHandledOnce(t, address(t, variable))
+		})
+	}
+}
+
+func requireOrdersHandledOnce(t *testing.T, brokerURL string) {
+	t.Helper()
 
 	const orders = 50
 
@@ -37,12 +47,12 @@ func TestEveryOrderIsHandledOnce(t *testing.T) {
 	t.Cleanup(mailServer.Close)
 
 	database := newDatabase(t)
-	b := broker{address(t, brokerVariable), watermill.NopLogger{}}
+	invoices := subscribeToInvoices(ctx, t, brokerURL)
 
-	service := startService(t, config{database, b.url, mailServer.URL})
+	service := startService(t, config{database, brokerURL, mailServer.URL})
 	service.await(ctx, t, "/ready", func(string) bool { return true })
 
-	ids := publishTwice(t, b, orders)
+	ids := publishTwice(t, brokerURL, orders)
 
 	for _, consumer := range []string{"billing", "mailer"} {
 		service.await(ctx, t, "/metrics", func(body string) bool {
@@ -51,7 +61,7 @@ func TestEveryOrderIsHandledOnce(t *testing.T) {
 		})
 	}
 
-	requireOneInvoice(ctx, t, b, ids)
+	requireOneInvoice(t, invoices, ids)
 	service.stop(t)
 
 	db := openTestDatabase(t, database)
@@ -82,10 +92,10 @@ func TestEveryOrderIsHandledOnce(t *testing.T) {
 
 // publishTwice publishes each order twice, with the same id, as a relay does that dies before it marks what it has
 // published. It returns the ids of the orders.
-func publishTwice(t *testing.T, b broker, orders int) map[string]bool {
+func publishTwice(t *testing.T, brokerURL string, orders int) map[string]bool {
 	t.Helper()
 
-	publisher, err := b.publisher()
+	publisher, err := newPublisher(brokerURL)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,20 +122,27 @@ func publishTwice(t *testing.T, b broker, orders int) map[string]bool {
 	return ids
 }
 
-// requireOneInvoice receives the invoices. Each comes twice, since a duplicate publishes it again, but with the same id.
-func requireOneInvoice(ctx context.Context, t *testing.T, b broker, ids map[string]bool) {
+func subscribeToInvoices(ctx context.Context, t *testing.T, brokerURL string) <-chan *message.Message {
 	t.Helper()
 
-	subscriber, err := b.subscriber("accounting", 1)
+	subscriber, err := newSubscriber(brokerURL, "accounting")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = subscriber.Close() }()
+
+	t.Cleanup(func() { _ = subscriber.Close() })
 
 	invoices, err := subscriber.Subscribe(ctx, "invoices")
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	return invoices
+}
+
+// requireOneInvoice receives the invoices. Each comes twice, since a duplicate publishes it again, but with the same id.
+func requireOneInvoice(t *testing.T, invoices <-chan *message.Message, ids map[string]bool) {
+	t.Helper()
 
 	first, missing := make(map[string]string), maps.Clone(ids) // by order
 

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+)
+
+// newSubscriber selects the broker by its URL. In your own service, keep only the line for your broker.
+func newSubscriber(url, consumer string) (message.Subscriber, error) {
+	switch {
+	case strings.HasPrefix(url, "amqp"):
+		return amqp.NewDurableSubscriber(url, consumer)
+	case strings.HasPrefix(url, "nats://"):
+		return nats.NewDurableSubscriber(url, consumer)
+	default:
+		return kafka.NewDurableSubscriber(url, consumer)
+	}
+}
+
+func newPublisher(url string) (message.Publisher, error) {
+	switch {
+	case strings.HasPrefix(url, "amqp"):
+		return amqp.NewDurablePublisher(url)
+	case strings.HasPrefix(url, "nats://"):
+		return nats.NewDurablePublisher(url)
+	default:
+		return kafka.NewDurablePublisher(url)
+	}
+}

@@ -1,5 +1,0 @@
-//go:build kafka
-
-package main
-
-const brokerVariable = "INBOX_TEST_KAFKA"
