@@ -1,0 +1,92 @@
+// Package adoption_test checks the diff that opens the README. The program in shop/ has the diff applied, and survives
+// SIGKILL and redelivery on three brokers. With the diff reverted, it has no inbox and doubles its writes.
+package adoption_test
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// readmeDiff returns the README's first diff. Its lines are not indented, and a line "@@" separates its hunks.
+func readmeDiff(t *testing.T) string {
+	t.Helper()
+
+	readme, err := os.ReadFile("../../../README.md")
+	require.OK(t, err)
+
+	_, rest, found := strings.Cut(string(readme), "```diff\n")
+	require.Equal(t, "the README has a diff", found, true)
+
+	diff, _, _ := strings.Cut(rest, "```")
+
+	return diff
+}
+
+// sideOf returns the code of a hunk without the lines that have the prefix.
+func sideOf(hunk, without string) string {
+	var code strings.Builder
+
+	for line := range strings.Lines(hunk) {
+		if !strings.HasPrefix(line, without) {
+			code.WriteString(strings.TrimLeft(line, "+- \t"))
+		}
+	}
+
+	return code.String()
+}
+
+// revertDiff returns a flag with which the go command sees the shop as it was before the README's diff.
+func revertDiff(t *testing.T) (flag string) {
+	t.Helper()
+
+	source, err := os.ReadFile("shop/main.go")
+	require.OK(t, err)
+
+	code := strings.ReplaceAll(string(source), "\t", "")
+
+	for hunk := range strings.SplitSeq(readmeDiff(t), "@@\n") {
+		before, after := sideOf(hunk, "+"), sideOf(hunk, "-")
+		require.Equal(t, "occurrences in shop/main.go of\n"+after, strings.Count(code, after), 1)
+		code = strings.Replace(code, after, before, 1)
+	}
+
+	reverted := filepath.Join(t.TempDir(), "main.go")
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {"shop/main.go": reverted}})
+	require.OK(t, err)
+	require.OK(t, os.WriteFile(reverted, []byte(code), 0o600))
+	require.OK(t, os.WriteFile(reverted+".json", overlay, 0o600))
+
+	return "-overlay=" + reverted + ".json"
+}
+
+func runGo(t *testing.T, args ...string) string {
+	t.Helper()
+
+	output, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("go %v: %v\n%s", args, err, output)
+	}
+
+	return string(output)
+}
+
+func TestReadmeDiff_is_the_whole_change(t *testing.T) {
+	t.Parallel()
+
+	diff := "\n" + readmeDiff(t)
+	if n := strings.Count(diff, "\n+") + strings.Count(diff, "\n-"); n > 10 {
+		t.Errorf("the diff adds and removes %d lines, want at most 10", n)
+	}
+
+	for dependency := range strings.Lines(runGo(t, "list", "-deps", revertDiff(t), "./shop")) {
+		if strings.Contains(dependency, "watermill-inbox") && !strings.Contains(dependency, "/adoption/shop") {
+			t.Errorf("without the diff, the shop still imports %s", dependency)
+		}
+	}
+}
