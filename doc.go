@@ -9,15 +9,14 @@
 //	...
 //	err = ib.Migrate(ctx)
 //	...
-//	router.AddMiddleware(ib.Middleware)
+//	repo := NewRepository(ib.DB())
+//	_, err = ib.AddConsumerHandler(router, "billing", "orders", subscriber, charge)
 //
-// The handler writes with the transaction in the message's context:
+// Repositories and handlers stay unchanged: [Inbox.DB] runs statements that get the message's context in the event's
+// transaction. [Inbox.AddHandler] also retries failed messages and keeps dead letters. The package cqrsinbox does the same
+// for Watermill's CQRS processors.
 //
-//	func charge(msg *message.Message) error {
-//		tx, _ := inbox.TxFromContext(msg.Context())
-//		_, err := tx.ExecContext(msg.Context(), `INSERT INTO charges ...`)
-//		return err
-//	}
+// The parts are available separately: [Inbox.Middleware] provides the transaction, and [TxFromContext] returns it.
 //
 // # Long handlers
 //
@@ -44,6 +43,7 @@
 // key as idempotency key ([KeyOf]), or return a message and make the call in a handler of its own. Events
 // with different ids are different events, even if they mean the same: add a unique business key to your own tables
 // where that matters. The inbox cannot help with messages that are acked before the middleware runs.
+// docs/rules.md lists the rules that the inbox cannot enforce.
 //
 // # Event ids
 //
@@ -57,5 +57,5 @@
 // If the middleware returns an error, the router nacks the message. Errors of the handler are returned unchanged. The
 // inbox's own errors begin with "inbox:" and name the event. Use errors.Is to recognise [ErrNoEventID],
 // [ErrNoConsumer], [ErrAlreadyAcked], [ErrInFlight], [ErrLeaseLost], [ErrTooOld] and [ErrNotMigrated]. Errors and log
-// lines never contain payloads.
+// lines never contain payloads. Warnings and errors go to [log/slog.Default], unless [WithLogger] is set.
 package inbox

@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// replies is the Publisher of a request-reply backend. It sends answers after the commit.
+// replies is the Publisher of a request-reply backend. It sends answers after the commit. Services copied this
+// type from the manual before cqrsinbox.Replies existed, so it must keep working.
 type replies struct {
 	message.Publisher
 	isAnswer func(err error) bool // whether to answer with a handler's error, instead of trying the command again
