@@ -129,22 +129,4 @@ func TestPoisonQueue(t *testing.T) {
 		w.requireRuns(t, 2)
 		s.db.RequireOnce(t, "e1")
 	})
-
-	t.Run("danger: inside, what the failed handler wrote is committed and recorded as done", func(t *testing.T) {
-		t.Parallel()
-
-		s := newStation(t)
-		ib := s.db.New(t)
-		w := s.failing(1)
-		poisoned := running.Collect(t, s.pubsub, poison)
-		mw, err := middleware.PoisonQueue(s.pubsub, poison)
-		require.OK(t, err)
-
-		s.start(t, w, ib.Middleware, mw)
-		s.publish(t, newOrder("e1"))
-		s.publish(t, poisoned()[0]) // published again, it is a duplicate
-
-		w.requireRuns(t, 1)
-		s.requireRecorded(t, 1)
-	})
 }

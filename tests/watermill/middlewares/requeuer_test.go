@@ -1,6 +1,7 @@
 package middlewares_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -9,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -80,10 +82,11 @@ func TestRequeuer(t *testing.T) {
 		t.Parallel()
 
 		var (
-			s  = newStation(t)
-			ib = s.db.New(t)
-			w  = s.failing(2)
-			l  log
+			s      = newStation(t)
+			logger = watermill.NewCaptureLogger()
+			ib     = s.db.New(t, inbox.WithLogger(logger))
+			w      = s.failing(2)
+			l      log
 		)
 
 		poisonQueue := s.cycle(t, s.Router)
@@ -96,5 +99,10 @@ func TestRequeuer(t *testing.T) {
 		w.requireRuns(t, 2)
 		s.db.RequireOnce(t)
 		s.requireRecorded(t, 1) // the requeuer's
+
+		warnings := logger.Captured()[watermill.ErrorLogLevel]
+		if len(warnings) != 1 || !strings.Contains(warnings[0].Msg, "give the requeuer its own router") {
+			t.Errorf("got the warnings %v, want one about the requeuer", warnings)
+		}
 	})
 }

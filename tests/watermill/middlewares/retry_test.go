@@ -72,7 +72,7 @@ func TestRetry(t *testing.T) {
 		s.db.RequireOnce(t, "e1")
 	})
 
-	t.Run("inside, on PostgreSQL, everything after the first SQL error is refused", func(t *testing.T) {
+	t.Run("inside, on PostgreSQL, the attempt after an SQL error can use the transaction", func(t *testing.T) {
 		t.Parallel()
 
 		var (
@@ -99,64 +99,9 @@ func TestRetry(t *testing.T) {
 			states = append(states, sqlState(err))
 		}
 
-		require.Equal(t, "SQL states of the attempts", states, []string{"42P01", "25P02", "25P02", ""})
-		require.Equal(t, "deliveries", len(outer.deliveries()), 2) // the second one had a new transaction
+		require.Equal(t, "SQL states of the attempts", states, []string{"42P01", ""})
+		require.Equal(t, "deliveries", len(outer.deliveries()), 1)
 		s.db.RequireOnce(t, "e1")
-	})
-
-	t.Run("inside, an attempt that works around the broken transaction is not committed by half", func(t *testing.T) {
-		t.Parallel()
-
-		var (
-			s     = newStation(t)
-			ib    = s.db.New(t)
-			outer log
-		)
-
-		w := s.work(func(run int, msg *message.Message) error {
-			if run > 1 {
-				return nil
-			}
-
-			return exec(msg, "INSERT INTO "+s.db.Table("missing")+" VALUES (1)")
-		})
-
-		// The second attempt does not use the database.
-		attempts := 0
-		skipSecond := func(h message.HandlerFunc) message.HandlerFunc {
-			return func(msg *message.Message) ([]*message.Message, error) {
-				if attempts++; attempts == 2 {
-					return nil, nil
-				}
-
-				return h(msg)
-			}
-		}
-
-		s.start(t, w, outer.middleware, ib.Middleware, retry(1).Middleware, skipSecond)
-		s.publish(t, newOrder("e1"))
-
-		errs := outer.deliveries()
-		require.Equal(t, "deliveries", len(errs), 2)
-
-		if errs[0] == nil {
-			t.Error("the commit of a broken transaction was taken for success")
-		}
-
-		s.db.RequireOnce(t, "e1")
-	})
-
-	t.Run("danger: inside, what a failed attempt wrote is committed with the next", func(t *testing.T) {
-		t.Parallel()
-
-		s := newStation(t)
-		ib := s.db.New(t)
-
-		s.start(t, s.failing(1), ib.Middleware, retry(1).Middleware)
-		s.publish(t, newOrder("e1"))
-
-		require.Equal(t, "effects", s.db.Effects(t), map[string]int{"e1": 2})
-		s.requireRecorded(t, 1)
 	})
 }
 

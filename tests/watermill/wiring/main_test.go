@@ -1,0 +1,169 @@
+// Package wiring_test tests AddHandler, cqrsinbox, and how the inbox corrects or reports mistakes in a router's setup.
+package wiring_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestMain(m *testing.M) { leaks.Verify(m) }
+
+var (
+	errBusiness = errors.New("out of stock")
+	retry       = middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond}.Middleware
+	ignore      = middleware.NewIgnoreErrors([]error{errBusiness}).Middleware
+	quickly     = inbox.WithBackoff(time.Millisecond, time.Millisecond)
+)
+
+// service is a router with an inbox, and a Pub/Sub whose Publish waits for the ack.
+type service struct {
+	db     *testdb.DB
+	ib     *inbox.Inbox
+	log    *watermill.CaptureLoggerAdapter
+	router *message.Router
+	pubsub *gochannel.GoChannel
+	calls  atomic.Int32
+}
+
+func newService(t *testing.T, opts ...inbox.Option) *service {
+	t.Helper()
+
+	db := testdb.Open(t, testdb.PQ)
+	db.EffectsTable(t)
+
+	return newServiceOn(t, db, opts...)
+}
+
+func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := &service{db: db, log: watermill.NewCaptureLogger(), router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
+	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log))...)
+	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
+
+	return s
+}
+
+func newPubSub(t *testing.T) *gochannel.GoChannel {
+	t.Helper()
+
+	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
+
+	return pubsub
+}
+
+func newPoisonQueue(t *testing.T) (_ message.HandlerMiddleware, poisoned func() []*message.Message) {
+	t.Helper()
+
+	pubsub := newPubSub(t)
+	queue, err := middleware.PoisonQueue(pubsub, "poison")
+	require.OK(t, err)
+
+	return queue, running.Collect(t, pubsub, "poison")
+}
+
+func (s *service) insert() string {
+	return s.db.Bind("INSERT INTO " + s.db.Table("effects") + " (event) VALUES ($1)")
+}
+
+func (s *service) write(ctx context.Context, effect string) error {
+	_, err := s.ib.DB().ExecContext(ctx, s.insert(), effect)
+
+	return err
+}
+
+// writeAndFail writes an effect, and then fails if this is among the service's first calls.
+func (s *service) writeAndFail(ctx context.Context, effect string, failures int32) error {
+	if err := s.write(ctx, effect); err != nil {
+		return err
+	}
+
+	if s.calls.Add(1) <= failures {
+		return errBusiness
+	}
+
+	return nil
+}
+
+func (s *service) failing(failures int32) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error { return s.writeAndFail(msg.Context(), msg.UUID, failures) }
+}
+
+// start runs h as a handler of AddConsumerHandler.
+func (s *service) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) {
+	t.Helper()
+
+	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.pubsub, h, append(opts, quickly)...)
+	require.OK(t, err)
+	running.Run(t, s.router)
+}
+
+// startManually runs h as a plain handler behind middlewares.
+func (s *service) startManually(t *testing.T, h message.NoPublishHandlerFunc, middlewares ...message.HandlerMiddleware) {
+	t.Helper()
+	s.router.AddMiddleware(middlewares...)
+	s.router.AddConsumerHandler("billing", "orders", s.pubsub, h)
+	running.Run(t, s.router)
+}
+
+func (s *service) deliver(t *testing.T, ids ...string) {
+	t.Helper()
+
+	for _, id := range ids {
+		running.Publish(t, s.pubsub, "orders", message.NewMessage(id, nil))
+	}
+}
+
+// awaitOnce waits until no message is stored, and requires each effect once.
+func (s *service) awaitOnce(t *testing.T, effects ...string) {
+	t.Helper()
+	require.Eventually(t, "no stored messages", func() bool { return s.count(t, "inbox_payloads") == 0 })
+	s.db.RequireOnce(t, effects...)
+}
+
+func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
+	t.Helper()
+	require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.ib)) == 1 })
+
+	letter := testdb.Dead(t, s.ib)[0]
+	require.ErrorNames(t, errors.New(letter.LastError), lastError)
+
+	return letter
+}
+
+func (s *service) count(t *testing.T, table string) int {
+	t.Helper()
+
+	return s.db.Int(t, "SELECT count(*) FROM "+s.db.Table(table))
+}
+
+func (s *service) requireQuiet(t *testing.T) {
+	t.Helper()
+	require.Equal(t, "warnings", s.log.Captured()[watermill.ErrorLogLevel], nil)
+}
+
+func (s *service) requireOneWarning(t *testing.T, words ...string) {
+	t.Helper()
+
+	warnings := s.log.Captured()[watermill.ErrorLogLevel]
+	if len(warnings) != 1 {
+		t.Fatalf("got the warnings %v, want one", warnings)
+	}
+
+	require.ErrorNames(t, errors.New(warnings[0].Msg), words...)
+}

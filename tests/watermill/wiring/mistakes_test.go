@@ -1,0 +1,235 @@
+package wiring_test
+
+import (
+	"context"
+	"log"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+type middlewares = []message.HandlerMiddleware
+
+type tenantKey struct{}
+
+// audit is a middleware that writes in the transaction and adds a value to the context.
+func (s *service) audit(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		msg.SetContext(context.WithValue(msg.Context(), tenantKey{}, "ann"))
+
+		if err := s.write(msg.Context(), "audit"); err != nil {
+			return nil, err
+		}
+
+		return h(msg)
+	}
+}
+
+func TestRetry_inside_the_middleware(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "undoes failed attempts and their AfterCommit functions", func(t *testing.T, db *testdb.DB) {
+		var committed atomic.Int32
+
+		s := newServiceOn(t, db)
+		s.startManually(t, func(msg *message.Message) error {
+			inbox.AfterCommit(msg.Context(), func(context.Context) { committed.Add(1) })
+
+			return s.failing(2)(msg)
+		}, s.ib.Middleware, retry)
+		s.deliver(t, "e1", "e1", "e2")
+		s.db.RequireOnce(t, "e1", "e2")
+		require.Equal(t, "AfterCommit calls", committed.Load(), 2)
+		s.requireOneWarning(t, "add Retry before ib.Middleware")
+	})
+
+	testdb.ForEachDialect(t, "undoes only its own part of a nested chain", func(t *testing.T, db *testdb.DB) {
+		s := newServiceOn(t, db)
+		s.startManually(t, s.failing(4), s.ib.Middleware, retry, s.audit, s.ib.Middleware, retry, middleware.Recoverer)
+		s.deliver(t, "e1")
+		s.db.RequireOnce(t, "audit", "e1")
+	})
+
+	testdb.ForEachDialect(t, "continues after an SQL error", func(t *testing.T, db *testdb.DB) {
+		s := newServiceOn(t, db)
+		s.startManually(t, func(msg *message.Message) error {
+			err := s.failing(0)(msg)
+			if s.calls.Load() == 1 {
+				_, err = s.ib.DB().ExecContext(msg.Context(), s.insert(), nil)
+			}
+
+			return err
+		}, s.ib.Middleware, retry)
+		s.deliver(t, "e1")
+		s.db.RequireOnce(t, "e1")
+		require.Equal(t, "calls", s.calls.Load(), 2)
+	})
+
+	t.Run("undoes failed attempts in batches", func(t *testing.T) {
+		t.Parallel()
+
+		var failed sync.Map
+
+		s := newService(t, inbox.WithBatching(16))
+		s.pubsub = gochannel.NewGoChannel(gochannel.Config{}, nil)
+		s.startManually(t, func(msg *message.Message) error {
+			err := s.write(msg.Context(), msg.UUID)
+			if _, before := failed.LoadOrStore(msg.UUID, true); !before {
+				return errBusiness
+			}
+
+			return err
+		}, s.ib.Middleware, retry)
+		s.db.RequireOnce(t, s.deliverTogether(t)...)
+	})
+}
+
+// joiningPublisher publishes in the transaction of the message's context, as an SQL publisher on ib.DB() does.
+type joiningPublisher struct{ *service }
+
+func (p joiningPublisher) Publish(topic string, msgs ...*message.Message) error {
+	return p.write(msgs[0].Context(), topic)
+}
+
+func (joiningPublisher) Close() error { return nil }
+
+func TestPoisonQueue_inside_the_middleware(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "rolls back each time, and the requeued event is handled", func(t *testing.T, db *testdb.DB) {
+		s := newServiceOn(t, db)
+		poison, poisoned := newPoisonQueue(t)
+		s.startManually(t, s.failing(2), s.ib.Middleware, middleware.Timeout(time.Hour), poison)
+		s.deliver(t, "e1")
+
+		for i := range 2 {
+			s.db.RequireOnce(t)
+			running.Publish(t, s.pubsub, "orders", poisoned()[i].Copy())
+		}
+
+		s.db.RequireOnce(t, "e1")
+		s.requireOneWarning(t, "add PoisonQueue before ib.Middleware")
+	})
+
+	t.Run("does not lose the message by publishing it in the transaction that is rolled back", func(t *testing.T) {
+		t.Parallel()
+
+		s := newService(t)
+		poison, err := middleware.PoisonQueue(joiningPublisher{s}, "poison")
+		require.OK(t, err)
+		s.startManually(t, s.failing(1), s.ib.Middleware, retry, poison)
+		s.deliver(t, "e1")
+		s.db.RequireOnce(t, "e1")
+	})
+}
+
+// noDuplicates is a repository for Deduplicator. Watermill's own leaks a goroutine.
+type noDuplicates struct{}
+
+func (noDuplicates) IsDuplicate(context.Context, string) (bool, error) { return false, nil }
+
+func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
+	t.Parallel()
+
+	timeout := middleware.Timeout(time.Hour)
+	deduplicator := func(h message.HandlerFunc) message.HandlerFunc {
+		return (&middleware.Deduplicator{Repository: noDuplicates{}}).Middleware(h)
+	}
+
+	for name, c := range map[string]struct {
+		outside, inside middlewares
+		opts            []inbox.Option
+		fix             string
+	}{
+		"IgnoreErrors inside":        {inside: middlewares{timeout, ignore}, fix: "add IgnoreErrors before ib.Middleware"},
+		"Retry inside a Timeout":     {inside: middlewares{timeout, retry}, fix: "add Retry before ib.Middleware"},
+		"Deduplicator inside":        {inside: middlewares{deduplicator}, fix: "remove Deduplicator"},
+		"Deduplicator outside":       {outside: middlewares{deduplicator}, fix: "remove Deduplicator"},
+		"InstantAck outside":         {outside: middlewares{middleware.InstantAck}, fix: "remove InstantAck"},
+		"an age limit without times": {opts: []inbox.Option{inbox.WithRefuseOlderThan(time.Hour)}, fix: "UUIDv7"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newService(t, c.opts...)
+			s.startManually(t, s.failing(0), append(append(c.outside, s.ib.Middleware), c.inside...)...)
+			s.deliver(t, "e1", "e2")
+			require.OK(t, s.router.Close())
+			s.requireOneWarning(t, c.fix)
+		})
+	}
+
+	t.Run("a write to the pool", func(t *testing.T) {
+		t.Parallel()
+
+		s := newService(t)
+		s.start(t, func(msg *message.Message) error {
+			_, err := s.db.ExecContext(msg.Context(), s.insert(), msg.UUID)
+
+			return err
+		})
+		s.deliver(t, "e1", "e2")
+		s.requireOneWarning(t, "ib.DB()")
+	})
+
+	t.Run("a write with WithoutTx gets none", func(t *testing.T) {
+		t.Parallel()
+
+		s := newService(t)
+		s.start(t, func(msg *message.Message) error {
+			_, err := s.db.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
+
+			return err
+		})
+		s.deliver(t, "e1")
+		s.requireQuiet(t)
+	})
+
+	t.Run("the recommended order gets none", func(t *testing.T) {
+		t.Parallel()
+
+		s := newService(t)
+		poison, _ := newPoisonQueue(t)
+		s.startManually(t, s.failing(4), middleware.Recoverer, ignore, poison, retry, s.ib.Middleware, timeout, middleware.CorrelationID)
+		s.deliver(t, "e1", "e1", "e1")
+		s.db.RequireOnce(t, "e1")
+		s.requireQuiet(t)
+	})
+}
+
+//nolint:paralleltest // replaces the process's default logger
+func TestDefaultLogger_is_quiet_until_something_is_wrong(t *testing.T) {
+	s := newService(t)
+
+	var err error
+
+	s.ib, err = inbox.New(s.db.DB, inbox.Postgres, inbox.WithTable(s.db.Inbox()))
+	require.OK(t, err)
+
+	var output running.Output
+
+	defer log.SetOutput(log.Writer())
+	defer slog.SetDefault(slog.Default())
+
+	slog.SetDefault(slog.New(slog.NewTextHandler(&output, &slog.HandlerOptions{Level: slog.LevelDebug})))
+
+	s.start(t, s.failing(2))
+	s.deliver(t, "e1", "e1", "e2", "e2")
+	s.awaitOnce(t, "e1", "e2")
+	require.Equal(t, "log", output.End(), "")
+
+	s.deliver(t, "null")
+	require.Eventually(t, "a log line", func() bool { return strings.Contains(output.End(), "dead letter") })
+}
