@@ -1,10 +1,10 @@
 package datalayers
 
 import (
+	"context"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/uptrace/bun"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 type bunCharge struct {
@@ -14,22 +14,13 @@ type bunCharge struct {
 	Cents   int64
 }
 
-// ChargeWithBun returns a handler that uses the *bun.DB of the service. Call Conn in every query, or the query does not
-// use the transaction.
+// ChargeWithBun takes bun.NewDB(ib.DB(), dialect). RunInTx becomes a savepoint.
 func ChargeWithBun(db *bun.DB) message.NoPublishHandlerFunc {
-	return func(msg *message.Message) error {
-		o, err := decode(msg)
-		if err != nil {
+	return onOrder(func(ctx context.Context, o order) error {
+		return db.RunInTx(ctx, nil, func(ctx context.Context, tx bun.Tx) error {
+			_, err := tx.NewInsert().Model(&bunCharge{OrderID: o.OrderID, Cents: o.AmountCents}).Exec(ctx)
+
 			return err
-		}
-
-		tx, ok := inbox.TxFromContext(msg.Context())
-		if !ok {
-			return errNoInbox
-		}
-
-		_, err = db.NewInsert().Conn(tx).Model(&bunCharge{OrderID: o.OrderID, Cents: o.AmountCents}).Exec(msg.Context())
-
-		return err
-	}
+		})
+	})
 }

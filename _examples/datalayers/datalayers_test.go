@@ -1,99 +1,183 @@
 package datalayers
 
 import (
-	"database/sql"
-	_ "embed"
+	"context"
 	"errors"
-	"strings"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"entgo.io/ent/dialect"
+	entsql "entgo.io/ent/dialect/sql"
+	"example.com/datalayers/billing"
+	"example.com/datalayers/ent"
+	"example.com/datalayers/pgbilling"
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jmoiron/sqlx"
 	gormsqlite "github.com/libtnb/sqlite"
 	"github.com/uptrace/bun"
+	"github.com/uptrace/bun/dialect/mysqldialect"
+	"github.com/uptrace/bun/dialect/pgdialect"
 	"github.com/uptrace/bun/dialect/sqlitedialect"
+	"github.com/uptrace/bun/schema"
 	"go.uber.org/goleak"
+	gormmysql "gorm.io/driver/mysql"
+	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/inboxtest"
+	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-//go:embed billing/schema.sql
-var schema string
-
-// layers creates the handler of each library, for a database.
-var layers = map[string]func(t *testing.T, db *sql.DB) message.NoPublishHandlerFunc{
-	"sql":  func(*testing.T, *sql.DB) message.NoPublishHandlerFunc { return ChargeWithSQL },
-	"sqlx": func(*testing.T, *sql.DB) message.NoPublishHandlerFunc { return ChargeWithSqlx },
-	"sqlc": func(*testing.T, *sql.DB) message.NoPublishHandlerFunc { return ChargeWithSqlc },
-	"ent":  func(*testing.T, *sql.DB) message.NoPublishHandlerFunc { return ChargeWithEnt },
-	"bun": func(_ *testing.T, db *sql.DB) message.NoPublishHandlerFunc {
-		return ChargeWithBun(bun.NewDB(db, sqlitedialect.New()))
-	},
-	"gorm": func(t *testing.T, db *sql.DB) message.NoPublishHandlerFunc {
-		t.Helper()
-
-		gormDB, err := gorm.Open(gormsqlite.New(gormsqlite.Config{Conn: db}), &gorm.Config{Logger: logger.Discard})
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		return ChargeWithGORM(gormDB)
-	},
+func TestMain(m *testing.M) {
+	// GORM never stops the goroutine of its statement cache.
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("gorm.io/gorm/internal/lru.NewLRU[...].func1"))
 }
+
+// layers opens each library on the inbox's DB, and returns its handler.
+func layers(t *testing.T, db database) map[string]message.NoPublishHandlerFunc {
+	t.Helper()
+
+	joined := db.Inbox.DB()
+	bunDialect := map[inbox.Dialect]schema.Dialect{inbox.SQLite: sqlitedialect.New(), inbox.Postgres: pgdialect.New(), inbox.MySQL: mysqldialect.New()}
+	handlers := map[string]message.NoPublishHandlerFunc{
+		"sqlx": ChargeWithSqlx(sqlx.NewDb(joined, db.dialect.String())),
+		"ent":  ChargeWithEnt(openEnt(db)),
+		"bun":  ChargeWithBun(bun.NewDB(joined, bunDialect[db.dialect])),
+		"gorm": ChargeWithGORM(openGORM(t, db)),
+	}
+
+	if db.dialect != inbox.Postgres { // these have question marks as placeholders
+		handlers["sql"], handlers["sqlc"] = ChargeWithSQL(joined), ChargeWithSqlc(billing.New(joined))
+
+		return handlers
+	}
+
+	pool, err := pgxpool.New(t.Context(), db.dsn)
+	check(t, err)
+	t.Cleanup(pool.Close)
+
+	handlers["sqlc"] = ChargeWithPgxPool(pgbilling.New(pgxinbox.NewPool(db.Inbox, pool)))
+	handlers["pgx"], handlers["pgx with COPY"] = ChargeWithPgx, ChargeManyWithPgx
+
+	return handlers
+}
+
+func openEnt(db database) *ent.Client {
+	name := map[inbox.Dialect]string{inbox.SQLite: dialect.SQLite, inbox.Postgres: dialect.Postgres, inbox.MySQL: dialect.MySQL}[db.dialect]
+
+	return ent.NewClient(ent.Driver(entsql.OpenDB(name, db.Inbox.DB())))
+}
+
+func openGORM(t *testing.T, db database) *gorm.DB {
+	t.Helper()
+
+	opened, err := gorm.Open(map[inbox.Dialect]gorm.Dialector{
+		inbox.SQLite:   gormsqlite.New(gormsqlite.Config{Conn: db.Inbox.DB()}),
+		inbox.Postgres: gormpostgres.New(gormpostgres.Config{Conn: db.Inbox.DB()}),
+		inbox.MySQL:    gormmysql.New(gormmysql.Config{Conn: db.Inbox.DB()}),
+	}[db.dialect], &gorm.Config{Logger: logger.Discard})
+	check(t, err)
+
+	return opened
+}
+
+const countCharges = `SELECT count(*) FROM charges WHERE order_id = '4711' AND cents = 995`
 
 func TestEveryLayer(t *testing.T) {
 	t.Parallel()
 
-	for layer, handler := range layers {
-		t.Run(layer+" charges once, whichever statement fails", func(t *testing.T) {
-			t.Parallel()
+	for sentence, test := range map[string]func(t *testing.T, db database, charge message.NoPublishHandlerFunc) (charges int){
+		"charges once, whichever statement fails": func(t *testing.T, db database, charge message.NoPublishHandlerFunc) int {
+			inboxtest.RequireOnce(t, db.Env, charge, newOrder(), inboxtest.Count(t, countCharges))
 
-			env := newEnv(t)
-			charges := inboxtest.Count(t, `SELECT count(*) FROM charges WHERE order_id = '4711' AND cents = 995`)
-			inboxtest.RequireOnce(t, env, handler(t, env.DB), newOrder(), charges)
-		})
+			return 1
+		},
+		"charges once in batches": chargeInBatches,
+	} {
+		onEachEngine(t, sentence, func(t *testing.T, db database) {
+			want := 0
 
-		t.Run(layer+" is rolled back with the event", func(t *testing.T) {
-			t.Parallel()
+			for layer, charge := range layers(t, db) {
+				t.Log(layer)
 
-			env, msg := newEnv(t), newOrder()
-			charge := handler(t, env.DB)
-			unlucky := errors.New("failed after the work")
-
-			_, err := inboxtest.Deliver(t, env, func(msg *message.Message) error { return errors.Join(charge(msg), unlucky) }, msg)
-			if !errors.Is(err, unlucky) || strings.Contains(err.Error(), "locked") {
-				t.Errorf("error is %v, want %v alone", err, unlucky)
-			}
-
-			for _, table := range []string{"charges", "inbox"} {
-				if n := inboxtest.Count(t, `SELECT count(*) FROM `+table)(env.DB); n != 0 {
-					t.Errorf("%d rows stayed in %s", n, table)
+				want += test(t, db, charge)
+				if got := inboxtest.Count(t, countCharges)(db.DB); got != want {
+					t.Fatalf("%d charges, want %d", got, want)
 				}
-			}
-		})
-
-		t.Run(layer+" refuses to work without an inbox", func(t *testing.T) {
-			t.Parallel()
-
-			env := newEnv(t)
-			if err := handler(t, env.DB)(newOrder()); !errors.Is(err, errNoInbox) {
-				t.Errorf("error is %v", err)
 			}
 		})
 	}
 }
 
-func newEnv(t *testing.T) *inboxtest.Env {
-	t.Helper()
+// chargeInBatches delivers bursts of orders until some share a transaction. One order of each burst fails after its work.
+func chargeInBatches(t *testing.T, db database, charge message.NoPublishHandlerFunc) (charges int) {
+	const burst = 24
 
-	env := inboxtest.New(t)
-	env.Exec(t, schema)
+	var (
+		transactions sync.Map
+		shared       atomic.Bool
+	)
 
-	return env
+	handler := db.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		tx, _ := inbox.TxFromContext(msg.Context())
+		if _, known := transactions.LoadOrStore(tx, true); known {
+			inbox.AfterCommit(msg.Context(), func(context.Context) { shared.Store(true) })
+		}
+
+		if err := charge(msg); err != nil || msg.Metadata.Get("n") != "9" {
+			return nil, err
+		}
+
+		return nil, errAfterWork
+	})
+
+	for ; !shared.Load() && !t.Failed(); charges += burst - 1 {
+		var all sync.WaitGroup
+
+		for n := range burst {
+			msg := newOrder()
+			msg.Metadata.Set("n", strconv.Itoa(n))
+			all.Go(func() {
+				if _, err := handler(msg); err != nil && !errors.Is(err, errAfterWork) {
+					t.Error(err)
+				}
+			})
+		}
+
+		all.Wait()
+	}
+
+	return charges
+}
+
+var errAfterWork = errors.New("failed after the work")
+
+func TestGORM(t *testing.T) {
+	t.Parallel()
+
+	onEachEngine(t, "nests transactions and prepares statements, with and without a handler", func(t *testing.T, db database) {
+		prepared := openGORM(t, db).Session(&gorm.Session{PrepareStmt: true})
+		handler := func(msg *message.Message) error {
+			return prepared.WithContext(msg.Context()).Transaction(func(tx *gorm.DB) error {
+				_ = tx.Transaction(func(tx *gorm.DB) error { return errors.Join(ChargeWithGORM(tx)(msg), errAfterWork) })
+
+				return ChargeWithGORM(tx)(msg)
+			})
+		}
+
+		_, err := inboxtest.Deliver(t, db.Env, handler, newOrder())
+		check(t, errors.Join(err, handler(newOrder())))
+
+		if got := inboxtest.Count(t, countCharges)(db.DB); got != 2 {
+			t.Errorf("%d charges, want 2", got)
+		}
+	})
 }
 
 func newOrder() *message.Message {

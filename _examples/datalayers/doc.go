@@ -1,13 +1,8 @@
-// Package datalayers shows how a handler uses the inbox's transaction with plain SQL, sqlx, sqlc, pgx, GORM, ent and bun.
-// Each has a file with one handler, and all handlers do the same: they charge for an order. To run the tests, of which only
-// that of pgx needs a PostgreSQL server:
+// Package datalayers shows plain SQL, sqlx, sqlc, pgx, GORM, ent and bun on the inbox's transaction. Each library has a file
+// with a handler that charges for an order. The library gets ib.DB() in place of the pool, and the handler passes the
+// message's context. datalayers_test.go shows how each library is opened.
 //
-//	INBOX_TEST_POSTGRES='postgres://localhost/shop_test?sslmode=disable' go test ./...
+// The tests run on SQLite, and on the servers in INBOX_TEST_POSTGRES and INBOX_TEST_MARIADB. Without servers:
 //
-// The pattern is always the same: take the transaction from the message's context, and give it to the library instead
-// of the connection pool. A query that uses the pool by mistake is committed separately, even if the event is rolled
-// back. The tests call the handlers with inboxtest.RequireOnce, which finds this mistake.
-//
-// The library must not commit or roll back the transaction. All of these libraries can use an existing transaction. For
-// a nested one, use inbox.InTx, which makes a savepoint.
+//	go test -run /sqlite
 package datalayers

@@ -1,6 +1,7 @@
 package datalayers
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +20,18 @@ func decode(msg *message.Message) (o order, err error) {
 	}
 
 	return o, nil
+}
+
+// onOrder returns a handler that calls fn with the message's context, which leads to the transaction.
+func onOrder(fn func(ctx context.Context, o order) error) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		o, err := decode(msg)
+		if err != nil {
+			return err
+		}
+
+		return fn(msg.Context(), o)
+	}
 }
 
 // errNoInbox is returned if the middleware is missing. Without this check, a handler might write without the inbox, and

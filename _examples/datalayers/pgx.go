@@ -11,7 +11,14 @@ import (
 	"github.com/watermill-inbox/inbox/pgxinbox"
 )
 
-// ChargeWithPgx uses what sqlc generates with sql_package: pgx/v5.
+// ChargeWithPgxPool takes pgbilling.New(pgxinbox.NewPool(ib, pool)), which sqlc generates with sql_package: pgx/v5.
+func ChargeWithPgxPool(queries *pgbilling.Queries) message.NoPublishHandlerFunc {
+	return onOrder(func(ctx context.Context, o order) error {
+		return queries.CreateCharge(ctx, pgbilling.CreateChargeParams{OrderID: o.OrderID, Cents: o.AmountCents})
+	})
+}
+
+// ChargeWithPgx uses the transaction directly.
 func ChargeWithPgx(msg *message.Message) error {
 	o, err := decode(msg)
 	if err != nil {

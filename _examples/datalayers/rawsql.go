@@ -1,24 +1,17 @@
 package datalayers
 
 import (
-	"github.com/ThreeDotsLabs/watermill/message"
+	"context"
+	"database/sql"
 
-	"github.com/watermill-inbox/inbox"
+	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// ChargeWithSQL uses the *sql.Tx directly.
-func ChargeWithSQL(msg *message.Message) error {
-	o, err := decode(msg)
-	if err != nil {
+// ChargeWithSQL takes ib.DB().
+func ChargeWithSQL(db *sql.DB) message.NoPublishHandlerFunc {
+	return onOrder(func(ctx context.Context, o order) error {
+		_, err := db.ExecContext(ctx, `INSERT INTO charges (order_id, cents) VALUES (?, ?)`, o.OrderID, o.AmountCents)
+
 		return err
-	}
-
-	tx, ok := inbox.TxFromContext(msg.Context())
-	if !ok {
-		return errNoInbox
-	}
-
-	_, err = tx.ExecContext(msg.Context(), `INSERT INTO charges (order_id, cents) VALUES (?, ?)`, o.OrderID, o.AmountCents)
-
-	return err
+	})
 }

@@ -1,24 +1,15 @@
 package datalayers
 
 import (
+	"context"
+
 	"example.com/datalayers/billing"
 	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox"
 )
 
-// ChargeWithSqlc creates the generated Queries for the transaction. If the service already has a *Queries for its pool,
-// call its method WithTx instead.
-func ChargeWithSqlc(msg *message.Message) error {
-	o, err := decode(msg)
-	if err != nil {
-		return err
-	}
-
-	tx, ok := inbox.TxFromContext(msg.Context())
-	if !ok {
-		return errNoInbox
-	}
-
-	return billing.New(tx).CreateCharge(msg.Context(), billing.CreateChargeParams{OrderID: o.OrderID, Cents: o.AmountCents})
+// ChargeWithSqlc takes billing.New(ib.DB()).
+func ChargeWithSqlc(queries *billing.Queries) message.NoPublishHandlerFunc {
+	return onOrder(func(ctx context.Context, o order) error {
+		return queries.CreateCharge(ctx, billing.CreateChargeParams{OrderID: o.OrderID, Cents: o.AmountCents})
+	})
 }

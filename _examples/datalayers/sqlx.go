@@ -1,25 +1,17 @@
 package datalayers
 
 import (
-	"github.com/ThreeDotsLabs/watermill/message"
+	"context"
 
-	"github.com/watermill-inbox/inbox"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jmoiron/sqlx"
 )
 
-// ChargeWithSqlx uses the same transaction as an *sqlx.Tx. Named parameters become placeholders of the inbox's dialect.
-func ChargeWithSqlx(msg *message.Message) error {
-	o, err := decode(msg)
-	if err != nil {
+// ChargeWithSqlx takes sqlx.NewDb(ib.DB(), driverName).
+func ChargeWithSqlx(db *sqlx.DB) message.NoPublishHandlerFunc {
+	return onOrder(func(ctx context.Context, o order) error {
+		_, err := db.NamedExecContext(ctx, `INSERT INTO charges (order_id, cents) VALUES (:orderid, :amountcents)`, o)
+
 		return err
-	}
-
-	tx, ok := inbox.SqlxTxFromContext(msg.Context())
-	if !ok {
-		return errNoInbox
-	}
-
-	_, err = tx.NamedExecContext(msg.Context(), `INSERT INTO charges (order_id, cents) VALUES (:order_id, :cents)`,
-		map[string]any{"order_id": o.OrderID, "cents": o.AmountCents})
-
-	return err
+	})
 }

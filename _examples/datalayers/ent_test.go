@@ -5,7 +5,6 @@ import (
 	"errors"
 	"testing"
 
-	"entgo.io/ent/dialect"
 	"example.com/datalayers/ent"
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -13,16 +12,10 @@ import (
 	"github.com/watermill-inbox/inbox/inboxtest"
 )
 
-// withEnt returns a handler that uses a client for the transaction.
-func withEnt(use func(ctx context.Context, client *ent.Client) error) message.NoPublishHandlerFunc {
-	return func(msg *message.Message) error {
-		tx, ok := inbox.TxFromContext(msg.Context())
-		if !ok {
-			return errNoInbox
-		}
+func withEnt(db database, use func(ctx context.Context, client *ent.Client) error) message.NoPublishHandlerFunc {
+	client := openEnt(db)
 
-		return use(msg.Context(), ent.NewClient(ent.Driver(newEntDriver(dialect.SQLite, tx))))
-	}
+	return func(msg *message.Message) error { return use(msg.Context(), client) }
 }
 
 // TestEntsOwnTransactionsArePartOfTheInboxs does what ent opens a transaction for.
@@ -108,12 +101,9 @@ func TestEntsOwnTransactionsArePartOfTheInboxs(t *testing.T) {
 			`id = 1 AND cents = 5`,
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-
-			env := newEnv(t)
-			env.Exec(t, `INSERT INTO charges (order_id, cents) VALUES ('old', 1)`)
-			inboxtest.RequireOnce(t, env, withEnt(test.write), newOrder(), inboxtest.Count(t, `SELECT count(*) FROM charges WHERE `+test.want))
+		onEachEngine(t, name, func(t *testing.T, db database) {
+			db.Exec(t, `INSERT INTO charges (order_id, cents) VALUES ('old', 1)`)
+			inboxtest.RequireOnce(t, db.Env, withEnt(db, test.write), newOrder(), inboxtest.Count(t, `SELECT count(*) FROM charges WHERE `+test.want))
 		})
 	}
 }
@@ -121,8 +111,8 @@ func TestEntsOwnTransactionsArePartOfTheInboxs(t *testing.T) {
 func TestWriteOfEntThatFailsLeavesNothingAndTheHandlerGoesOn(t *testing.T) {
 	t.Parallel()
 
-	env := newEnv(t)
-	_, err := inboxtest.Deliver(t, env, withEnt(func(ctx context.Context, client *ent.Client) error {
+	db := newDatabase(t, inbox.SQLite)
+	_, err := inboxtest.Deliver(t, db.Env, withEnt(db, func(ctx context.Context, client *ent.Client) error {
 		// ent inserts the charge before it sees that there is no such refund.
 		if err := client.Charge.Create().SetOrderID("half").SetCents(1).AddRefundIDs(404).Exec(ctx); err == nil {
 			t.Error("the refund does not exist, but there is no error")
@@ -135,7 +125,7 @@ func TestWriteOfEntThatFailsLeavesNothingAndTheHandlerGoesOn(t *testing.T) {
 	}
 
 	for order, want := range map[string]int{"half": 0, "whole": 1} {
-		if n := inboxtest.Count(t, `SELECT count(*) FROM charges WHERE order_id = '`+order+`'`)(env.DB); n != want {
+		if n := inboxtest.Count(t, `SELECT count(*) FROM charges WHERE order_id = '`+order+`'`)(db.DB); n != want {
 			t.Errorf("%d charges of order %s, want %d", n, order, want)
 		}
 	}
