@@ -31,7 +31,8 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 func resultCode(err error) uint64 {
 	pkg := store.PackageOf(err)
 
-	if coded, ok := err.(interface{ Code() int }); ok && strings.HasSuffix(pkg, "sqlite") { // modernc, or a fork of it
+	// modernc, a fork of it, or a conflict that inboxtest injects.
+	if coded, ok := err.(interface{ Code() int }); ok && (strings.HasSuffix(pkg, "sqlite") || strings.HasSuffix(pkg, "/inboxtest")) {
 		return uint64(coded.Code())
 	}
 
