@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Metrics are the metrics of one inbox. It is safe for concurrent use.
@@ -78,7 +78,7 @@ func (m *Metrics) Hooks() inbox.Hooks {
 			processed(ctx, ev)
 
 			if !ev.Time.IsZero() {
-				c.lag.WithLabelValues(label(ev.Consumer)).Observe(max(0, time.Since(ev.Time).Seconds()))
+				c.lag.WithLabelValues(label(ev.Consumer)).Observe(bridge.Lag(ctx, ev.Time).Seconds())
 			}
 		},
 		Duplicate: count(c.duplicates),

@@ -3,12 +3,12 @@ package otelinbox
 import (
 	"context"
 	"errors"
-	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // instruments has the instruments that the hooks update.
@@ -80,7 +80,7 @@ func (in *instruments) hooks() inbox.Hooks {
 			in.processed.Add(ctx, 1, in.ofConsumer(ev.Consumer))
 
 			if !ev.Time.IsZero() {
-				in.lag.Record(ctx, max(0, time.Since(ev.Time).Seconds()), in.ofConsumer(ev.Consumer))
+				in.lag.Record(ctx, bridge.Lag(ctx, ev.Time).Seconds(), in.ofConsumer(ev.Consumer))
 			}
 		},
 		Duplicate: count(in.duplicates),

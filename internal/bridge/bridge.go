@@ -12,6 +12,7 @@ package bridge
 
 import (
 	"context"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -29,4 +30,9 @@ func Printable(text string) string { return identity.Printable(text) }
 // receive its values. It does nothing unless messageCtx belongs to a message from an inbox subscriber.
 func SetHandlerContext(messageCtx, handlerCtx context.Context) {
 	worker.FromContext(messageCtx).SetHandlerContext(handlerCtx)
+}
+
+// Lag returns the time since an event was created, without a delay that its publisher asked for.
+func Lag(hookCtx context.Context, created time.Time) time.Duration {
+	return worker.Lag(hookCtx, created)
 }
