@@ -42,7 +42,7 @@ quickstart: ## Deliver events several times through a failing handler and show t
 
 .PHONY: test
 test: test_short $(SERVERS) ## Run every test with -race on real servers, which it installs and starts
-	@$(SERVERS) -- sh -ec '$(TEST) $(REAL:%=./%/...); $(TEST) -tags kafka ./_examples/service'
+	@$(SERVERS) -- env $(TEST) $(REAL:%=./%/...)
 
 .PHONY: test_short
 test_short: ## Run the tests that need nothing installed

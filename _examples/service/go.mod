@@ -3,21 +3,23 @@ module service
 go 1.26.0
 
 require (
-	github.com/IBM/sarama v1.60.2
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/ThreeDotsLabs/watermill-amqp/v3 v3.1.0
-	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
 	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
 	github.com/watermill-inbox/inbox v0.0.0-20261225022840-9b23959d25b0
 	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261225022840-9b23959d25b0
 	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-00010101000000-000000000000
 	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225022840-9b23959d25b0
 	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225022840-9b23959d25b0
 	golang.org/x/sync v0.24.0
 )
 
 require (
+	github.com/IBM/sarama v1.60.2 // indirect
+	github.com/ThreeDotsLabs/watermill-amqp/v3 v3.1.0 // indirect
+	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4 // indirect
+	github.com/ThreeDotsLabs/watermill-nats/v2 v2.2.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cenkalti/backoff/v3 v3.2.2 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
@@ -41,6 +43,9 @@ require (
 	github.com/lithammer/shortuuid/v3 v3.0.7 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
+	github.com/nats-io/nats.go v1.52.0 // indirect
+	github.com/nats-io/nkeys v0.4.15 // indirect
+	github.com/nats-io/nuid v1.0.1 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
 	github.com/oklog/ulid v1.3.1 // indirect
 	github.com/pierrec/lz4/v4 v4.1.33 // indirect
