@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -46,16 +47,19 @@ func (o *Outages) CheckWritable(ctx context.Context) error {
 	return nil
 }
 
-// tryWriting stores a made-up event, rolls back to a savepoint and commits. No row remains, but the transaction meets every
-// obstacle that a real event would meet, including the wait for a synchronous standby.
+// errProbed ends a successful probe with a rollback.
+var errProbed = errors.New("the probe has succeeded")
+
+// tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With synchronous
+// replication it rolls back to a savepoint and commits, which waits for the standby.
 func (o *Outages) tryWriting(ctx context.Context, needsSpace bool) error {
 	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
 		if _, err := tx.Exec(ctx, "SAVEPOINT inbox_probe"); err != nil {
 			return err
 		}
 
-		if err := o.writeProbeEvent(ctx, tx, needsSpace); err != nil && !errors.Is(err, errForbidden) { // an operator's role may lack privileges
-			return err
+		if err := o.writeProbeEvent(ctx, tx, needsSpace); err != nil || !tx.Replicated {
+			return cmp.Or(err, errProbed)
 		}
 
 		_, err := tx.Exec(ctx, "ROLLBACK TO SAVEPOINT inbox_probe")
@@ -63,11 +67,14 @@ func (o *Outages) tryWriting(ctx context.Context, needsSpace bool) error {
 		return err
 	})
 
-	if errors.Is(err, ErrNotMigrated) || o.db.Engine.ClassifyError(err) == Conflict { // reported elsewhere; another writer is active
+	switch {
+	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict: // a conflict proves that another transaction writes
 		return nil
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden): // Schema.Ready reports these; an operator's role needs no INSERT
+		return nil
+	default:
+		return err
 	}
-
-	return err
 }
 
 func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, needsSpace bool) error {
@@ -95,7 +102,11 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, needsSpace bool) 
 		return err
 	}
 
-	_, err := o.db.queueStatements.StoreMessages(ctx, tx, key, Lease{}, data, []Message{{Key: key, Size: len(data)}})
+	if _, err := o.db.queueStatements.StoreMessages(ctx, tx, key, Lease{}, data, []Message{{Key: key, Size: len(data)}}); err != nil {
+		return err
+	}
+
+	_, err := o.db.Ledger.Record(ctx, tx, key, false) // sets tx.Replicated
 
 	return err
 }
