@@ -71,6 +71,16 @@ test_versions: $(SERVERS) ## Run the suites about the database on PostgreSQL 12 
 		echo "$$server $$version"; \
 		env INBOX_TEST_$${server}_VERSION=$$version $(SERVERS) -with postgres,mariadb -- env $(TEST) -skip "//(sqlite|$$others)" \
 			$(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep ./tests/databases/$$own) || exit 1; done
+	@$(if $(VERSIONS)$(SUITES),:,$(MAKE) test_brokers)
+
+# test_brokers adds a module to the workspace, whose requirements raise these clients' versions for all modules.
+CLIENTS = github.com/IBM/sarama@latest github.com/rabbitmq/amqp091-go@latest github.com/nats-io/nats.go@latest
+.PHONY: test_brokers
+test_brokers: $(SERVERS) ## Run the broker suites on RabbitMQ 4.2 (needs micromamba) and NATS 2.15, with the newest client libraries
+	@rm -rf bin/newest && mkdir bin/newest && cd bin/newest && export GOWORK=off && go mod init newest && \
+		go get $(CLIENTS) && GOWORK=$$PWD/go.work go work init . $(TOGETHER:%=../../%)
+	@INBOX_TEST_RABBITMQ_VERSION=4.2.5 INBOX_TEST_NATS_VERSION=2.15.3 $(SERVERS) $(if $(WITH),-with $(WITH)) -- \
+		env $(subst /go.work,/bin/newest/go.work,$(TEST)) $(or $(SUITES),./tests/brokers/...)
 
 .PHONY: test_drivers
 test_drivers: $(SERVERS) ## Run the database suites under otelsql and with mattn/go-sqlite3; needs a C compiler
