@@ -118,9 +118,11 @@ func (r *statementRouter) route(ctx context.Context) (join.Route, error) {
 	case d != nil && r.owns(d.DB()):
 		return r.routeDelivery(ctx, d)
 	case innermost != nil && innermost.DB().Pool.DB == r.pool:
-		return join.Route{Warn: r.warning(&r.warnedOfOtherInbox, innermost.Work.Event,
-			"Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write; "+
-				"use the DB of the handler's inbox, or inbox.WithoutTx")}, nil
+		return join.Route{Warn: onFirstWrite(&r.warnedOfOtherInbox, func() {
+			r.logger.Error("Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write; "+
+				"use the DB of the handler's inbox, or inbox.WithoutTx",
+				errUnprotectedWrite, innermost.Work.LogFields())
+		})}, nil
 	default:
 		return join.Route{Detached: ctx.Value(detachedKey{}) != nil}, nil
 	}
@@ -137,8 +139,10 @@ func (r *statementRouter) routeTo(ctx context.Context, tx *process.Tx) (join.Rou
 
 	route := join.Route{Scope: tx.Scope()}
 	if ctx.Value(inOnceKey{}) == tx {
-		route.Warn = r.warning(&r.warnedOfOnce, tx.Work.Event,
-			"Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips; write after Once has returned")
+		route.Warn = onFirstWrite(&r.warnedOfOnce, func() {
+			r.logger.Error("Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips; write after Once has returned",
+				errUnprotectedWrite, tx.Work.LogFields())
+		})
 	}
 
 	return route, nil
@@ -154,17 +158,21 @@ func (r *statementRouter) routeDelivery(ctx context.Context, d *worker.Delivery)
 	case d.IsOver():
 		return join.Route{}, session.ErrEnded
 	default:
-		return join.Route{Warn: r.warning(&r.warnedOfNoTx, d.Event(),
-			"Inbox saw a write outside the event's transaction, which each attempt repeats; "+
-				"write inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx")}, nil
+		return join.Route{Warn: onFirstWrite(&r.warnedOfNoTx, func() {
+			r.logger.Error("Inbox saw a write outside the event's transaction, which each attempt repeats; "+
+				"write inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx",
+				errUnprotectedWrite, d.Event().LogFields())
+		})}, nil
 	}
 }
 
-// warning returns a function that logs text for the first statement that may write.
-func (r *statementRouter) warning(warned *atomic.Bool, ev store.Event, text string) func(query string) {
+var errUnprotectedWrite = errors.New("a write through Inbox.DB may not happen exactly once")
+
+// onFirstWrite returns a function that calls warn for the first statement that may write.
+func onFirstWrite(warned *atomic.Bool, warn func()) func(query string) {
 	return func(query string) {
 		if !warned.Load() && !session.IsPlainRead(query) && !warned.Swap(true) {
-			r.logger.Error(text, errors.New("a statement of Inbox.DB is not covered by the inbox"), ev.LogFields())
+			warn()
 		}
 	}
 }
