@@ -75,6 +75,8 @@ func (a *app) exitCode(ctx context.Context, command string, err error) int {
 
 func (a *app) printError(err error) {
 	text := strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "inbox: ")
+	text = strings.ReplaceAll(text, ": inbox: ", ": ") // the prefix of a wrapped library error
+
 	for _, secret := range a.secrets {
 		text = strings.ReplaceAll(text, secret, "***")
 	}

@@ -79,7 +79,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 				return err
 			},
 			"stats":  func(ctx context.Context, tx *store.Tx) error { _, err := e.Stats(ctx, tx, 10, 10); return err },
-			"probe":  func(ctx context.Context, tx *store.Tx) error { return e.Probe(ctx, tx) },
+			"probe":  s.Schema.Probe,
 			"finish": func(ctx context.Context, tx *store.Tx) error { _, err := e.Finish(ctx, tx, tokens, nil); return err },
 			"discard": func(ctx context.Context, tx *store.Tx) error {
 				_, err := e.Discard(ctx, tx, keys, store.Never)

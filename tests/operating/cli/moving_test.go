@@ -279,7 +279,7 @@ func TestCopyThatIsRefused(t *testing.T) {
 		refused(failed, s.dsn(), "the same")
 
 		other.Exec(t, "CREATE TABLE inbox_upkeep (duty TEXT)")
-		refused(failed, other.dsn(), "the new database", "inbox migrate")
+		refused(failed, other.dsn(), "the new database", "inbox_upkeep", "is not an inbox's")
 		other.Exec(t, "DROP TABLE inbox_upkeep")
 
 		newStation(t, other.DB).deliver(t, "e2")
