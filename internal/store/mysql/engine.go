@@ -65,7 +65,7 @@ func (Engine) Prepared() []string {
 	return []string{
 		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, processed, known, record, storeOutputs, deleteMessages,
 		onRecord, storeEvents, unfinished, storeMessages, fetch, leaseFetched, paused, due, lockFree, renew, owned, recordFinished, deletePublished,
-		release, lockOrder, waiting, makeDue,
+		release, lockOrder, waiting, makeDue, stampOf,
 	}
 }
 

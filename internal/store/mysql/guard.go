@@ -2,71 +2,124 @@ package mysql
 
 import (
 	"context"
+	"database/sql"
+	"fmt"
 	"reflect"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// IsOpen believes the driver if the last statement has changed something. Otherwise it reads the event's row back: after an
-// error the server may have rolled back, and would run further statements outside of a transaction and take a COMMIT without
-// complaint. DDL has committed.
-func (e Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
-	now, err := stateOf(tx)
-	if err != nil || now == ended || now == open && !thorough {
-		return now == open, err
+// The server can end a transaction without database/sql noticing: it rolls back after a deadlock, and commits before DDL. With
+// autocommit, each later statement of the handler would commit at once, although the claim may be gone. So autocommit is off from
+// the claim to the end of the transaction. Later statements then begin a second transaction, which IsOpen detects.
+
+const (
+	// A savepoint disappears with its transaction, whether that commits or rolls back.
+	setMark     = `SAVEPOINT inbox_claimed`
+	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
+	noSavepoint = 1305
+
+	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?`
+)
+
+var errRolledBack = fmt.Errorf("it rolled back, or ignored an error after which the server does, such as a deadlock: %w", sql.ErrTxDone)
+
+// guard prepares a transaction that has claimed events for their handlers.
+func guard(ctx context.Context, tx *store.Tx) error {
+	err := disableAutocommit(ctx, tx)
+	if err == nil && tx.Batch {
+		_, err = tx.Exec(ctx, setMark)
 	}
 
-	r, err := e.Record(ctx, tx, claimed, false)
-	if err == nil {
-		now, err = stateOf(tx) // which the answer has brought
-	}
-
-	return r.Processed && now != ended, err
+	return err
 }
 
-// state is that of a transaction, as far as the driver knows.
-type state uint8
+// disableAutocommit turns autocommit off until the connection returns to the pool.
+func disableAutocommit(ctx context.Context, tx *store.Tx) (err error) {
+	flags, known := statusFlags(tx)
 
+	enabled := flags&flagAutocommit != 0
+	if !known {
+		enabled, err = store.Get[bool](ctx, tx, `SELECT @@autocommit`)
+	}
+
+	if err != nil || !enabled {
+		return err
+	}
+
+	restore := `SET autocommit = 1`
+	tx.Restore.Store(&restore)
+
+	_, err = tx.Exec(ctx, `SET autocommit = 0`)
+
+	return err
+}
+
+// IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these writes
+// belong to the event, so the transaction counts as open.
+func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
+	if flags, known := statusFlags(tx); known && flags&flagInTransaction == 0 {
+		return false, nil
+	}
+
+	if tx.Batch {
+		return isBatchOpen(ctx, tx, claimed)
+	}
+
+	err := checkStamp(ctx, tx, claimed)
+
+	return err == nil, err
+}
+
+// isBatchOpen also detects a commit. The batch must stop then: a later failure would roll back the writes of further handlers,
+// but not their claims.
+func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool, error) {
+	_, err := tx.Exec(ctx, releaseMark)
+	if err == nil {
+		_, err = tx.Exec(ctx, setMark)
+	}
+
+	if number(err) != noSavepoint {
+		return err == nil, err
+	}
+
+	if err = checkStamp(ctx, tx, claimed); err == nil { // the claim is committed, so the rest of the handler's writes must follow
+		_, err = tx.Exec(ctx, `COMMIT`)
+	}
+
+	return false, err
+}
+
+// checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may have written it.
+func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
+	found, err := store.Get[string](ctx, tx, stampOf, claimed[:])
+	if err == nil && found != tx.Stamp {
+		return errRolledBack
+	}
+
+	return err
+}
+
+// Status flags, see https://dev.mysql.com/doc/dev/mysql-server/latest/mysql__com_8h.html.
 const (
-	unknown state = iota
-	open
-	ended
+	flagInTransaction = 1 << iota
+	flagAutocommit
 )
 
-// Flags in the answers to successful statements, https://dev.mysql.com/doc/dev/mysql-server/latest/mysql__com_8h.html.
-const (
-	inTransaction = 1 << iota
-	autocommit    // without it, any statement after the end of a transaction begins another one
-)
-
-// stateOf reads fields of go-sql-driver's connection by reflection, so that this package does not depend on the driver. If
-// another driver wraps it, for example for tracing, the state is unknown.
-//
-// Errors bring no flags. But the driver resets the number of affected rows before each statement, so the flags are current if
-// there is such a number. database/sql may be rolling back at this moment; Raw has the lock of the connection.
-func stateOf(tx *store.Tx) (now state, err error) {
-	err = tx.OnConn(func(driverConn any) error {
+// statusFlags returns the flags that the server sent after the last successful statement; they only save round trips. It reads
+// go-sql-driver's connection by reflection, so that this package does not depend on the driver.
+func statusFlags(tx *store.Tx) (flags uint64, known bool) {
+	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so
 		conn := reflect.Indirect(reflect.ValueOf(driverConn))
-		if conn.Kind() != reflect.Struct || conn.Type().PkgPath() != "github.com/go-sql-driver/mysql" {
-			return nil
-		}
-
-		flags, affected := conn.FieldByName("status"), conn.FieldByName("result")
-		if affected.Kind() == reflect.Struct {
-			affected = affected.FieldByName("affectedRows")
-		}
-
-		switch {
-		case !flags.CanUint():
-		case flags.Uint()&inTransaction == 0:
-			now = ended
-		case flags.Uint()&autocommit != 0 && affected.Kind() == reflect.Slice && affected.Len() > 0 && affected.Index(affected.Len()-1).Int() > 0:
-			now = open
+		if conn.Kind() == reflect.Struct && conn.Type().PkgPath() == "github.com/go-sql-driver/mysql" {
+			if status := conn.FieldByName("status"); status.CanUint() {
+				flags, known = status.Uint(), true
+			}
 		}
 
 		return nil
 	})
 
-	return now, err
+	return flags, known
 }

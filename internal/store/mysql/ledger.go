@@ -13,9 +13,8 @@ import (
 // A duplicate shows as an error, which undoes its statement and not the transaction. The number of affected rows would not do:
 // with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides other errors.
 const (
-	// claimOne is the one statement that a new event costs. If the row exists but is not committed yet, it waits.
-	claimOne = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, processed_at) VALUES (?, ?, ?, ?, ?, {now})`
-	// claimMany has the stamp of the transaction in its rows.
+	// claimOne waits if the row exists but is not committed yet.
+	claimOne  = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, processed_at, batch) VALUES (?, ?, ?, ?, ?, {now}, ?)`
 	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, processed_at, batch)
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, {now}, CAST(? AS SIGNED) FROM {events}`
 	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at REPEATABLE READ.
@@ -30,21 +29,32 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (cl
 
 			return err
 		})
+		if err != nil || len(claimed) == 0 {
+			return claimed, err
+		}
 
-		return claimed, err
+		return claimed, guard(ctx, tx)
 	}
 
 	c := columns(events[0])
 	c[0] = events[0].Key[:]
 
-	_, err = tx.Exec(ctx, claimOne, c...)
-	claimed = store.Keys{events[0].Key: err == nil}
-
+	ok, err := runClaim(ctx, tx, claimOne, append(c, stamp(tx))...)
 	if number(err) == duplicate {
 		err = nil
 	}
 
-	return claimed, err
+	return store.Keys{events[0].Key: ok}, err
+}
+
+// runClaim runs a statement that claims events, and guards the transaction if the statement has written a row.
+func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (bool, error) {
+	n, err := tx.Exec(ctx, statement, args...)
+	if err != nil || n == 0 {
+		return false, err
+	}
+
+	return true, guard(ctx, tx)
 }
 
 func columns(e store.Event) []any {
@@ -85,7 +95,7 @@ func without(events []store.Event, known store.Keys) []store.Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return known[e.Key] })
 }
 
-// stamp returns a number that a batch writes to the rows which it claims.
+// stamp returns a number that a transaction writes to the rows which it claims.
 func stamp(tx *store.Tx) string {
 	if tx.Stamp == "" {
 		tx.Stamp = strconv.FormatInt(rand.Int64(), 10)
@@ -96,7 +106,7 @@ func stamp(tx *store.Tx) string {
 
 const (
 	// claimOneLeased changes nothing of the message, but locks it, because it names it among what it sets.
-	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l ON l.key = p.key SET l.processed_at = {now}, p.owner = p.owner
+	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l ON l.key = p.key SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
 	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l ON l.key = p.key WHERE l.processed_at IS NULL FOR UPDATE`
 	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) SET l.processed_at = {now}, l.batch = ?`
@@ -106,14 +116,14 @@ const (
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	if !tx.Batch {
 		t := tokens[0]
-		n, err := tx.Exec(ctx, claimOneLeased, t.Key[:], t.Owner[:], t.Number)
+		ok, err := runClaim(ctx, tx, claimOneLeased, stamp(tx), t.Key[:], t.Owner[:], t.Number)
 
-		return store.Keys{t.Key: n > 0}, err
+		return store.Keys{t.Key: ok}, err
 	}
 
 	claimed, err := tx.Keys(ctx, lockUnprocessed, tokenList(tokens))
 	if err == nil && len(claimed) > 0 {
-		_, err = tx.Exec(ctx, claimManyLeased, keysOf(claimed), stamp(tx))
+		_, err = runClaim(ctx, tx, claimManyLeased, keysOf(claimed), stamp(tx))
 	}
 
 	return claimed, err
@@ -121,10 +131,8 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.
 func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
-	n, err := tx.Exec(ctx, `UPDATE {ledger} AS l SET l.processed_at = {now} WHERE l.key = ? AND l.processed_at IS NULL
-		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, key[:])
-
-	return n == 1, err
+	return runClaim(ctx, tx, `UPDATE {ledger} AS l SET l.processed_at = {now}, l.batch = ? WHERE l.key = ? AND l.processed_at IS NULL
+		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, stamp(tx), key[:])
 }
 
 // Unclaim recognises the rows of the transaction by its stamp. Normally there are none. It looks for them without a lock, since an

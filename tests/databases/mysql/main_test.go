@@ -14,6 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -98,47 +99,35 @@ func TestHandlerThatCreatesATable(t *testing.T) {
 	}
 }
 
-// The server has rolled back. What the handler writes afterwards would be outside of any transaction.
-func TestHandlerThatIgnoresADeadlock(t *testing.T) {
-	t.Parallel()
+// openOnPrivateServer is open for tests that stop the server, or use its global settings or counters.
+func openOnPrivateServer(t *testing.T) (*testdb.DB, *servers.MariaDB) {
+	t.Helper()
 
-	db := open(t)
-	ib := db.New(t, inbox.WithConsumer(asBilling))
-	db.Exec(t, "CREATE TABLE accounts (id integer PRIMARY KEY, n integer)")
-	db.Exec(t, "INSERT INTO accounts SELECT seq, 0 FROM seq_1_to_100")
+	server := servers.NewMariaDB(t.TempDir())
+	require.OK(t, server.Start(t.Context()))
+	t.Cleanup(func() { require.OK(t, server.Kill()) })
 
-	runs := 0
-	failures := deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		tx, err := write(db, msg)
-		if runs++; err != nil || runs > 1 {
-			return nil, err
-		}
+	db := testdb.OpenOn(t, testdb.MySQL, server.Addr())
+	db.EffectsTable(t)
 
-		other, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		defer other.Rollback() //nolint:errcheck // the server rolls the smaller transaction back, which is the handler's
+	return db, server
+}
 
-		_, err = other.ExecContext(t.Context(), "UPDATE accounts SET n = 1 WHERE id > 1")
-		require.OK(t, err)
-		_, err = tx.ExecContext(msg.Context(), "UPDATE accounts SET n = 1 WHERE id = 1")
-		require.OK(t, err)
+// sumStatus adds up the counters that a SHOW STATUS statement returns.
+func sumStatus(t *testing.T, db *testdb.DB, show string) (sum int) {
+	t.Helper()
 
-		waits := make(chan error, 1)
-		go func() {
-			_, err := other.ExecContext(context.Background(), "UPDATE accounts SET n = 1 WHERE id = 1")
-			waits <- err
-		}()
+	rows, err := db.QueryContext(t.Context(), show)
+	require.OK(t, err)
+	defer rows.Close()
 
-		db.AwaitLock(t, "UPDATE accounts%")
+	for rows.Next() {
+		var value int
+		require.OK(t, rows.Scan(new(string), &value))
+		sum += value
+	}
 
-		_, err = tx.ExecContext(msg.Context(), "UPDATE accounts SET n = 1 WHERE id = 2")
-		require.ErrorNames(t, err, "1213")
-		require.OK(t, <-waits)
+	require.OK(t, rows.Err())
 
-		return nil, nil
-	}), "e1")
-
-	require.Equal(t, "failures", failures, 1)
-	require.Equal(t, "runs", runs, 2)
-	db.RequireOnce(t, "e1")
+	return sum
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -17,16 +16,9 @@ import (
 func TestServerThatGoesAway(t *testing.T) {
 	t.Parallel()
 
-	server := servers.NewMariaDB(t.TempDir())
-	require.OK(t, server.Start(t.Context()))
-	t.Cleanup(func() { require.OK(t, server.Kill()) })
-
-	db := testdb.OpenOn(t, testdb.MySQL, server.Addr())
-	db.EffectsTable(t)
-
+	db, server := openOnPrivateServer(t)
 	db.Exec(t, "CREATE USER billing")
-	db.Exec(t, "GRANT ALL ON *.* TO billing")
-	db.Exec(t, "REVOKE SUPER, READ ONLY ADMIN ON *.* FROM billing") // who may write all the same
+	db.Exec(t, "GRANT ALL ON "+db.Schema+".* TO billing") // an administrator could write to a read-only server
 
 	service := testdb.Reopen(t, db.Engine, "billing"+db.DSN[len("root"):], db.Schema)
 	logger := watermill.NewCaptureLogger()

@@ -18,19 +18,30 @@ import (
 func TestSettingsOfTheConnection(t *testing.T) {
 	t.Parallel()
 
-	for name, settings := range map[string]string{
-		"clientFoundRows":           "&clientFoundRows=true",
-		"interpolateParams":         "&interpolateParams=true",
-		"times":                     "&parseTime=false&loc=America%2FNew_York&time_zone=%27-11:00%27",
-		"empty sql_mode":            "&sql_mode=%27%27",
-		"strange sql_mode":          "&sql_mode=%27ANSI,NO_BACKSLASH_ESCAPES,ONLY_FULL_GROUP_BY,SIMULTANEOUS_ASSIGNMENT%27&interpolateParams=true",
-		"latin1":                    "&charset=latin1",
-		"German messages":           "&lc_messages=%27de_DE%27",
-		"no autocommit":             "&autocommit=0",
-		"SERIALIZABLE":              "&tx_isolation=%27SERIALIZABLE%27",
-		"READ COMMITTED":            "&tx_isolation=%27READ-COMMITTED%27",
-		"innodb_snapshot_isolation": "&innodb_snapshot_isolation=ON",
-	} {
+	isMariaDB := open(t).IsMariaDB(t)
+
+	isolation, modes := "transaction_isolation", "ANSI,NO_BACKSLASH_ESCAPES,ONLY_FULL_GROUP_BY"
+	if isMariaDB {
+		isolation, modes = "tx_isolation", modes+",SIMULTANEOUS_ASSIGNMENT"
+	}
+
+	cases := map[string]string{
+		"clientFoundRows":   "&clientFoundRows=true",
+		"interpolateParams": "&interpolateParams=true",
+		"times":             "&parseTime=false&loc=America%2FNew_York&time_zone=%27-11:00%27",
+		"empty sql_mode":    "&sql_mode=%27%27",
+		"strange sql_mode":  "&sql_mode=%27" + modes + "%27&interpolateParams=true",
+		"latin1":            "&charset=latin1",
+		"German messages":   "&lc_messages=%27de_DE%27",
+		"no autocommit":     "&autocommit=0",
+		"SERIALIZABLE":      "&" + isolation + "=%27SERIALIZABLE%27",
+		"READ COMMITTED":    "&" + isolation + "=%27READ-COMMITTED%27",
+	}
+	if isMariaDB {
+		cases["innodb_snapshot_isolation"] = "&innodb_snapshot_isolation=ON"
+	}
+
+	for name, settings := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 

@@ -146,7 +146,7 @@ func TestManyDeadLettersAreCountedUpToALimit(t *testing.T) {
 		messages        int
 	}{{"billing", "NULL, 3, utc_timestamp(6)", dead}, {"mailer", "utc_timestamp(6) + INTERVAL 1 HOUR, 1, NULL", 3}} {
 		db.Exec(t, `INSERT INTO inbox ("key", consumer, source, event_id, event_type)
-			SELECT unhex(md5(concat($1, seq))), $2, '', seq, '' FROM seq_1_to_30000 WHERE seq <= $3`, of.consumer, of.consumer, of.messages)
+			SELECT unhex(md5(concat($1, seq))), $2, '', seq, '' FROM `+testdb.Sequence(of.messages), of.consumer, of.consumer)
 		db.Exec(t, `INSERT INTO inbox_payloads ("key", queue, due_at, attempts, dead_at, message)
 			SELECT "key", unhex(md5(consumer)), `+of.state+`, '' FROM inbox WHERE consumer = $1`, of.consumer)
 	}
@@ -154,7 +154,7 @@ func TestManyDeadLettersAreCountedUpToALimit(t *testing.T) {
 	db.SetMaxOpenConns(1) // the server counts for each connection what it reads
 
 	read := func() int {
-		return db.Int(t, `SELECT sum(variable_value) FROM information_schema.session_status WHERE variable_name LIKE 'Handler_read_%'`)
+		return sumStatus(t, db, "SHOW SESSION STATUS LIKE 'Handler_read_%'")
 	}
 
 	before := read()

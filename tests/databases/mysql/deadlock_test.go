@@ -1,0 +1,185 @@
+package mysql_test
+
+import (
+	"database/sql"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// openWithAccounts is open with the table that loseDeadlock needs.
+func openWithAccounts(t *testing.T) *testdb.DB {
+	t.Helper()
+
+	db := open(t)
+	db.Exec(t, "CREATE TABLE accounts (id integer PRIMARY KEY, n integer)")
+	db.Exec(t, "INSERT INTO accounts SELECT seq, 0 FROM "+testdb.Sequence(200))
+
+	return db
+}
+
+// loseDeadlock has the server roll tx back. InnoDB chooses the smaller transaction, whichever of the two closes the cycle.
+func loseDeadlock(t *testing.T, db *testdb.DB, tx *sql.Tx) {
+	t.Helper()
+
+	update := func(tx *sql.Tx, where string) error {
+		_, err := tx.ExecContext(t.Context(), "UPDATE accounts SET n = n + 1 WHERE "+where)
+
+		return err
+	}
+
+	other, err := db.BeginTx(t.Context(), nil)
+	require.OK(t, err)
+	require.OK(t, update(other, "id > 1"))
+	require.OK(t, update(tx, "id = 1"))
+
+	waited := make(chan error, 1)
+	go func() { waited <- update(other, "id = 1") }()
+
+	require.ErrorNames(t, update(tx, "id = 2"), "1213")
+	require.OK(t, <-waited)
+	require.OK(t, other.Rollback())
+}
+
+// writeAfter returns a handler that calls before and then writes its effect.
+func writeAfter(db *testdb.DB, before func(tx *sql.Tx)) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		tx, _ := inbox.TxFromContext(msg.Context())
+		before(tx)
+		_, err := write(db, msg)
+
+		return nil, err
+	}
+}
+
+func TestHandlerThatIgnoresADeadlock(t *testing.T) {
+	t.Parallel()
+
+	// careless loses a deadlock in its first three calls.
+	careless := func(t *testing.T, db *testdb.DB) message.HandlerFunc {
+		t.Helper()
+
+		var calls atomic.Int64
+
+		return writeAfter(db, func(tx *sql.Tx) {
+			if calls.Add(1) <= 3 {
+				loseDeadlock(t, db, tx)
+			}
+		})
+	}
+
+	for _, autocommit := range []int{0, 1} {
+		t.Run(fmt.Sprint("has one effect, and the pool keeps autocommit=", autocommit), func(t *testing.T) {
+			t.Parallel()
+
+			db := openWithAccounts(t)
+			pool := testdb.Reopen(t, db.Engine, fmt.Sprint(db.DSN, "&autocommit=", autocommit), db.Schema)
+			pool.SetMaxOpenConns(1)
+			ib := pool.New(t, inbox.WithConsumer(asBilling))
+			connection := pool.Int(t, "SELECT connection_id()")
+
+			require.Equal(t, "failures", deliver(t, ib.Middleware(careless(t, db)), "e1"), 3)
+			db.RequireOnce(t, "e1")
+			require.Equal(t, "autocommit", pool.Int(t, "SELECT @@autocommit"), autocommit)
+			require.Equal(t, "connection", pool.Int(t, "SELECT connection_id()"), connection)
+		})
+	}
+
+	t.Run("has one effect if a duplicate commits meanwhile", func(t *testing.T) {
+		t.Parallel()
+
+		db := openWithAccounts(t)
+		elsewhere := db.New(t, inbox.WithConsumer(asBilling)).Middleware(writeAfter(db, func(*sql.Tx) {}))
+
+		_, err := db.New(t, inbox.WithConsumer(asBilling)).Middleware(writeAfter(db, func(tx *sql.Tx) {
+			loseDeadlock(t, db, tx)
+			deliver(t, elsewhere, "e1")
+		}))(message.NewMessage("e1", nil))
+
+		db.RequireOnce(t, "e1")
+		require.ErrorNames(t, err, "deadlock")
+	})
+
+	t.Run("has one effect for a stored message", func(t *testing.T) {
+		t.Parallel()
+
+		db := openWithAccounts(t)
+		ib := db.New(t, inbox.WithConsumer(asBilling))
+		handler := ib.Middleware(careless(t, db))
+		q := subscribe(t, ib, inbox.WithBackoff(1, 1))
+		q.publish(t, "e1")
+
+		for attempt := range 4 {
+			msg := require.Await(t, "the next attempt", q.messages)
+			_, err := handler(msg)
+			require.Equal(t, "the attempt failed", err != nil, attempt < 3)
+
+			if err != nil {
+				msg.Nack()
+			} else {
+				msg.Ack()
+			}
+		}
+
+		db.RequireOnce(t, "e1")
+	})
+}
+
+// The second handler of a batch ends the transaction and keeps writing. If the batch went on, the fourth would fail it.
+func TestBatchWhoseTransactionEndsUnnoticed(t *testing.T) {
+	t.Parallel()
+
+	for name, end := range map[string]func(*testing.T, *testdb.DB, *sql.Tx){
+		"by a deadlock": loseDeadlock,
+		"by DDL": func(t *testing.T, _ *testdb.DB, tx *sql.Tx) {
+			t.Helper()
+
+			_, err := tx.ExecContext(t.Context(), "CREATE TABLE made (id integer)")
+			require.OK(t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			var (
+				db    = openWithAccounts(t)
+				mu    sync.Mutex
+				calls = make(map[*sql.Tx]int)
+				ended *sql.Tx
+				ids   []string
+			)
+
+			handler := db.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(10)).Middleware(writeAfter(db, func(tx *sql.Tx) {
+				mu.Lock()
+				defer mu.Unlock()
+
+				switch calls[tx]++; {
+				case calls[tx] == 2 && ended == nil:
+					ended = tx
+					end(t, db, tx)
+				case calls[tx] == 4 && ended == tx:
+					panic("the batch fails")
+				}
+			}))
+
+			require.Eventually(t, "events share a transaction", func() bool {
+				round := numbered(fmt.Sprint(len(ids), "-%d"), 30)
+				ids = append(ids, round...)
+				deliver(t, handler, round...)
+
+				mu.Lock()
+				defer mu.Unlock()
+
+				return ended != nil
+			})
+			db.RequireOnce(t, ids...)
+		})
+	}
+}
