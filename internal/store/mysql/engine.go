@@ -64,8 +64,8 @@ func (Engine) Fill(t store.Tables, statement string) string {
 func (Engine) Prepared() []string {
 	return []string{
 		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, processed, known, record, storeOutputs, deleteMessages,
-		onRecord, storeEvents, unfinished, storeMessages, fetch, leaseFetched, paused, due, lockFree, renew, owned, recordFinished, deletePublished,
-		release, lockOrder, waiting, makeDue, stampOf,
+		onRecord, storeEvents, unfinished, storeMessages, findDue, lockDue, leaseFetched, paused, due, lockFree, renew, owned, recordFinished, deletePublished,
+		release, lockOrder, serverRun, hasDue, makeDue, lastSeq, clock, stampOf,
 	}
 }
 
@@ -129,6 +129,10 @@ func list[T any](rows []T, row func(T) []any) string {
 	encoded, _ := json.Marshal(values) // strings and numbers cannot fail
 
 	return string(encoded)
+}
+
+func numberList[N ~int | ~int64](numbers []N) string {
+	return list(numbers, func(n N) []any { return []any{n} })
 }
 
 func keyList(keys []identity.Key) string {

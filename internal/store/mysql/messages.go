@@ -64,17 +64,27 @@ const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_a
 // its max_allowed_packet, which is 16 MB by default on MariaDB, and 1 MB on many old servers.
 const maxStatementBytes = 1 << 19
 
-// StoreMessages stores the messages of a queue. Nobody asks for numbers, since there are no bounds.
-func (e Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) (int64, error) {
+const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
+
+// StoreMessages stores the messages of a queue. It returns 0 if no message has an ordering key, since only bounds need the last seq.
+func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) (int64, error) {
+	err := insertMessages(ctx, tx, queue, l, data, messages)
+	if err != nil || !slices.ContainsFunc(messages, func(m store.Message) bool { return m.OrderingKey != 0 }) {
+		return 0, err
+	}
+
+	return store.Get[int64](ctx, tx, lastSeq)
+}
+
+func insertMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) error {
 	if half := len(messages) / 2; half > 0 && len(data) > maxStatementBytes {
 		start := messages[half].Start - messages[0].Start
 
-		_, err := e.StoreMessages(ctx, tx, queue, l, data[:start], messages[:half])
-		if err != nil {
-			return 0, err
+		if err := insertMessages(ctx, tx, queue, l, data[:start], messages[:half]); err != nil {
+			return err
 		}
 
-		return e.StoreMessages(ctx, tx, queue, l, data[start:], messages[half:])
+		return insertMessages(ctx, tx, queue, l, data[start:], messages[half:])
 	}
 
 	rows := list(messages, func(m store.Message) []any {
@@ -82,7 +92,7 @@ func (e Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.
 	})
 	_, err := tx.Exec(ctx, storeMessages, queue[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 
-	return 0, err
+	return err
 }
 
 // MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it gets a larger
@@ -107,7 +117,7 @@ func (e Engine) fits(ctx context.Context, tx *store.Tx, value []byte) error {
 	return err
 }
 
-// RepairNumbering does nothing: the order does not depend on what other processes remember.
+// RepairNumbering does nothing: AUTO_INCREMENT always continues above the existing rows.
 func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 
 // leaseFetched sets attempts and last_error first, because MySQL sets columns one after another.
@@ -115,35 +125,78 @@ const (
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
 	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
 		THEN CONCAT('` + store.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
-	fetch = `SELECT p.key, p.seq, p.attempts + ` + newAttempt + `, COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
-			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
-			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false)
-		FROM {payloads} AS p WHERE p.queue = ? AND p.due_at <= {now} ORDER BY p.due_at, p.seq LIMIT ? FOR UPDATE SKIP LOCKED`
 	leaseFetched = `UPDATE {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n
 		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
-// Fetch leases messages that are due. It has no use for cursors: InnoDB soon removes the index entries of finished messages.
-func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, _ store.Cursor, limit int) (f store.Fetched, err error) {
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
+var (
+	// findDue takes no locks. A locking scan only stops at a row that exists, and beside an old snapshot it would read a page for
+	// the index entry of each recent lease on its way there. Reading a column outside the index makes InnoDB check the range itself.
+	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
+		WHERE p.queue = ? AND p.due_at <= {now} AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
+		ORDER BY p.due_at, p.seq LIMIT ?`
+	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
+			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
+			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
+			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false), ` + micros("p.due_at") + `, ` + micros("{now}") + `
+		FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
+)
+
+// Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
+func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (f store.Fetched, err error) {
+	var (
+		outage = l.Outage.Microseconds()
+		seqs   []int64
+	)
+
+	scan := func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs)
-		f.Messages = append(f.Messages, m)
+		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
+		f.Messages, seqs = append(f.Messages, m), append(seqs, f.Last.Seq)
 
 		return err
-	}, fetch, l.Outage.Microseconds(), l.Outage.Microseconds(), queue[:], limit)
-	if err != nil || len(f.Messages) == 0 {
+	}
+
+	for size := limit; len(seqs) < limit; size *= 2 {
+		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queue[:], int64(from.Due), int64(from.Due), from.Seq, size)
+		if err != nil {
+			return f, err
+		}
+
+		var candidates []int64
+
+		for _, p := range found {
+			from = store.Cursor{Due: p.At, Seq: p.Seq}
+
+			if !slices.Contains(seqs, p.Seq) { // a message appears twice if another worker rescheduled it just before it was locked
+				candidates = append(candidates, p.Seq)
+			}
+		}
+
+		if len(candidates) > 0 {
+			if err := tx.Each(ctx, scan, lockDue, outage, outage, numberList(candidates), limit-len(seqs)); err != nil {
+				return f, err
+			}
+		}
+
+		if len(found) < size {
+			break
+		}
+	}
+
+	if len(seqs) == 0 {
+		f.Now, err = e.Clock(ctx, tx)
+
 		return f, err
 	}
 
-	_, err = tx.Exec(ctx, leaseFetched, list(f.Messages, func(m store.Leased) []any { return []any{m.Seq} }),
-		l.Outage.Microseconds(), l.Outage.Microseconds(), l.Owner[:], l.Number, l.Duration.Microseconds())
+	_, err = tx.Exec(ctx, leaseFetched, numberList(seqs), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
 
 	return f, err
 }
 
-const due = `SELECT UNHEX(r.k) FROM {keys} WHERE (SELECT true FROM {payloads} AS p WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
+const due = `SELECT UNHEX(r.k) FROM {keys} WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
 
 // Due returns those of the queues that have a message which is due.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {

@@ -246,9 +246,11 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s store.Size, err error) 
 	return s, err
 }
 
+var clock = `SELECT ` + micros("{now}")
+
 // Clock returns the time.
 func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
-	return store.Get[store.Time](ctx, tx, `SELECT `+micros("{now}"))
+	return store.Get[store.Time](ctx, tx, clock)
 }
 
 // Lead writes one row, which the others wait for. Its columns are set one after another.

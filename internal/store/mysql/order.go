@@ -2,6 +2,10 @@ package mysql
 
 import (
 	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -9,41 +13,110 @@ import (
 // lockOrder writes a row for each lock that nobody has used yet, and locks those that are there.
 const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
 
+// serverRun changes when the server restarts or another server takes over. Above a counter of 24 bits, UUID_SHORT has the
+// server's id and start time. An overflow of the counter only resets the bounds.
+const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
+
 // LockOrder locks rows. The lock functions of MySQL belong to the session and not to the transaction.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
-	_, err := tx.Exec(ctx, lockOrder, list(locks, func(lock int) []any { return []any{lock} }))
+	if _, err := tx.Exec(ctx, lockOrder, numberList(locks)); err != nil {
+		return "", err
+	}
 
-	return "", err
+	return store.Get[string](ctx, tx, serverRun)
+}
+
+// head is the first message of an ordering key, among either its requeued messages or its other messages.
+type head struct {
+	key      store.OrderingKey
+	requeued bool
+	seq      int64
+	due      bool // or leased
 }
 
 const (
-	// waiting finds the first message of each ordering key of which none is due. All of its messages wait then.
-	waiting = `SELECT p.seq FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(
-			(SELECT w.seq FROM {payloads} AS w WHERE w.ordering_key = r.n AND w.dead_at IS NULL AND w.due_at IS NULL AND w.requeued = 1 ORDER BY w.seq LIMIT 1),
-			(SELECT w.seq FROM {payloads} AS w WHERE w.ordering_key = r.n AND w.dead_at IS NULL AND w.due_at IS NULL AND w.requeued = 0 ORDER BY w.seq LIMIT 1))
-		WHERE (SELECT true FROM {payloads} AS a WHERE a.ordering_key = r.n AND a.dead_at IS NULL AND a.due_at IS NOT NULL LIMIT 1) IS NULL`
+	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
+	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.due_at IS NOT NULL FROM {payloads} AS p FORCE INDEX (key_order)
+		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
+
+	// maxHeadQueries limits a statement, since each query in it opens the table again.
+	maxHeadQueries = 64
+)
+
+// findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index entries of
+// finished messages, which InnoDB keeps while an older snapshot is open.
+func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
+	var queries []string
+	for i, key := range keys {
+		queries = append(queries, fmt.Sprintf(headQuery, key, true, ""), fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i])))
+	}
+
+	for chunk := range slices.Chunk(queries, maxHeadQueries) {
+		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, h *head) error {
+			return rows.Scan(&h.key, &h.requeued, &h.seq, &h.due)
+		}, strings.Join(chunk, " UNION ALL "))
+		if err != nil {
+			return nil, err
+		}
+
+		heads = append(heads, found...)
+	}
+
+	return heads, nil
+}
+
+const (
+	hasDue  = `SELECT true FROM {payloads} AS p FORCE INDEX (turn) WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
 	makeDue = `UPDATE {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
-func orderingKeyList(keys []store.OrderingKey) string {
-	return list(keys, func(k store.OrderingKey) []any { return []any{k} })
-}
-
-// MakeDue makes the first message of each ordering key due.
-func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) (map[store.OrderingKey]int64, error) {
-	first, err := store.Rows(ctx, tx, store.ScanValue[int64], waiting, orderingKeyList(keys))
-	if err == nil && len(first) > 0 {
-		_, err = tx.Exec(ctx, makeDue, list(first, func(seq int64) []any { return []any{seq} }))
+// MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new bounds.
+func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error) {
+	heads, err := findHeads(ctx, tx, keys, bounds)
+	if err != nil {
+		return nil, err
 	}
 
-	return nil, err
+	newBounds, first := make(map[store.OrderingKey]int64), make(map[store.OrderingKey]head)
+
+	for _, h := range heads {
+		if !h.requeued {
+			newBounds[h.key] = h.seq
+		}
+
+		if !first[h.key].requeued {
+			first[h.key] = h
+		}
+	}
+
+	var next []int64
+
+	for _, h := range first {
+		busy := h.due
+		if !busy && h.requeued { // a later message may have been leased before this message was requeued
+			if busy, err = store.Get[bool](ctx, tx, hasDue, h.key); err != nil {
+				return nil, err
+			}
+		}
+
+		if !busy {
+			next = append(next, h.seq)
+		}
+	}
+
+	if len(next) > 0 {
+		slices.Sort(next)
+		_, err = tx.Exec(ctx, makeDue, numberList(next))
+	}
+
+	return newBounds, err
 }
 
 // MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others may be locked
 // by their handlers' transactions. A message keeps the rest of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
-		WHERE p.owner IS NULL`, orderingKeyList(keys))
+		WHERE p.owner IS NULL`, numberList(keys))
 	if err != nil {
 		return err
 	}

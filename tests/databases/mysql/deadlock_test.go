@@ -114,7 +114,7 @@ func TestHandlerThatIgnoresADeadlock(t *testing.T) {
 		ib := db.New(t, inbox.WithConsumer(asBilling))
 		handler := ib.Middleware(careless(t, db))
 		q := subscribe(t, ib, inbox.WithBackoff(1, 1))
-		q.publish(t, "e1")
+		q.publish("e1")
 
 		for attempt := range 4 {
 			msg := require.Await(t, "the next attempt", q.messages)

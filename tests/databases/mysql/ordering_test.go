@@ -1,44 +1,52 @@
 package mysql_test
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
+// prefetchingBroker delivers without waiting for acks, so a backlog is stored in a few transactions.
+type prefetchingBroker chan *message.Message
+
+func (b prefetchingBroker) Subscribe(ctx context.Context, _ string) (<-chan *message.Message, error) {
+	context.AfterFunc(ctx, func() { close(b) })
+
+	return b, nil
+}
+
+func (prefetchingBroker) Close() error { return nil }
+
 // queue is a subscription in store-then-process mode.
 type queue struct {
-	broker   *gochannel.GoChannel
+	broker   prefetchingBroker
 	messages <-chan *message.Message
 }
 
 func subscribe(t *testing.T, ib *inbox.Inbox, opts ...inbox.SubscriberOption) *queue {
 	t.Helper()
 
-	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	broker := make(prefetchingBroker)
 	sub, err := ib.Subscriber("billing", broker, opts...)
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, sub.Close()) })
 
-	messages, err := sub.Subscribe(t.Context(), "orders")
+	messages, err := sub.Subscribe(context.WithoutCancel(t.Context()), "orders")
 	require.OK(t, err)
 
 	return &queue{broker, messages}
 }
 
-// publish sends messages, which arrive in any order.
-func (q *queue) publish(t *testing.T, ids ...string) {
-	t.Helper()
-
+func (q *queue) publish(ids ...string) {
 	for _, id := range ids {
-		require.OK(t, q.broker.Publish("orders", message.NewMessage(id, nil)))
+		q.broker <- message.NewMessage(id, nil)
 	}
 }
 
@@ -75,11 +83,11 @@ func TestPageReadsPerOrderedMessageStayLevel(t *testing.T) {
 		return (sumStatus(t, db, show) - before) / sample
 	}
 
-	q.publish(t, numbered("short-%d", sample)...)
+	q.publish(numbered("short-%d", sample)...)
 	awaitStored(t, db, sample)
 	short := measure()
 
-	q.publish(t, numbered("long-%d", backlog+sample)...)
+	q.publish(numbered("long-%d", backlog+sample)...)
 	awaitStored(t, db, backlog+sample)
 	long := measure()
 
@@ -104,12 +112,12 @@ func TestOrderedMessageAfterTheNumberingRestarts(t *testing.T) {
 
 	db := open(t)
 	q := subscribe(t, db.New(t), byLastDigit)
-	q.publish(t, "a1", "b1", "c1")
+	q.publish("a1", "b1", "c1")
 	q.ack(t, 3)
 	awaitStored(t, db, 0)
 
 	db.Exec(t, "TRUNCATE inbox_payloads")
-	q.publish(t, "d1")
+	q.publish("d1")
 	q.ack(t, 1)
 	awaitStored(t, db, 0)
 }

@@ -87,7 +87,8 @@ func failCommits(t testing.TB, db *testdb.DB) (failing *testdb.DB, stop func()) 
 	}
 
 	if db.Engine.Dialect == inbox.MySQL {
-		db.Exec(t, "CREATE TRIGGER fail AFTER INSERT ON inbox FOR EACH ROW SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'commit refused'")
+		db.Exec(t, "CREATE TRIGGER fail AFTER INSERT ON inbox FOR EACH ROW "+ // the inbox's probe succeeds, or this would be an outage
+			"IF NEW.consumer <> 'inbox' THEN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'commit refused'; END IF")
 
 		return db, func() { db.Exec(t, "DROP TRIGGER fail") }
 	}
