@@ -150,7 +150,10 @@ func (o *Outages) markUnavailable(err error) {
 
 	o.needsProbe.Store(true)
 	o.unavailable.Store(true)
-	o.logOnceAMinute("Inbox does not reach its database or cannot write to it, and holds all messages; check the database and the connection string", err)
+
+	if o.mayLog() {
+		o.db.Settings.Logger.Error("Inbox does not reach its database or cannot write to it, and holds all messages; check the database and the connection string", err, o.db.logFields())
+	}
 }
 
 func (o *Outages) logRefusal(err error) {
@@ -158,14 +161,19 @@ func (o *Outages) logRefusal(err error) {
 	case o.probing <- struct{}{}:
 		defer o.returnToken()
 
-		o.logOnceAMinute("Inbox is refused by its database, and holds messages until that ends; check its disk, its limits and the privileges of the role", err)
+		if o.mayLog() {
+			o.db.Settings.Logger.Error("Inbox is refused by its database, and holds messages until that ends; check its disk, its limits and the privileges of the role", err, o.db.logFields())
+		}
 	default: // the next refusal is logged
 	}
 }
 
-func (o *Outages) logOnceAMinute(msg string, err error) {
-	if time.Since(o.logged) >= logEvery {
+// mayLog returns true at most once per logEvery. It needs the token.
+func (o *Outages) mayLog() bool {
+	due := time.Since(o.logged) >= logEvery
+	if due {
 		o.logged = time.Now()
-		o.db.Settings.Logger.Error(msg, err, o.db.logFields())
 	}
+
+	return due
 }
