@@ -47,11 +47,11 @@ func TestMessagesOfABatchAreFinishedAtItsCommit(t *testing.T) {
 				t.Errorf("%s was lost when nobody could take it any more", id)
 			}
 
-			require.OK(t, inbox.InTx(w.messages[id].Context(), func(*sql.Tx) error {
+			require.ErrorNames(t, inbox.InTx(w.messages[id].Context(), func(*sql.Tx) error {
 				t.Errorf("%s was handled again", id)
 
 				return nil
-			}))
+			}), "second InTx")
 		}
 
 		db.RequireOnce(t, ids...)

@@ -46,6 +46,10 @@ func TestHistories(t *testing.T) {
 		testdb.ForEach(t, engines, fmt.Sprintf("%s,middleware=%t,batching=%t", w.mode, w.middleware, w.batching), func(t *testing.T, db *testdb.DB) {
 			db.SetMaxOpenConns(0) // Once under the middleware needs a second connection
 
+			if w.batching && !w.middleware {
+				db.SetMaxOpenConns(1) // so that events have to share transactions
+			}
+
 			h := history{random: rand.New(rand.NewPCG(*seed, uint64(i))), service: startService(t, db, w), model: &model{wiring: w}}
 
 			for range steps {
@@ -108,10 +112,17 @@ func (h history) step(t *testing.T) {
 
 func (h history) addEvents() []*event {
 	first := len(h.model.events)
+	storm := h.oneIn(3) // all fail in their writes, each in its own way
 
 	for i := first; i < first+burst; i++ {
 		e := &event{id: fmt.Sprint("e", i), orderingKey: fmt.Sprint("c", i/3)}
 		h.rescript(e)
+
+		if storm {
+			e.script = script{action: []action{fail, reject, retryAfter}[h.random.IntN(3)]}
+			h.service.setScript(e.id, e.script)
+		}
+
 		h.model.events = append(h.model.events, e)
 	}
 

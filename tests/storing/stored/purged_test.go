@@ -22,7 +22,7 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 		msg := p.next(t)
 		db.Exec(t, "DELETE FROM "+db.Table("inbox"))
 		require.OK(t, write(db, msg, nil))
-		require.OK(t, write(db, msg, nil))
+		require.ErrorNames(t, write(db, msg, nil), "second InTx")
 		msg.Ack()
 		db.RequireOnce(t, "e1")
 		require.Eventually(t, "the message is complete", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == 0 })
