@@ -17,8 +17,13 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if encoded := os.Getenv(childVariable); encoded != "" {
-		if err := runChild(encoded); err != nil {
+	for variable, run := range map[string]func(string) error{childVariable: runChild, victimVariable: runVictim} {
+		encoded := os.Getenv(variable)
+		if encoded == "" {
+			continue
+		}
+
+		if err := run(encoded); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

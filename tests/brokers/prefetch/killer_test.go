@@ -1,0 +1,172 @@
+package prefetch_test
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const (
+	// victimVariable is set in processes that run a victim instead of the tests. It contains the victim.
+	victimVariable = "INBOX_TEST_PREFETCH_VICTIM"
+	killerID       = "killer"
+	// victimDeliveryLimit is half of RabbitMQ 4's default.
+	victimDeliveryLimit = 10
+)
+
+// victim is a service with WithStoreOnFailure and a prefetch of 256, whose process dies whenever it handles the killer.
+type victim struct {
+	Subscriber, Addr, Topic string
+	DSN, Inbox, Insert      string
+}
+
+func (v victim) subscriber() (initializingSubscriber, error) {
+	if v.Subscriber == "nats" {
+		return nats.NewSubscriber(natsConfig(v.Addr, natsgo.AckWait(3*time.Second), natsgo.MaxDeliver(victimDeliveryLimit+1)), nil)
+	}
+
+	config := rabbitMQConfig(v.Addr)
+	config.Marshaler = amqp.Marshaler{}
+	config.Consume.Qos.PrefetchCount = 256
+	config.Queue.Arguments = amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": victimDeliveryLimit}
+
+	if v.Subscriber == "rabbitmq" {
+		return amqp.NewSubscriber(config, nil)
+	}
+
+	return wmamqp.NewSubscriber(config, watermill.NopLogger{})
+}
+
+func runVictim(encoded string) error {
+	var v victim
+	if err := json.Unmarshal([]byte(encoded), &v); err != nil {
+		return err
+	}
+
+	db, err := sql.Open(testdb.PQ.Driver, v.DSN)
+	if err != nil {
+		return err
+	}
+
+	db.SetMaxOpenConns(8)
+	db.SetMaxIdleConns(8)
+
+	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(v.Inbox), inbox.WithLogger(watermill.NopLogger{}))
+	if err != nil {
+		return err
+	}
+
+	broker, err := v.subscriber()
+	if err != nil {
+		return err
+	}
+
+	sub, err := ib.Subscriber("billing", broker, inbox.WithStoreOnFailure(), inbox.WithMaxAttempts(3), inbox.WithLease(2*time.Second))
+	if err != nil {
+		return err
+	}
+
+	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+	if err != nil {
+		return err
+	}
+
+	router.AddMiddleware(ib.Middleware)
+	router.AddConsumerHandler("billing", v.Topic, sub, func(msg *message.Message) error {
+		if msg.UUID == killerID {
+			return syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		}
+
+		tx, _ := inbox.TxFromContext(msg.Context())
+		_, err := tx.ExecContext(msg.Context(), v.Insert, msg.UUID)
+
+		return err
+	})
+
+	return router.Run(context.Background())
+}
+
+// supervise restarts the victim whenever it is killed, until the test ends.
+func (v victim) supervise(t *testing.T) {
+	t.Helper()
+
+	encoded, err := json.Marshal(v)
+	require.OK(t, err)
+
+	stopped := make(chan struct{})
+	t.Cleanup(func() { <-stopped })
+
+	go func() {
+		defer close(stopped)
+
+		for starts := 1; t.Context().Err() == nil; starts++ {
+			t.Logf("start %d", starts)
+
+			cmd := exec.CommandContext(t.Context(), os.Args[0])
+			cmd.Env = append(os.Environ(), victimVariable+"="+string(encoded))
+			cmd.Stderr = os.Stderr
+
+			err := servers.StartTied(cmd, syscall.SIGKILL)
+			if err == nil {
+				err = cmd.Wait()
+			}
+
+			if t.Context().Err() == nil && (cmd.ProcessState == nil || cmd.ProcessState.Exited()) {
+				t.Errorf("the victim was not killed: %v", err)
+
+				return
+			}
+		}
+	}()
+}
+
+func TestAMessageThatKillsTheProcessCostsNoOtherItsDeliveries(t *testing.T) {
+	t.Parallel()
+
+	for _, subscriber := range append(running.Some("rabbitmq", "rabbitmq with Watermill's subscriber"), "nats") {
+		t.Run(subscriber, func(t *testing.T) {
+			t.Parallel()
+
+			broker, _, _ := strings.Cut(subscriber, " ")
+			r, w := newRoute(t, broker, address(t, broker)), newWork(t)
+			r.topic += "-limited"
+			v := victim{subscriber, r.addr, r.topic, w.db.DSN, w.db.Inbox(), w.insert}
+
+			sub, err := v.subscriber()
+			require.OK(t, err)
+			require.OK(t, sub.SubscribeInitialize(r.topic))
+			require.OK(t, sub.Close())
+
+			w.expect(ids("m", 300)...)
+			r.publish(slices.Insert(slices.Clone(w.ids), 1, killerID)...)
+			v.supervise(t)
+
+			require.EventuallyWithin(t, 3*time.Minute, "every message has an effect or is a dead letter", func() bool {
+				return len(w.db.Effects(t))+len(testdb.Dead(t, w.inbox)) == len(w.ids)+1
+			})
+			w.requireOnce()
+			require.Equal(t, "the dead letter", testdb.Dead(t, w.inbox)[0].Event.ID, killerID)
+		})
+	}
+}
