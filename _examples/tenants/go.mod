@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261225022840-9b23959d25b0
+	github.com/watermill-inbox/inbox v0.0.0-20261225024912-2c1d2a479f5d
 	modernc.org/sqlite v1.62.0
 )
 
