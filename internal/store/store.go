@@ -22,6 +22,7 @@ type Engine interface {
 	OperatorStatements
 	Upkeep
 	Migrator
+	Diagnostics
 }
 
 // Dialect is the part of an [Engine] that deals with connections, transactions and errors.

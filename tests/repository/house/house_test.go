@@ -22,7 +22,7 @@ var floors = [][]string{
 	{""},
 	{"internal/store/postgres", "internal/store/sqlite", "internal/store/mysql"}, // only imported by the root
 	{"internal/bridge"},
-	{"internal/worker", "internal/upkeep", "internal/chain"},
+	{"internal/worker", "internal/upkeep", "internal/doctor", "internal/chain"},
 	{"internal/process"},
 	{"internal/join"},
 	{"internal/session"},

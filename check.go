@@ -1,0 +1,40 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/doctor"
+)
+
+// Finding is a setting or state that endangers the inbox's guarantees.
+type Finding struct {
+	// Name identifies the check, for example "fsync" or "retention". Names never change; docs/command-line.md lists them.
+	Name string
+	// Problem says what is wrong and what can happen.
+	Problem string
+	// Fix says how to remove the problem.
+	Fix string
+}
+
+// Check reports what endangers the guarantees: database settings that lose commits, missing privileges, row-level security that
+// breaks backups, a missing retention or upkeep, stored messages that no process serves, and an unknown driver. It changes nothing.
+//
+// An error means that a check could not run, for example because the database is unreachable or read-only, or the tables are
+// missing ([ErrNotMigrated]). The findings of other checks may come with it.
+//
+// Call Check once the router and [Inbox.Run] are running. It reads all stored messages that are due, and takes two seconds longer
+// if some look unserved, so use [Inbox.Ready] for probes.
+func (ib *Inbox) Check(ctx context.Context) ([]Finding, error) {
+	found, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine, Retention: ib.retention}.Check(ctx)
+	if err != nil {
+		err = fmt.Errorf("inbox: checking %s: %w", ib.tables.Ledger, err)
+	}
+
+	var findings []Finding
+	for _, f := range found {
+		findings = append(findings, Finding(f))
+	}
+
+	return findings, err
+}

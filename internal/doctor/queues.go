@@ -1,0 +1,77 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// overdueAfter leaves time for a restart.
+	overdueAfter = 30 * time.Second
+	// confirmAfter is longer than the interval at which workers poll.
+	confirmAfter = 2 * time.Second
+)
+
+// checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two messages, so a
+// queue counts only if the same message is still first a moment later.
+func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error) {
+	suspects, _, err := d.findOverdue(ctx)
+	if err != nil || len(suspects) == 0 {
+		return nil, err
+	}
+
+	store.Sleep(ctx, confirmAfter)
+
+	overdue, paused, err := d.findOverdue(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
+
+	entries, err := d.DB.Operator.Find(ctx, overdue, false) // only the message has the topic
+	for _, e := range entries {
+		findings = append(findings, describeOverdue(e, paused))
+	}
+
+	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Problem, b.Problem) })
+
+	return findings, err
+}
+
+func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused []string, err error) {
+	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
+		if overdue, err = d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter); err == nil {
+			paused, err = d.DB.Operator.Paused(ctx, tx)
+		}
+
+		return err
+	})
+
+	return overdue, paused, err
+}
+
+func describeOverdue(first store.Entry, paused []string) Finding {
+	consumer, topic := identity.Printable(first.Event.Consumer), identity.Printable(first.Topic)
+
+	if slices.Contains(paused, consumer) {
+		return Finding{
+			Name:    "paused",
+			Problem: fmt.Sprintf("consumer %q is paused while stored messages of topic %q are due", consumer, topic),
+			Fix:     "end the pause with `inbox resume` or Inbox.Resume",
+		}
+	}
+
+	return Finding{
+		Name: "unserved-messages",
+		Problem: fmt.Sprintf("no process takes the stored messages of consumer %q and topic %q; the next message was received at %s",
+			consumer, topic, first.ReceivedAt.Format(time.RFC3339)),
+		Fix: "run a handler with this name and topic on the inbox's subscriber; after a rename, keep the old handler until its messages are done",
+	}
+}

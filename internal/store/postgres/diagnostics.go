@@ -1,0 +1,53 @@
+package postgres
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var durabilityQueries = []store.RiskQuery{
+	{
+		Name: "synchronous_commit",
+		Query: `SELECT s FROM current_setting('synchronous_commit') AS s
+			WHERE s = 'off' OR s = 'local' AND current_setting('synchronous_standby_names') <> ''`,
+		Problem: "synchronous_commit is %s, so a crash or failover can lose events that were already acked",
+		Fix:     "set synchronous_commit = on for the service's connections; check the DSN, the role, the database and postgresql.conf",
+	},
+	{
+		Name:    "fsync",
+		Query:   `SELECT 'off' WHERE current_setting('fsync') = 'off'`,
+		Problem: "fsync is %s, so a power failure can lose acked events and corrupt the database",
+		Fix:     "set fsync = on in postgresql.conf and reload the server",
+	},
+	{
+		Name:    "full_page_writes",
+		Query:   `SELECT 'off' WHERE current_setting('full_page_writes') = 'off'`,
+		Problem: "full_page_writes is %s, so a power failure can corrupt the database",
+		Fix:     "set full_page_writes = on in postgresql.conf, unless the storage writes pages atomically",
+	},
+	{
+		Name: "unlogged-tables",
+		Query: `SELECT c.oid::regclass::text FROM pg_catalog.pg_class AS c WHERE c.relpersistence = 'u'
+			AND (c.oid IN (to_regclass('{ledger}'), to_regclass('{payloads}'), to_regclass('{outputs}'), to_regclass('{steps}'))
+				OR c.oid IN (SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = to_regclass('{ledger}'))) ORDER BY 1`,
+		Problem: "a crash empties these unlogged tables of the inbox: %s",
+		Fix:     "run ALTER TABLE ... SET LOGGED for each table",
+	},
+}
+
+// DurabilityRisks reads the settings that apply to this connection.
+func (Engine) DurabilityRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
+	return store.FindRisks(ctx, tx, durabilityQueries)
+}
+
+// OverdueMessages reads all messages that are due or leased.
+func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
+		FROM (SELECT queue FROM {payloads} WHERE due_at IS NOT NULL GROUP BY queue
+			HAVING min(due_at) < now() - $1::bigint * interval '1 ms' AND NOT bool_or(owner IS NOT NULL AND due_at > now())) AS q`,
+		age.Milliseconds())
+}

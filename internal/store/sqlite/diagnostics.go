@@ -1,0 +1,38 @@
+package sqlite
+
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var durabilityQueries = []store.RiskQuery{
+	{
+		Name:    "synchronous",
+		Query:   `SELECT CASE synchronous WHEN 0 THEN 'OFF' ELSE 'NORMAL' END FROM pragma_synchronous WHERE synchronous < 2`,
+		Problem: "synchronous is %s, so a power failure can lose events that were already acked",
+		Fix:     "set it to FULL in the DSN; with modernc.org/sqlite: _pragma=synchronous(full)",
+	},
+	{
+		Name:    "journal_mode",
+		Query:   `SELECT journal_mode FROM pragma_journal_mode WHERE journal_mode IN ('off', 'memory')`,
+		Problem: "journal_mode is %s, so a crash can corrupt or lose the database",
+		Fix:     "use a database file in WAL mode; with modernc.org/sqlite: _pragma=journal_mode(wal)",
+	},
+}
+
+// DurabilityRisks reads the settings that apply to this connection.
+func (Engine) DurabilityRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
+	return store.FindRisks(ctx, tx, durabilityQueries)
+}
+
+// OverdueMessages reads all messages that are due or leased.
+func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND p.due_at IS NOT NULL ORDER BY p.due_at, p.seq LIMIT 1)
+		FROM (SELECT queue FROM {payloads} WHERE due_at IS NOT NULL GROUP BY queue
+			HAVING min(due_at) < {now} - ?1 AND NOT max(owner IS NOT NULL AND due_at > {now})) AS q`,
+		age.Milliseconds())
+}

@@ -1,0 +1,219 @@
+// Package doctor_test tests that Inbox.Check finds each risk on a real database, and stops reporting it after the fix.
+package doctor_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestMain(m *testing.M) { leaks.Verify(m) }
+
+var engines = []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}
+
+// check returns the texts of the findings by name.
+func check(t *testing.T, ib *inbox.Inbox) map[string]string {
+	t.Helper()
+
+	findings, err := ib.Check(t.Context())
+	require.OK(t, err)
+
+	texts := make(map[string]string)
+
+	for _, f := range findings {
+		require.Equal(t, f.Name+" has a problem and a fix", f.Problem != "" && f.Fix != "", true)
+		texts[f.Name] += f.Problem + "\n" + f.Fix + "\n"
+	}
+
+	return texts
+}
+
+func requireFinding(t *testing.T, ib *inbox.Inbox, name string, words ...string) {
+	t.Helper()
+
+	texts := check(t, ib)
+	for _, word := range words {
+		if !strings.Contains(texts[name], word) {
+			t.Fatalf("no finding %s with %q in %q", name, word, texts)
+		}
+	}
+}
+
+func requireNames(t *testing.T, ib *inbox.Inbox, want ...string) {
+	t.Helper()
+	require.Equal(t, "findings", slices.Sorted(maps.Keys(check(t, ib))), want)
+}
+
+// connect returns an inbox with another DSN, without migrating.
+func connect(t *testing.T, db *testdb.DB, dsn string) *inbox.Inbox {
+	t.Helper()
+
+	ib, err := inbox.New(testdb.Reopen(t, db.Engine, dsn, db.Schema).DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()))
+	require.OK(t, err)
+
+	return ib
+}
+
+func start(t *testing.T, engine testdb.Engine, server servers.Server) *testdb.DB {
+	t.Helper()
+	require.OK(t, server.Start(t.Context()))
+	t.Cleanup(func() { require.OK(t, server.Kill()) })
+
+	return testdb.OpenOn(t, engine, server.Addr())
+}
+
+func TestCheckOfPostgres(t *testing.T) {
+	t.Parallel()
+
+	unsafe := start(t, testdb.PQ, servers.NewPostgres(t.TempDir(), "fsync=off", "full_page_writes=off"))
+	requireNames(t, unsafe.New(t), "fsync", "full_page_writes", "retention")
+
+	db := start(t, testdb.PGX, servers.NewPostgres(t.TempDir(), "fsync=on"))
+	ib := db.New(t)
+	requireNames(t, ib, "retention")
+	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=local"), "retention")
+	requireNames(t, connect(t, db, db.DSN+"&synchronous_commit=off"), "retention", "synchronous_commit")
+
+	db.Exec(t, "CREATE ROLE billing LOGIN")
+	service := connect(t, db, strings.Replace(db.DSN, "postgres@", "billing@", 1))
+	requireFinding(t, service, "privileges", db.Schema)
+	db.Exec(t, "GRANT USAGE ON SCHEMA "+db.Schema+" TO billing")
+	db.Exec(t, "GRANT SELECT, INSERT ON ALL TABLES IN SCHEMA "+db.Schema+" TO billing")
+	requireFinding(t, service, "privileges", "UPDATE", "DELETE", "GRANT")
+	db.Exec(t, "GRANT UPDATE, DELETE ON ALL TABLES IN SCHEMA "+db.Schema+" TO billing")
+	requireNames(t, service, "retention")
+
+	db.Exec(t, "ALTER TABLE "+db.Table("inbox_payloads")+" SET UNLOGGED, ENABLE ROW LEVEL SECURITY")
+	requireFinding(t, ib, "unlogged-tables", "inbox_payloads")
+	requireFinding(t, ib, "row-level-security", "pg_dump")
+}
+
+func TestCheckOfMySQL(t *testing.T) {
+	t.Parallel()
+
+	db := start(t, testdb.MySQL, servers.NewMariaDB(t.TempDir(), "--log-bin=binlog", "--sync-binlog=0", "--innodb-doublewrite=OFF"))
+	ib := db.New(t)
+	db.Exec(t, "CREATE TABLE charges (id integer) ENGINE = MyISAM")
+	requireNames(t, ib, "innodb_doublewrite", "innodb_flush_log_at_trx_commit", "retention", "storage-engine", "sync_binlog")
+	requireFinding(t, ib, "storage-engine", "charges")
+
+	db.Exec(t, "SET GLOBAL innodb_flush_log_at_trx_commit = 1, GLOBAL sync_binlog = 1")
+	db.Exec(t, "ALTER TABLE charges ENGINE = InnoDB")
+	requireNames(t, ib, "innodb_doublewrite", "retention")
+	require.Equal(t, "on a default server", check(t, testdb.Open(t, testdb.MySQL).New(t))["innodb_doublewrite"], "")
+
+	dsn := strings.Replace(db.DSN, "root@", "billing@", 1)
+	db.Exec(t, "DELETE FROM mysql.db; FLUSH PRIVILEGES") // MariaDB opens databases named test_* to everybody
+	db.Exec(t, "CREATE USER billing@localhost")
+	db.Exec(t, "GRANT INSERT ON "+db.Schema+".* TO billing@localhost")
+	requireFinding(t, connect(t, db, dsn), "privileges", "SELECT")
+	db.Exec(t, "GRANT SELECT ON "+db.Schema+".* TO billing@localhost")
+	requireFinding(t, connect(t, db, dsn), "privileges", "UPDATE", "DELETE")
+	db.Exec(t, "GRANT UPDATE, DELETE ON "+db.Schema+".* TO billing@localhost")
+	requireNames(t, connect(t, db, dsn), "innodb_doublewrite", "retention")
+}
+
+func TestCheckOfSQLite(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Reopen(t, testdb.SQLite, "file:"+filepath.Join(t.TempDir(), "shop.db"), "main")
+	requireNames(t, db.New(t), "retention")
+	requireNames(t, connect(t, db, db.DSN+"?_pragma=synchronous(normal)&_pragma=journal_mode(memory)"), "journal_mode", "retention", "synchronous")
+}
+
+// opaque is a connector whose connections hide those of the driver.
+type opaque struct{ db *testdb.DB }
+
+func (o opaque) Driver() driver.Driver { return o.db.Driver() }
+
+type hiddenConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+}
+
+func (o opaque) Connect(context.Context) (driver.Conn, error) {
+	conn, err := o.Driver().Open(o.db.DSN)
+	if err != nil {
+		return nil, err
+	}
+
+	return struct{ hiddenConn }{conn.(hiddenConn)}, nil
+}
+
+func TestCheck(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, engines, "fails without tables", func(t *testing.T, db *testdb.DB) {
+		_, err := connect(t, db, db.DSN).Check(t.Context())
+		require.ErrorIs(t, err, inbox.ErrNotMigrated)
+	})
+
+	testdb.ForEach(t, engines, "finds an unknown driver", func(t *testing.T, db *testdb.DB) {
+		require.Equal(t, "with a known driver", check(t, db.New(t))["driver"], "")
+
+		pool := sql.OpenDB(opaque{db})
+		defer pool.Close()
+
+		ib, err := inbox.New(pool, db.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithLogger(watermill.NopLogger{}))
+		require.OK(t, err)
+		requireFinding(t, ib, "driver", "hiddenConn", "Unwrap")
+	})
+
+	testdb.ForEach(t, engines, "finds a missing retention until a process applies it", func(t *testing.T, db *testdb.DB) {
+		operator, service := db.New(t), db.New(t, inbox.WithRetention(24*time.Hour))
+		requireFinding(t, operator, "retention", "WithRetention")
+		requireFinding(t, service, "upkeep", "ib.Run")
+
+		stopped := make(chan error, 1)
+		go func() { stopped <- service.Run(t.Context()) }()
+		t.Cleanup(func() { require.OK(t, <-stopped) })
+
+		require.Eventually(t, "both findings are gone", func() bool { return check(t, operator)["retention"]+check(t, service)["upkeep"] == "" })
+	})
+
+	testdb.ForEach(t, engines, "finds stored messages until a process serves them", func(t *testing.T, db *testdb.DB) {
+		ib := db.New(t)
+		testdb.Bury(t, ib, "billing", "orders", errors.New("no such customer"), message.NewMessage("e1", nil), message.NewMessage("e2", nil))
+		require.Equal(t, "with dead letters", check(t, ib)["unserved-messages"], "")
+
+		longAgo := "'2020-01-01'"
+		if db.Engine == testdb.SQLite {
+			longAgo = "1"
+		}
+
+		db.Exec(t, "UPDATE "+db.Table("inbox_payloads")+" SET dead_at = NULL, attempts = 0, due_at = "+longAgo)
+		requireFinding(t, ib, "unserved-messages", `"billing"`, `"orders"`)
+
+		require.OK(t, ib.Pause(t.Context(), "billing"))
+		requireFinding(t, ib, "paused", `"billing"`, "inbox resume")
+		require.OK(t, ib.Resume(t.Context(), "billing"))
+
+		sub, err := ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil), inbox.WithConcurrency(1))
+		require.OK(t, err)
+		messages, err := sub.Subscribe(t.Context(), "orders")
+		require.OK(t, err)
+
+		first := require.Await(t, "the first message", messages)
+		require.Equal(t, "with a busy worker and a backlog", check(t, ib)["unserved-messages"], "")
+		first.Ack()
+		require.Await(t, "the second message", messages).Ack()
+		require.OK(t, sub.Close())
+	})
+}
