@@ -12,19 +12,20 @@ import (
 type tally struct {
 	consumer         string
 	events           int64 // that were published
+	poisoned         int64 // further events, which must become dead letters
 	handled, effects int64 // events with an effect; all effects
 	unfinished, dead int64 // stored messages
 }
 
 func areRight(tallies []tally) bool {
 	return !slices.ContainsFunc(tallies, func(t tally) bool {
-		return t != tally{consumer: t.consumer, events: t.events, handled: t.events, effects: t.events}
+		return t != tally{consumer: t.consumer, events: t.events, handled: t.events, effects: t.events, poisoned: t.poisoned, dead: t.poisoned}
 	})
 }
 
 func (t tally) String() string {
-	return fmt.Sprintf("%-26s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters",
-		t.consumer, t.events, t.events-t.handled, t.effects-t.handled, t.unfinished, t.dead)
+	return fmt.Sprintf("%-26s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
+		t.consumer, t.events, t.events-t.handled, t.effects-t.handled, t.unfinished, t.dead, t.poisoned)
 }
 
 // account waits until everything is handled, or nothing moves any more, and says what has become of the events.
@@ -81,7 +82,7 @@ func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 		for _, mode := range modes {
 			consumer := consumerOf(s.Name(), mode)
 			t := counts[consumer]
-			t.consumer, t.events = consumer, s.published.Load()
+			t.consumer, t.events, t.poisoned = consumer, s.published.Load(), s.poisoned.Load()
 			tallies = append(tallies, t)
 		}
 	}

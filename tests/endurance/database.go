@@ -20,7 +20,8 @@ import (
 type engine struct {
 	server, driver string
 	dialect        inbox.Dialect
-	newServer      func(dir string) servers.Server
+	newServer      func(dir string, withStandby bool) servers.Server
+	poison         string // fails with the code of an outage
 	timeout        string // for connecting, at the end of the DSN
 	create, insert string // effects
 	fills          bool   // its disk can be full
@@ -30,8 +31,16 @@ type engine struct {
 var engines = map[string]engine{
 	"postgres": {
 		server: "postgres", driver: "pgx", dialect: inbox.Postgres,
-		newServer: func(dir string) servers.Server { return servers.NewPostgres(dir, "fsync=on", "max_wal_size=1GB") },
-		timeout:   "&connect_timeout=5",
+		newServer: func(dir string, withStandby bool) servers.Server {
+			settings := []string{"fsync=on", "max_wal_size=1GB"}
+			if withStandby {
+				settings = append(settings, servers.Synchronous()...)
+			}
+
+			return servers.NewPostgres(dir, settings...)
+		},
+		poison:  "DO $$ BEGIN RAISE EXCEPTION USING ERRCODE = '08001'; END $$",
+		timeout: "&connect_timeout=5",
 		create: `CREATE TABLE effects (consumer text, event uuid, at timestamptz DEFAULT clock_timestamp());
 			CREATE INDEX ON effects (at)`,
 		insert: "INSERT INTO effects (consumer, event) VALUES ($1, $2)",
@@ -39,7 +48,8 @@ var engines = map[string]engine{
 	},
 	"mysql": { // MariaDB 10.11 on a full disk has corrupted its tables: "Clustered record for sec rec not found"
 		server: "mariadb", driver: "mysql", dialect: inbox.MySQL,
-		newServer: func(dir string) servers.Server { return servers.NewMariaDB(dir, servers.SyncCommits) },
+		poison:    "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1290",
+		newServer: func(dir string, _ bool) servers.Server { return servers.NewMariaDB(dir, servers.SyncCommits) },
 		timeout:   "&timeout=5s",
 		create:    "CREATE TABLE effects (consumer varchar(100), event char(36))",
 		insert:    "INSERT INTO effects (consumer, event) VALUES (?, ?)",

@@ -28,6 +28,12 @@ func (w *world) faults(s *stream, n node) []fault {
 		{n.Name() + " cannot be reached", does(func() { n.line.LeadTo(nowhere); n.line.Cut() }), does(func() { n.line.LeadTo(hostPort.FindString(n.Addr())) })},
 		{n.Name() + " is silent", does(n.line.Hush), does(n.line.Speak)},
 		{"the network to " + n.Name() + " is slow", does(func() { n.line.Delay(latency) }), does(func() { n.line.Delay(0) })},
+		{"a poison message is in " + s.Name(), s.sendPoison, does(func() {})},
+		{"a message in " + s.Name() + " kills processes", func() error { return s.sendKiller(w.dir) }, does(func() {})},
+	}
+
+	if w.cluster != nil {
+		all = append(all, w.cluster.failover())
 	}
 
 	if w.disk != nil {
@@ -77,7 +83,7 @@ func (w *world) freeDisk() error {
 
 // fail has one fault after the other until ctx ends. Then everything works.
 func (w *world) fail(ctx context.Context, random *rand.Rand) error {
-	longest := min(w.duration/10, 15*time.Second)
+	longest := min(w.duration/15, 15*time.Second)
 
 	for {
 		for _, kind := range random.Perm(len(w.faults(w.streams[0], w.database))) { // every kind comes once before any comes again

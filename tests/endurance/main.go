@@ -6,7 +6,8 @@
 // die: what was deleted cannot be vacuumed. It measures latency, backlog, tables and memory, which must stay level.
 //
 // `make chaos` kills, freezes, disconnects and slows down everything, and fills the database's disk, in a random order that
-// -seed repeats. Each service has a second process, which takes over what the first one loses.
+// -seed repeats. It also sends poison messages and messages that kill the process, and fails over to a synchronous standby.
+// Each service has a second process, which takes over what the first one loses.
 package main
 
 import (
@@ -65,7 +66,7 @@ func main() {
 	run := set.run
 	if service.Broker != "" {
 		service.Database = set.database
-		run = service.run
+		run = service.supervise
 	}
 
 	if err := run(ctx); err != nil {
@@ -80,7 +81,8 @@ type world struct {
 
 	dir      string
 	database node
-	disk     *disk // of the database; nil: it has none of its own
+	disk     *disk    // of the database; nil: it has none of its own
+	cluster  *cluster // nil without a standby
 	db       *database
 	streams  []*stream
 	ends     []func() error // stop what was started
@@ -110,6 +112,7 @@ type stream struct {
 
 	service   *service
 	published atomic.Int64
+	poisoned  atomic.Int64 // further events, which always fail
 }
 
 func (set settings) run(ctx context.Context) (err error) {
@@ -179,7 +182,7 @@ func (w *world) start(ctx context.Context) (err error) {
 		return err
 	}
 
-	server := used.newServer(filepath.Join(w.dir, used.server))
+	server := used.newServer(filepath.Join(w.dir, used.server), w.chaos)
 
 	if w.chaos && used.fills {
 		if w.disk, err = mountDisk(server); err == nil {
@@ -191,6 +194,12 @@ func (w *world) start(ctx context.Context) (err error) {
 
 	if w.database, err = w.connect(ctx, server); err != nil {
 		return err
+	}
+
+	if w.chaos {
+		if err := w.addStandby(ctx); err != nil {
+			return err
+		}
 	}
 
 	if w.db, err = openDatabase(ctx, used, server.Addr()); err != nil {

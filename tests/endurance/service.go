@@ -94,7 +94,7 @@ func (spec serviceSpec) run(ctx context.Context) error {
 			return err
 		}
 
-		opts := []inbox.SubscriberOption{inbox.WithConcurrency(64), inbox.WithLease(lease)}
+		opts := []inbox.SubscriberOption{inbox.WithConcurrency(64), inbox.WithLease(lease), inbox.WithBackoff(time.Second, time.Second)}
 		if mode == sameTransaction {
 			opts = append(opts, inbox.WithStoreOnFailure())
 		}
@@ -106,8 +106,11 @@ func (spec serviceSpec) run(ctx context.Context) error {
 		handler := router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
 			write := func(tx *sql.Tx) error {
 				_, err := tx.ExecContext(msg.Context(), used.insert, consumer, msg.UUID)
+				if err != nil {
+					return err
+				}
 
-				return err
+				return misbehave(msg, tx, used)
 			}
 
 			if tx, ok := inbox.TxFromContext(msg.Context()); ok {
