@@ -163,7 +163,7 @@ func (s *stage) requireLockTimeout(db *sql.DB, faults []faultdriver.Fault) {
 		s.t.Fatalf("faults %v: the session's lock timeout is %d s, not 10\nboundaries: %q", faults, timeout, passed)
 	}
 
-	if _, err := db.ExecContext(s.values, "SET innodb_lock_wait_timeout = 10"); err != nil {
+	if _, err := db.ExecContext(s.values, "SET innodb_lock_wait_timeout = 10, autocommit = 1"); err != nil {
 		s.t.Fatal(err)
 	}
 }
