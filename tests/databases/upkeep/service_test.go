@@ -149,7 +149,7 @@ func start(t testing.TB, ib *inbox.Inbox) (stop func()) {
 func everyKind(n int) (ids []string) {
 	for i := range n {
 		id, _ := uuid.NewV7()
-		past := ulid.MustNew(uint64(i), zeros{}) // in 1970
+		past := ulid.MustNew(uint64(i+1), zeros{}) // in 1970; all zeros would be no id
 		ahead := ulid.MustNew(ulid.Timestamp(time.Date(2100, 1, 1, 0, 0, i, 0, time.UTC)), zeros{})
 		ids = append(ids, id.String(), fmt.Sprintf("order-%d", i), past.String(), ahead.String())
 	}
