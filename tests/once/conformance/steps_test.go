@@ -64,7 +64,7 @@ func TestTimed(t *testing.T) {
 		}
 
 		requireTold(failing(db, errors.New("broken")).handle, "e1", "claim e1", "handler e1: broken")
-		requireTold(func(*message.Message) ([]*message.Message, error) { panic("oops") }, "e1", "claim e1", "handler e1: handler panicked")
+		requireTold(func(*message.Message) ([]*message.Message, error) { panic("oops") }, "e1", "claim e1", "handler e1: handler panicked: oops")
 		requireTold(failing(db, inbox.ErrSkip).handle, "e1", "claim e1", "handler e1: "+inbox.ErrSkip.Error())
 		requireTold(newWorker(db).handle, "e1", "claim e1", "handler e1", "commit e1")
 		requireTold(newWorker(db).handle, "e1", "claim e1") // a duplicate

@@ -217,6 +217,12 @@ func TestDeadLetters(t *testing.T) {
 		p.close(t)
 		setDue(t, db, "e1", -time.Second)
 
+		alone := start(t, another(t, db).New(t), inbox.WithMaxAttempts(3))
+		alone.next(t) // the extra attempt of a suspect, whose lease is lost too
+		steal(t, db, "e1", time.Hour)
+		alone.close(t)
+		setDue(t, db, "e1", -time.Second)
+
 		heir := start(t, another(t, db).New(t, inbox.WithLogger(logger), inbox.WithHooks(calls.hooks())), inbox.WithMaxAttempts(3))
 		awaitRow(t, db, "e1", "e1 is dead", func(r row) bool { return r.dead })
 		heir.store(t, "e2")
@@ -224,7 +230,7 @@ func TestDeadLetters(t *testing.T) {
 
 		dead := testdb.Dead(t, heir)
 
-		require.Equal(t, "attempts", dead[0].Attempts, 3)
+		require.Equal(t, "attempts", dead[0].Attempts, 5)
 
 		if dead[0].LastError == "" {
 			t.Error("no error says why")
