@@ -31,6 +31,7 @@ linters:
         - (*database/sql.DB).Close
         - (*database/sql.Conn).Close
         - (*database/sql.Rows).Close
+        - (*database/sql.Stmt).Close
         - (*os.File).Close
         - (io.Closer).Close
         - (net.Conn).Close
@@ -73,6 +74,12 @@ linters:
         linters: [gosec, noctx]
       - path: _test\.go
         linters: [unparam] # a parameter that all calls agree on still says what they agree on
+      - path: ^tests/operating/deprecated/
+        text: SA1019 # these tests are about the deprecated API
+        linters: [staticcheck]
+
+issues:
+  max-same-issues: 0
 
 formatters:
   enable: [gofumpt, gci]

@@ -23,7 +23,7 @@ func TestAnArchiveOfTheLegacyFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer a.Close()
+	t.Cleanup(func() { _ = a.Close() })
 
 	for _, id := range []string{
 		"order-1", "019ad9e2-7053-7abc-bdef-0123456789ab",

@@ -211,7 +211,7 @@ func (b *bufferedResults) receive(ctx context.Context, scope *bridge.Scope, conn
 
 	for range b.queued {
 		result := &poolRows{scope: scope}
-		if err := cmp.Or(result.open(sent.Query()), result.fetchAll()); err != nil { //nolint:sqlclosecheck // fetchAll closes them
+		if err := cmp.Or(result.open(sent.Query()), result.fetchAll()); err != nil { // fetchAll closes them
 			return cmp.Or(err, sent.Close())
 		}
 
@@ -233,13 +233,16 @@ func (b *bufferedResults) Query() (pgx.Rows, error) {
 
 func (b *bufferedResults) Exec() (pgconn.CommandTag, error) {
 	result, err := b.Query()
+	if err != nil {
+		return pgconn.CommandTag{}, err
+	}
 	defer result.Close()
 
-	return result.CommandTag(), err
+	return result.CommandTag(), nil
 }
 
 func (b *bufferedResults) QueryRow() pgx.Row {
-	result, _ := b.Query() //nolint:sqlclosecheck // Scan closes them, and returns the error
+	result, _ := b.Query() // Scan closes them, and returns the error
 
 	return firstRow{result}
 }

@@ -61,7 +61,7 @@ func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.R
 
 	result.cursor, err = scope.Query(ctx, query, result, func(ctx context.Context) error {
 		return scope.Raw(inOpenTx(func(conn *pgx.Conn) error {
-			return result.open(conn.Query(ctx, query, args...)) //nolint:sqlclosecheck // the caller closes them
+			return result.open(conn.Query(ctx, query, args...)) // the caller closes them
 		}))
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.R
 
 // QueryRow runs a query for one row.
 func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	result, _ := s.Query(ctx, query, args...) //nolint:sqlclosecheck // Scan closes them, and returns the error
+	result, _ := s.Query(ctx, query, args...) // Scan closes them, and returns the error
 
 	return firstRow{result}
 }

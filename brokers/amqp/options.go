@@ -68,7 +68,7 @@ type ClientOption struct {
 	configure func(*amqp.Config)
 }
 
-func (o ClientOption) apply(s *settings) error {
+func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements SubscriberOption
 	s.client = append(s.client, o)
 
 	return nil

@@ -96,8 +96,10 @@ func (a *assignment) openSources(session sarama.ConsumerGroupSession, partitions
 	}
 
 	sources := make(map[int32]*prefetch.Source, len(partitions))
-	for i, src := range a.subscription.Open(opts...) {
-		sources[partitions[i]] = src
+	opened := a.subscription.Open(opts...)
+
+	for i, partition := range partitions {
+		sources[partition] = opened[i]
 	}
 
 	return sources

@@ -71,7 +71,7 @@ type ClientOption struct {
 	configure func(*nats.Options)
 }
 
-func (o ClientOption) apply(s *settings) error {
+func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements SubscriberOption
 	s.client = append(s.client, o)
 
 	return nil

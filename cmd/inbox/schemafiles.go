@@ -55,7 +55,7 @@ func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersi
 		number++
 
 		path := filepath.Join(dir, fmt.Sprintf("%0*d_%s", existing.digits, number, name))
-		if err := os.WriteFile(path, text, 0o644); err != nil { //nolint:gosec // source files are readable
+		if err := os.WriteFile(path, text, 0o644); err != nil { // source files are readable
 			_ = os.Remove(path) // the next run would skip a partial file
 
 			return err
@@ -84,7 +84,7 @@ type migrationDir struct {
 func readMigrationDir(path string) (migrationDir, error) {
 	dir := migrationDir{names: make(map[string]bool), digits: 5}
 
-	if err := os.MkdirAll(path, 0o755); err != nil { //nolint:gosec // source files are readable
+	if err := os.MkdirAll(path, 0o755); err != nil { // source files are readable
 		return dir, err
 	}
 

@@ -43,7 +43,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 			return nil, err
 		}
 	case scope == nil && c.real == nil: // otherwise the caller may hold the pool's only connection
-		prepared, err := c.driver.pool.PrepareContext(ctx, query) //nolint:sqlclosecheck // unshare closes it
+		prepared, err := c.driver.pool.PrepareContext(ctx, query) // unshare closes it
 		if err != nil {
 			return nil, err
 		}
@@ -131,7 +131,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	result := &rows{}
 	send := func(ctx context.Context) error {
 		return s.run(ctx, scope, func(r runner) (err error) {
-			if result.source, err = r.QueryContext(ctx, s.query, arguments(args)...); err != nil { //nolint:rowserrcheck,sqlclosecheck // see rows.Discard
+			if result.source, err = r.QueryContext(ctx, s.query, arguments(args)...); err != nil { //nolint:rowserrcheck // see rows.Discard
 				return err
 			}
 
@@ -175,7 +175,7 @@ func (s *stmt) runnerIn(ctx context.Context, tx *sql.Tx) runner {
 		return tx
 	}
 
-	return preparedRunner{tx.StmtContext(ctx, s.onPool.stmt)} //nolint:sqlclosecheck // closed with the transaction
+	return preparedRunner{tx.StmtContext(ctx, s.onPool.stmt)} // closed with the transaction
 }
 
 var errNoContext = errors.New("inbox: the driver was called without a context") // which database/sql never does

@@ -123,7 +123,7 @@ func TestContexts(t *testing.T) {
 		sub, err := s.inbox.Subscriber("billing", broker)
 		require.OK(t, err)
 
-		defer sub.Close()
+		defer func() { require.OK(t, sub.Close()) }()
 
 		messages, err := sub.Subscribe(t.Context(), "orders")
 		require.OK(t, err)

@@ -22,7 +22,7 @@ func TestInboxsDB(t *testing.T) {
 			t.Parallel()
 
 			env, charges, insert := newEnv(t, engine)
-			prepared, err := env.Inbox.DB().Prepare(insert)
+			prepared, err := env.Inbox.DB().Prepare(insert) //nolint:sqlclosecheck // closed below; the closure hides that
 			require.OK(t, err)
 
 			defer prepared.Close()
