@@ -3,83 +3,38 @@ package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 )
 
 const batchingLegend = `
-floor      the handler in a transaction of its own, no inbox
-one by one this library, a transaction for each event
+unbatched  the inbox, with a transaction for each event
 batched    the same with WithBatching(256)
+no inbox   the handler in its own transaction, with the same pool and concurrency
 
-"Steady" has events that come at 20 % of the rate which "one by one" is capable of, whoever handles them: what counts is their latency.
+The handlers are in workloads.go. The pool has 16 connections.
 `
 
 func batching() []inbox.Option { return []inbox.Option{inbox.WithBatching(256)} }
 
-// sharing compares events that share transactions with events that have one each. There is no broker.
+// sharing compares batched and unbatched handlers at several round-trip times. There is no broker.
 func sharing(ctx context.Context, b bench) error {
 	var aims strings.Builder
 
 	for _, driver := range b.drivers {
-		db, err := b.open(driver)
-		if err != nil {
-			return err
-		}
-		defer db.Close()
-
-		const flight = 64
-
-		db.SetMaxOpenConns(flight)
-		db.SetMaxIdleConns(flight)
-
-		if _, err := newHandlers(ctx, db); err != nil { // creates their tables
-			return err
-		}
-
-		oneByOne, err := throughInbox(db)
-		if err != nil {
-			return err
-		}
-
-		batched, err := throughInbox(db, batching()...)
-		if err != nil {
-			return err
-		}
-
-		reset := truncateCharges(db)
-		comparisons := []comparison{
-			{title: fmt.Sprintf("%s, %d in flight", driver, flight), reset: reset, variants: []variant{
-				{name: "floor", run: each(flight, b.duration, inTx(db, chargeOn(db)))},
-				{name: "one by one", run: each(flight, b.duration, oneByOne)},
-				{name: "batched", run: each(flight, b.duration, batched), aim: 2},
-			}},
-			{title: driver + ", 1 in flight", reset: reset, variants: []variant{
-				{name: "one by one", run: each(1, b.duration, oneByOne)},
-				{name: "batched", run: each(1, b.duration, batched), aim: 0.97},
-			}},
-		}
-
-		rate, err := capacity(flight, b.duration, func() error { return handleNew(ctx, oneByOne) })
-		if err != nil {
-			return err
-		}
-
-		comparisons = append(comparisons, comparison{title: driver + ", steady", reset: reset, variants: []variant{
-			{name: "one by one", run: steady(0.2, rate, b.duration, oneByOne)},
-			{name: "batched", run: steady(0.2, rate, b.duration, batched), slow: 1.1},
-		}})
-
-		for _, c := range comparisons {
-			samples, err := b.compare(ctx, c)
-			if err != nil {
+		for _, rtt := range b.rtts {
+			if err := b.compareWorkloads(ctx, driver, rtt, &aims); err != nil {
 				return err
 			}
-
-			aims.WriteString(c.aims(samples))
 		}
 	}
 
@@ -88,38 +43,127 @@ func sharing(ctx context.Context, b bench) error {
 	return nil
 }
 
-func truncateCharges(db *sql.DB) func(context.Context) error {
-	return func(ctx context.Context) error {
-		return execAll(ctx, db, `TRUNCATE bench.charges`, `TRUNCATE bench.inbox`)
-	}
-}
-
-func handleNew(ctx context.Context, handle func(ctx context.Context, id string) error) error {
-	ids, err := newIDs(1)
+func (b bench) compareWorkloads(ctx context.Context, driver string, rtt time.Duration, aims *strings.Builder) error {
+	db, err := b.openRemote(driver, rtt)
 	if err != nil {
 		return err
 	}
+	defer db.Close()
 
-	return handle(ctx, ids[0])
-}
+	if _, err := newHandlers(ctx, db); err != nil { // creates the tables
+		return err
+	}
 
-// steady returns a run in which events come at a share of this rate.
-func steady(
-	load, rate float64, duration time.Duration, handle func(ctx context.Context, id string) error,
-) func(context.Context, *meter) error {
-	return func(ctx context.Context, m *meter) error {
-		if err := m.start(ctx); err != nil {
+	if err := createBalances(ctx, db); err != nil {
+		return err
+	}
+
+	for _, w := range workloads {
+		if !slices.Contains(b.handlers, w.name) {
+			continue
+		}
+
+		c := comparison{title: fmt.Sprintf("%s, %s, %d ms", driver, w.name, rtt.Milliseconds()), reset: truncateCharges(db)}
+		if c.variants, err = b.workloadVariants(db, w); err != nil {
 			return err
 		}
 
-		l, err := latencyAt(load, load*rate, duration, func() error { return handleNew(ctx, handle) })
+		if driver != "mysql" && rtt == time.Millisecond {
+			c.variants[1].aim = max(c.variants[1].aim, w.aim)
+		}
+
+		samples, err := b.compare(ctx, c)
 		if err != nil {
 			return err
 		}
 
-		err = m.stop(ctx, int64(l.rate*duration.Seconds()))
-		m.sample.latency = []latency{l}
+		aims.WriteString(c.aims(samples))
+	}
 
-		return err
+	return nil
+}
+
+func (b bench) workloadVariants(db *sql.DB, w workload) ([]variant, error) {
+	unbatched, err := newInbox(db)
+	if err != nil {
+		return nil, err
+	}
+
+	batched, err := newInbox(db, batching()...)
+	if err != nil {
+		return nil, err
+	}
+
+	var calls atomic.Int64
+
+	handle := func(ctx context.Context, tx *sql.Tx, id string) error {
+		calls.Add(1)
+
+		return w.handle(ctx, order{db, tx, id})
+	}
+
+	behind := func(ib *inbox.Inbox) func(context.Context, string) error {
+		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			tx, _ := inbox.TxFromContext(msg.Context())
+
+			return nil, handle(msg.Context(), tx, msg.UUID)
+		})
+
+		return func(_ context.Context, id string) error {
+			_, err := handler(message.NewMessage(id, nil))
+
+			return err
+		}
+	}
+
+	variants := []variant{
+		{name: "unbatched", run: b.saturate(behind(unbatched), &calls)},
+		{name: "batched", run: b.saturate(behind(batched), &calls), aim: 0.95, slow: 1},
+	}
+	if w.name == "order" {
+		variants = append(variants, variant{name: "no inbox", run: b.saturate(inTx(db, handle), &calls)})
+	}
+
+	return variants, nil
+}
+
+// saturate returns a run that keeps -prefetch events in flight, and also measures latency and handler calls per event.
+func (b bench) saturate(deliver func(context.Context, string) error, calls *atomic.Int64) func(context.Context, *meter) error {
+	return func(ctx context.Context, m *meter) error {
+		var (
+			mu   sync.Mutex
+			took []float64
+		)
+
+		calls.Store(0)
+
+		err := each(b.prefetch, b.duration, func(ctx context.Context, id string) error {
+			start := time.Now()
+			if err := deliver(ctx, id); err != nil && !errors.Is(err, errRejected) {
+				return err
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+
+			took = append(took, 1000*time.Since(start).Seconds())
+
+			return nil
+		})(ctx, m)
+		if err != nil || len(took) == 0 {
+			return err
+		}
+
+		slices.Sort(took)
+		m.sample.latency = []latency{{1, m.sample.rate, took[len(took)/2], took[len(took)*99/100]}}
+		m.sample.calls = float64(calls.Load()) / float64(len(took))
+
+		return nil
+	}
+}
+
+func truncateCharges(db *sql.DB) func(context.Context) error {
+	return func(ctx context.Context) error {
+		return execAll(ctx, db, `TRUNCATE bench.charges`, `TRUNCATE bench.inbox`)
 	}
 }

@@ -6,16 +6,13 @@
 // -group takes one or several of these groups, or "all":
 //
 //   - transactions: handlers with and without an inbox
-//   - batching: events that share transactions
+//   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
-//   - growth: how the cost of an event depends on the number of events in flight, the number of handlers, and the size
-//     of payloads
+//   - pipeline: store-then-process and River, from arrival to committed effect
 //   - stored: store-then-process, River, and a multi-row INSERT written by hand
-//   - cold: handlers when the connection pool is still empty
 //   - ordering: how an open transaction affects messages with and without ordering keys
 //   - counting: how long Stats takes with many stored messages: a million per second of -duration
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
-//   - partitions: a ledger with 400 partitions and one without, and moving a ledger into partitions and back under load
 //   - upkeep: ledgers of several sizes: new events, duplicates, purging, and purging while consumers work
 //   - vacuum: how settings of autovacuum affect the table of stored messages, with a backlog of -rows
 //   - brokers: handlers behind Kafka, RabbitMQ and NATS
@@ -57,13 +54,11 @@ var groups = []benchGroup{
 	{"transactions", transactions},
 	{"batching", sharing},
 	{"joining", joining},
-	{"growth", growth},
+	{"pipeline", pipeline},
 	{"stored", stored},
-	{"cold", cold},
 	{"ordering", ordering},
 	{"counting", counting},
 	{"pages", pages},
-	{"partitions", partitions},
 	{"upkeep", upkeep},
 	{"vacuum", vacuum},
 	{"brokers", brokers},
@@ -246,6 +241,16 @@ func firstOf(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {
 			return err
+		}
+	}
+
+	return nil
+}
+
+func execAll(ctx context.Context, db *sql.DB, statements ...string) error {
+	for _, statement := range statements {
+		if _, err := db.ExecContext(ctx, statement); err != nil {
+			return fmt.Errorf("%.60s: %w", statement, err)
 		}
 	}
 

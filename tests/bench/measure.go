@@ -19,7 +19,7 @@ type comparison struct {
 type variant struct {
 	name string
 	aim  float64 // lowest acceptable ratio to the first variant; 0 if there is none
-	slow float64 // highest acceptable ratio of its median latency to that of the first variant; 0 if there is none
+	slow float64 // highest acceptable ratio of its p99 latency to that of the first variant; 0 if there is none
 	run  func(ctx context.Context, m *meter) error
 }
 
@@ -100,6 +100,7 @@ func (c comparison) contestants(samples [][]sample) (contestants []results.Conte
 				Idle:     of(func(s sample) float64 { return s.cpu.Idle }),
 			},
 			WAL:     of(func(s sample) float64 { return s.wal }),
+			Calls:   of(func(s sample) float64 { return s.calls }),
 			Latency: summarize(samples[v]),
 		})
 	}
@@ -119,6 +120,10 @@ func table(title string, contestants []results.Contestant) string {
 	}
 
 	for _, c := range contestants {
+		if c.Calls > 1 {
+			fmt.Fprintf(&b, "  %-26s %.3f handler calls per event\n", c.Name, c.Calls)
+		}
+
 		for _, l := range c.Latency {
 			fmt.Fprintf(&b, "  %-26s at %2.0f %% load, %5.0f/s: latency p50 %6.1f ms, p99 %6.1f ms\n",
 				c.Name, 100*l.Load, l.Rate, l.P50.Median, l.P99.Median)
@@ -148,9 +153,9 @@ func (c comparison) aims(samples [][]sample) string {
 			say("", v, r, r.Median >= variant.aim, fmt.Sprint(">= ", variant.aim))
 		}
 
-		if variant.slow > 0 {
-			r := ratio(samples, v, func(s sample) float64 { return s.latency[0].p50 })
-			say("latency of ", v, r, r.Median <= variant.slow, fmt.Sprint("<= ", variant.slow))
+		if variant.slow > 0 && len(samples[0][0].latency) > 0 && len(samples[v][0].latency) > 0 {
+			r := ratio(samples, v, func(s sample) float64 { return s.latency[0].p99 })
+			say("p99 of ", v, r, r.Median <= variant.slow, fmt.Sprint("<= ", variant.slow))
 		}
 	}
 

@@ -14,6 +14,7 @@ type sample struct {
 	rate    float64 // events per second
 	cpu     results.CPU
 	wal     float64 // bytes of write-ahead log per event
+	calls   float64 // of the handler per event; 0 if not counted
 	latency []latency
 }
 

@@ -83,7 +83,7 @@ func newJobQueue(ctx context.Context, addr string) (*jobQueue, error) {
 func (q *jobQueue) close() { q.pool.Close() }
 
 func (q *jobQueue) migrate(ctx context.Context) error {
-	if _, err := q.pool.Exec(ctx, "CREATE SCHEMA "+riverSchema); err != nil {
+	if _, err := q.pool.Exec(ctx, "CREATE SCHEMA IF NOT EXISTS "+riverSchema); err != nil {
 		return err
 	}
 

@@ -21,7 +21,9 @@ type settings struct {
 	rows      numbers
 	shapes    words
 	refills   int
-	flat      int
+	rtts      durations
+	handlers  words
+	prefetch  int
 	brokers   words
 	widths    numbers
 	latency   time.Duration
@@ -35,7 +37,9 @@ type settings struct {
 func parse(args []string) (settings, error) {
 	var (
 		set = settings{
-			groups:    words{"transactions", "joining", "stored", "cold", "ordering", "counting", "partitions"},
+			groups:    words{"transactions", "batching", "joining", "pipeline"},
+			rtts:      durations{0, time.Millisecond, 5 * time.Millisecond},
+			handlers:  workloadNames(),
 			drivers:   words{"pq", "pgx"},
 			flights:   numbers{1, 16},
 			rows:      numbers{1_000_000, 10_000_000},
@@ -55,7 +59,9 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.rows, "rows", "upkeep, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
-	flags.IntVar(&set.flat, "flat", 20_000, "partitions: events in the table that becomes partitioned")
+	flags.Var(&set.rtts, "rtt", "batching, pipeline: times added to each round trip to the database")
+	flags.Var(&set.handlers, "handlers", "batching: kinds of handlers")
+	flags.IntVar(&set.prefetch, "prefetch", 512, "batching, pipeline: events in flight")
 	flags.Var(&set.brokers, "brokers", "brokers: on which")
 	flags.Var(&set.widths, "width", "brokers: partitions of Kafka, subscriptions elsewhere")
 	flags.DurationVar(&set.latency, "latency", 0, "brokers: how long to measure latency, three times in a run; 0 for not at all")
@@ -74,8 +80,8 @@ func parse(args []string) (settings, error) {
 		set.groups = groupNames()
 	}
 
-	if set.rounds < 1 || set.duration <= 0 {
-		return set, fmt.Errorf("-rounds %d and -duration %s must be positive", set.rounds, set.duration)
+	if set.rounds < 1 || set.duration <= 0 || set.prefetch < 1 {
+		return set, fmt.Errorf("-rounds %d, -duration %s and -prefetch %d must be positive", set.rounds, set.duration, set.prefetch)
 	}
 
 	known := groupNames()
@@ -86,6 +92,7 @@ func parse(args []string) (settings, error) {
 	return set, errors.Join(
 		set.groups.among("group", known),
 		set.drivers.among("drivers", words{"pq", "pgx", "mysql"}),
+		set.handlers.among("handlers", workloadNames()),
 		set.shapes.among("shape", shapes),
 		set.brokers.among("brokers", words{"kafka", "rabbitmq", "nats"}),
 		words(strings.Split(set.widths.String(), ",")).among("width", words{"1", "8", "64"}),
@@ -124,6 +131,33 @@ func (w words) among(flag string, known words) error {
 	}
 
 	return nil
+}
+
+// durations is a [flag.Value] for comma-separated durations.
+type durations []time.Duration
+
+func (d *durations) Set(text string) error {
+	*d = nil
+
+	for s := range strings.SplitSeq(text, ",") {
+		duration, err := time.ParseDuration(s)
+		if err != nil || duration < 0 {
+			return errors.New("want durations with commas between them, such as 0,1ms")
+		}
+
+		*d = append(*d, duration)
+	}
+
+	return nil
+}
+
+func (d durations) String() string {
+	texts := make(words, len(d))
+	for i, duration := range d {
+		texts[i] = duration.String()
+	}
+
+	return texts.String()
 }
 
 // numbers is a [flag.Value] for comma-separated numbers.

@@ -58,6 +58,7 @@ type Contestant struct {
 	Aim     float64   `json:"aim,omitempty"` // lowest acceptable median ratio
 	CPU     CPU       `json:"cpu_percent"`
 	WAL     float64   `json:"wal_bytes_per_event"`
+	Calls   float64   `json:"handler_calls_per_event,omitempty"`
 	Latency []Latency `json:"latency,omitempty"`
 }
 

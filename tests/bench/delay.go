@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"net"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
+)
+
+// poolSize is the number of connections in comparisons that add a round-trip time.
+const poolSize = 16
+
+// roundTrip is a dialer whose connections delay each request. Unlike a proxy, it takes little processor time from the database.
+type roundTrip time.Duration
+
+func (r roundTrip) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil || r == 0 {
+		return conn, err
+	}
+
+	return delayedConn{conn, time.Duration(r)}, nil
+}
+
+// Dial and DialTimeout complete [pq.Dialer]. lib/pq prefers DialContext.
+func (r roundTrip) Dial(network, address string) (net.Conn, error) {
+	return r.DialContext(context.Background(), network, address)
+}
+
+func (r roundTrip) DialTimeout(network, address string, _ time.Duration) (net.Conn, error) {
+	return r.Dial(network, address)
+}
+
+type delayedConn struct {
+	net.Conn
+
+	delay time.Duration
+}
+
+func (c delayedConn) Write(request []byte) (int, error) {
+	time.Sleep(c.delay)
+
+	return c.Conn.Write(request)
+}
+
+// openRemote opens a pool of poolSize connections with an additional round-trip time.
+func (b bench) openRemote(driver string, rtt time.Duration) (db *sql.DB, err error) {
+	switch driver {
+	case "mysql":
+		config, err := mysql.ParseDSN(b.mariadb)
+		if err != nil {
+			return nil, err
+		}
+
+		config.DialFunc = roundTrip(rtt).DialContext
+
+		connector, err := mysql.NewConnector(config)
+		if err != nil {
+			return nil, err
+		}
+
+		db = sql.OpenDB(connector)
+	case "pgx":
+		config, err := pgx.ParseConfig(b.addr)
+		if err != nil {
+			return nil, err
+		}
+
+		config.DialFunc = roundTrip(rtt).DialContext
+		db = stdlib.OpenDB(*config)
+	default:
+		connector, err := pq.NewConnector(b.addr)
+		if err != nil {
+			return nil, err
+		}
+
+		connector.Dialer(roundTrip(rtt))
+		db = sql.OpenDB(connector)
+	}
+
+	db.SetMaxOpenConns(poolSize)
+	db.SetMaxIdleConns(poolSize)
+
+	return db, nil
+}
