@@ -32,7 +32,9 @@ type DB struct {
 
 	preparing       singleflight.Group
 	prepared        atomic.Pointer[map[string]*sql.Stmt]
-	filled          map[string]string      // the SQL of the statements that run often
+	filled          map[string]string // the SQL of the statements that run often
+	filledLazily    sync.Map          // the SQL of other statements
+	lazyFills       atomic.Int64
 	writing         sync.Mutex             // held by the inbox's own writes if the engine has one writer
 	queueStatements QueueStatements        // unexported because they need the ordering lock
 	driver          atomic.Pointer[Driver] // nil until the first transaction
@@ -56,7 +58,7 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 		filled: make(map[string]string),
 	}
 	for _, statement := range e.Prepared() {
-		db.filled[statement] = db.sqlOf(statement)
+		db.filled[statement] = db.fill(statement)
 	}
 
 	db.Queue = &Queue{LeaseStatements: e, db: db}
@@ -73,6 +75,22 @@ func (db *DB) sqlOf(statement string) string {
 		return filled
 	}
 
+	if filled, ok := db.filledLazily.Load(statement); ok {
+		return filled.(string)
+	}
+
+	filled := db.fill(statement)
+	if db.lazyFills.Add(1) <= maxLazyFills {
+		db.filledLazily.Store(statement, filled)
+	}
+
+	return filled
+}
+
+// maxLazyFills bounds the cache of statements, because some statements are generated.
+const maxLazyFills = 512
+
+func (db *DB) fill(statement string) string {
 	return strings.ReplaceAll(db.Engine.Fill(db.Tables, statement), "{idle_limit}", strconv.FormatInt(db.Settings.Idle.Milliseconds(), 10))
 }
 
