@@ -19,28 +19,24 @@ import (
 )
 
 // Batches decides which events of one handler share a transaction. There is no timer. While there is a free slot, an event
-// is processed at once. Otherwise it waits until a slot becomes free, which then takes everything that waits. So at low
-// load each event has its own transaction. It is safe for concurrent use, and has goroutines only while batches run.
+// is processed at once. Otherwise it waits until a slot becomes free, which then takes a batch of waiting events. So at low
+// load each event has its own transaction. The scheduler sets the number of slots and the batch size.
+// Batches is safe for concurrent use, and has goroutines only while batches run.
 //
 // Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
 // Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
 type Batches struct {
-	p        *Processor
-	most     int
-	collects atomic.Bool // the handler uses Tx.Collect
+	p           *Processor
+	collects    atomic.Bool // the handler uses Tx.Collect
+	hadConflict atomic.Bool // a batch has met a lock conflict
 
 	mu         sync.Mutex
 	slotsInUse int
 	running    map[identity.Key]*member // events that have been taken, and not ended
 	waiting    []*member
-	cooldown   cooldown
+	scheduler  *scheduler
 	suspects   map[identity.Key]struct{} // events that failed alone, and so would fail a batch
 }
-
-// mostSlots is how many transactions of one handler run at a time. With one, the rate of handlers with an INSERT for each
-// event is half (0.46 and 0.63 in two runs): while one waits for the disk, another works. More would make the batches
-// smaller.
-const mostSlots = 4
 
 // slotTimeout is how long a function may run before its slot is given to others, and the events that share its transaction
 // are processed without it. It may be waiting for one of them. A commit that takes longer only gives its slot away.
@@ -56,28 +52,38 @@ func (p *Processor) NewBatches(most int) *Batches {
 		return nil
 	}
 
-	return &Batches{p: p, most: most, running: make(map[identity.Key]*member)}
+	return &Batches{p: p, scheduler: newScheduler(most), running: make(map[identity.Key]*member)}
 }
 
-func (b *Batches) slots() int {
-	connections := b.p.DB.Pool.Stats().MaxOpenConnections
-
-	switch {
-	case b.p.DB.Engine.OneWriter():
-		return 1
-	case connections > 0:
-		return min(mostSlots, connections)
-	default:
-		return mostSlots
+// plan returns the number of slots and the batch size. The caller holds the mutex.
+func (b *Batches) plan() (slots, size int) {
+	if b.p.DB.Engine.OneWriter() {
+		return b.scheduler.plan(1, b.inFlight())
 	}
+
+	connections, spare := b.p.budget.allowance(b.p.DB.Pool.Stats(), b.slotsInUse)
+
+	slots, size = b.scheduler.plan(connections, b.inFlight())
+	if slots == connections && b.scheduler.savesLittle(size) { // an idle reserve would make this slower than no batching
+		slots += spare
+	}
+
+	return slots, size
 }
+
+func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }
+
+// limitsLockWait reports whether batches get batchLockWait. A function for many messages can lock its rows in order, and
+// its batches are expensive to repeat, so it may wait until it has had a conflict.
+func (b *Batches) limitsLockWait() bool { return !b.collects.Load() || b.hadConflict.Load() }
 
 // member is an event that waits for its turn.
 type member struct {
-	work  *Work
-	slot  *slot     // while it is running
-	alone bool      // it has failed in a batch, or would fail one
-	turn  chan turn // with a buffer, since it gets only one
+	work     *Work
+	slot     *slot     // while it is running
+	alone    bool      // it has failed in a batch, or would fail one
+	repeated bool      // its handler has run before, and the scheduler has counted that call
+	turn     chan turn // with a buffer, since it gets only one
 }
 
 // turn tells a waiting member what to do.
@@ -95,6 +101,7 @@ func (b *Batches) join(w *Work) (turn, error) {
 	b.mu.Lock()
 
 	_, m.alone = b.suspects[w.Key]
+	m.repeated = m.alone
 	b.waiting = append(b.waiting, m)
 	b.mu.Unlock()
 
@@ -162,14 +169,20 @@ func (b *Batches) withdraw(m *member) bool {
 }
 
 func (b *Batches) fillSlotsLocked() {
-	for slots := b.slots(); b.slotsInUse < slots; {
-		members := b.take(b.slotsInUse < b.cooldown.limit(slots))
+	for len(b.waiting) > 0 {
+		slots, size := b.plan()
+		if b.slotsInUse >= slots {
+			return
+		}
+
+		members := b.take(size)
 		if len(members) == 0 {
 			return
 		}
 
+		b.p.budget.acquire(b.slotsInUse)
 		b.slotsInUse++
-		s := &slot{}
+		s := &slot{admission: b.scheduler.begin(time.Now())}
 
 		for _, m := range members {
 			m.slot = s
@@ -184,11 +197,11 @@ func (b *Batches) fillSlotsLocked() {
 	}
 }
 
-// take removes what comes next from the queue: an event that must be alone, or a batch of all others, unless batches have to wait.
+// take removes what comes next from the queue: an event that must be alone, or a batch of up to size other events.
 //
 // A second delivery of an event keeps waiting for the outcome of the first: in a batch it would wait for the database's lock, and all
 // others with it. So does a message for that of the one before it in its line, unless that is in the same batch.
-func (b *Batches) take(mayBatch bool) (members []*member) {
+func (b *Batches) take(size int) (members []*member) {
 	var (
 		batch = make(map[*ordering.Outcome]bool) // of those in it
 		last  bool                               // nothing more is taken
@@ -206,24 +219,26 @@ func (b *Batches) take(mayBatch bool) (members []*member) {
 			m.turn <- turn{done: true}
 		case b.running[m.work.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
 			rest = append(rest, m)
-		case !m.alone && !mayBatch:
-			rest, last = append(rest, m), true // nothing else goes before it
 		default:
 			b.running[m.work.Key], batch[ticket.Outcome()] = m, true
 			members = append(members, m)
-			last = m.alone || len(members) == b.most
+			last = m.alone || len(members) == size
 		}
 	}
 
-	b.waiting = slices.Concat(rest, b.waiting[i:])
+	removed := i - len(rest)
+	copy(b.waiting[removed:], rest)
+	clear(b.waiting[:removed])
+	b.waiting = b.waiting[removed:]
 
 	return members
 }
 
 // slot is the right to one transaction, until that takes too long.
 type slot struct {
-	timer *time.Timer
-	freed bool
+	admission admission
+	timer     *time.Timer
+	freed     bool
 }
 
 // alone processes an event with its slot, and then releases that.
@@ -245,8 +260,20 @@ func (b *Batches) finish(w *Work, s *slot, err error) {
 		b.suspects[w.Key] = struct{}{}
 	}
 
-	b.forgetRunning(w)
-	b.releaseLocked(s)
+	o := observation{size: 1, finished: 1, inFlight: b.inFlight()}
+	if m := b.forgetRunning(w); m != nil && w.transaction != nil {
+		o.usage, o.repeated = w.transaction.usage, m.repeated
+	}
+
+	if err != nil || w.result.State == Skipped {
+		o.ending = failed
+	}
+
+	if b.collects.Load() { // a batch would share this time
+		o.inHandlers = 0
+	}
+
+	b.releaseLocked(s, o)
 }
 
 // forgetRunning lets other deliveries of an event start. It returns the member, or nil if the work was not running. The
@@ -274,20 +301,24 @@ func (b *Batches) abandon(w *Work) {
 	b.fillSlotsLocked()
 }
 
-// release releases a slot, and starts what waits.
+// release releases a slot that has timed out, and starts what waits.
 func (b *Batches) release(s *slot) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	b.releaseLocked(s)
+	b.releaseLocked(s, observation{})
 }
 
-func (b *Batches) releaseLocked(s *slot) {
+func (b *Batches) releaseLocked(s *slot, o observation) {
 	s.timer.Stop()
 
-	if !s.freed {
+	if s.freed {
+		b.scheduler.learn(time.Now(), s.admission, o)
+	} else {
 		s.freed = true
 		b.slotsInUse--
+		b.p.budget.release(b.slotsInUse)
+		b.scheduler.end(time.Now(), s.admission, o)
 	}
 
 	b.fillSlotsLocked()
@@ -377,11 +408,11 @@ func (r *batch) giveUp() {
 
 	for i := range slices.Backward(r.members) {
 		if disband && r.works[i] != running {
-			r.dismiss(i, false)
+			r.requeue(i, true)
 		}
 	}
 
-	r.batches.releaseLocked(r.slot)
+	r.batches.releaseLocked(r.slot, observation{})
 }
 
 func (r *batch) cancelUnlessCommitting() (running *Work, started, committing bool) {
@@ -410,35 +441,58 @@ func (r *batch) end(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	switch {
-	case err == nil:
-		b.cooldown.success()
-	case b.p.DB.Engine.ClassifyError(err) == store.Conflict:
-		b.cooldown.conflict()
+	o := observation{usage: r.works[0].transaction.usage, ending: b.endingOf(err), size: len(r.works), inFlight: b.inFlight()}
+	if o.ending == conflicted {
+		b.hadConflict.Store(true)
 	}
 
-	for i := range slices.Backward(r.members) {
-		r.dismiss(i, true)
+	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the
+	// failure may share a transaction again.
+	unreached := err != nil && o.calls > 0
+
+	for i, w := range slices.Backward(r.works) {
+		ran := w.result.Tx != nil
+		unreached = unreached && !ran
+
+		switch m := r.members[i]; {
+		case m == nil:
+		case w.result.State == unclaimed:
+			m.repeated = ran && !b.collects.Load() // a function for many messages hides how many of them fail
+			r.requeue(i, !unreached)
+		default:
+			o.finished++
+			r.members[i] = nil
+
+			b.forgetRunning(m.work)
+			m.work.result, m.work.record = w.result, w.record
+			m.turn <- turn{done: true}
+		}
 	}
 
-	b.releaseLocked(r.slot)
+	b.releaseLocked(r.slot, o)
 }
 
-// dismiss releases a member, with the result of the batch if there is one. Otherwise it is the next, alone. The caller holds the mutex.
-func (r *batch) dismiss(i int, ended bool) {
+func (b *Batches) endingOf(err error) ending {
+	switch class := b.p.DB.Engine.ClassifyError(err); {
+	case err == nil:
+		return committed
+	case errors.Is(err, errOversized):
+		return oversized
+	case class == store.Conflict, class == store.Locked:
+		return conflicted
+	default:
+		return failed
+	}
+}
+
+// requeue moves a member to the front of the queue. The caller holds the mutex.
+func (r *batch) requeue(i int, alone bool) {
 	m := r.members[i]
 	if m == nil {
 		return
 	}
 
-	r.members[i] = nil
+	r.members[i], m.alone = nil, alone
 	r.batches.forgetRunning(m.work)
-
-	if ended && r.works[i].result.State != unclaimed {
-		m.work.result, m.work.record = r.works[i].result, r.works[i].record
-		m.turn <- turn{done: true}
-	} else {
-		m.alone = true
-		r.batches.waiting = slices.Insert(r.batches.waiting, 0, m)
-	}
+	r.batches.waiting = slices.Insert(r.batches.waiting, 0, m)
 }

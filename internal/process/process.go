@@ -34,6 +34,7 @@ type Processor struct {
 	// Retried is called before a transaction is run again after a conflict with another one.
 	Retried func(ctx context.Context, ev identity.Event, err error)
 
+	budget           connectionBudget
 	guardedConsumers sync.Map // by name, see attemptAlone
 }
 
@@ -229,7 +230,7 @@ func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (er
 			return err
 		}
 
-		if err = t.run(ctx, w); err != nil {
+		if err = t.runMetered(ctx, w); err != nil {
 			return err
 		}
 
@@ -272,6 +273,7 @@ type transaction struct {
 	tx          *store.Tx
 	session     *session.Session
 	steps       stopwatch
+	usage       usage
 	ranFunction bool    // a function of the user has run, and may be the cause of errors
 	deleted     []*Work // whose stored messages are gone if it commits
 	collections []*collection

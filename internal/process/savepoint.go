@@ -43,6 +43,8 @@ func (t *Tx) InSavepoint(fn func(tx *sql.Tx) error) (err error) {
 		err = savepoint.Commit()
 	}
 
+	t.transaction.session.NoteError(err)
+
 	kept = err == nil
 
 	return err

@@ -172,6 +172,7 @@ func (s *Session) push(sp *savepoint) error {
 	}
 
 	s.savepoints = append(s.savepoints, sp)
+	s.savepointCount++
 	s.noteUse()
 
 	return nil

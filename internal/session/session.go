@@ -32,14 +32,15 @@ type Session struct {
 
 	callback atomic.Pointer[string] // the goroutine that the running statement waits for, see Scope.EnterCallback
 
-	mu         sync.Mutex
-	isolation  sql.IsolationLevel // LevelDefault until it is known
-	cursor     *Cursor            // the result that occupies the connection, or nil
-	savepoints []*savepoint       // open, innermost last
-	released   chan struct{}      // closed when a savepoint ends; nil if nobody waits
-	lastUse    time.Time          // of the connection, while a savepoint is open
-	abortedBy  error              // the statement error after which the server accepts only a rollback
-	failure    error              // why the transaction must not be committed
+	mu             sync.Mutex
+	isolation      sql.IsolationLevel // LevelDefault until it is known
+	cursor         *Cursor            // the result that occupies the connection, or nil
+	savepoints     []*savepoint       // open, innermost last
+	savepointCount int                // set so far, including released savepoints
+	released       chan struct{}      // closed when a savepoint ends; nil if nobody waits
+	lastUse        time.Time          // of the connection, while a savepoint is open
+	abortedBy      error              // the statement error after which the server accepts only a rollback
+	failure        error              // why the transaction must not be committed
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -93,6 +94,30 @@ func (s *Session) NeedsGuards() bool {
 	defer s.mu.Unlock()
 
 	return errors.Is(s.failure, errIgnoredFailure)
+}
+
+// SavepointCount returns how many savepoints the session has set, without checkpoints, which batches do not use.
+func (s *Session) SavepointCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.savepointCount
+}
+
+// NoteError records the result of statements that ran directly on the transaction.
+func (s *Session) NoteError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err != nil && s.isBatchLockTimeout(err) {
+		s.fail(err)
+	}
+}
+
+// isBatchLockTimeout reports whether err may be due to the short lock timeout of a batch. The handler must not continue
+// after such an error, because the statement might succeed in a transaction of its own.
+func (s *Session) isBatchLockTimeout(err error) bool {
+	return s.tx.Batch && s.dialect.ClassifyError(err) == store.Locked
 }
 
 // fail keeps the first reason.
@@ -214,7 +239,7 @@ func (st statement) finish(err error) error {
 	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
 		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
 		s.fail(err)
-	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict: // only a new transaction can succeed
+	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err): // only a new transaction can succeed
 		s.fail(err)
 	case st.guard != nil:
 		_ = s.rollBack(st.guard) // a failed rollback fails the session

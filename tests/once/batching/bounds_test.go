@@ -78,7 +78,7 @@ func TestBatchesThatHangInTheirCommit(t *testing.T) {
 
 		gate, hang := db.Table("gate"), db.Table("hang")
 		db.Exec(t, "CREATE TABLE "+gate+" ()")
-		db.Exec(t, "CREATE FUNCTION "+hang+"() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM FROM "+gate+"; RETURN NULL; END $$")
+		db.Exec(t, "CREATE FUNCTION "+hang+"() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$ BEGIN PERFORM FROM "+gate+"; RETURN NULL; END $$")
 		db.Exec(t, "CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON "+db.Table("effects")+
 			" DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.event <> 'quick') EXECUTE FUNCTION "+hang+"()")
 

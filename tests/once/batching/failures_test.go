@@ -144,7 +144,7 @@ func TestFailureInABatch(t *testing.T) {
 		}
 
 		before := numbered(100) // rows between those of the others, since InnoDB also locks the gap around a row
-		requireOK(t, s.together(t, deliveries(before...)...))
+		requireOK(t, newStation(t, db).together(t, deliveries(before...)...))
 
 		s.then = only("broken", func(run int, _ *message.Message) ([]*message.Message, error) {
 			if run == 1 {
@@ -303,6 +303,7 @@ func TestHandlerThatEndsTheTransactionOfABatch(t *testing.T) {
 
 		for _, id := range ids {
 			direct = append(direct, "direct-"+id)
+			s.mw = s.ib.Middleware(s.handle) // a handler that keeps failing gets no more batches
 			requireOK(t, s.together(t, delivery("direct-"+id), stored[id]))
 		}
 

@@ -259,7 +259,7 @@ func TestCallsOfInTxTogether(t *testing.T) {
 			require.Equal(t, "effects of "+id, effects[id], 1)
 		}
 
-		require.Equal(t, "e5 is committed", effects["e5"] == 1, db.Engine != testdb.SQLite) // which lets only the inbox commit
+		require.Equal(t, "e5 is committed", effects["e5"] == 1, db.Engine != testdb.SQLite || results["e5"] == nil) // SQLite lets only the inbox commit
 	})
 
 	forEachEngine(t, "are neither lost nor run twice if one of them ends the transaction", func(t *testing.T, db *testdb.DB) {

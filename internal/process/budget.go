@@ -1,0 +1,84 @@
+package process
+
+import (
+	"database/sql"
+	"sync"
+)
+
+const (
+	// assumedPoolSize stands in for the size of an unlimited pool.
+	assumedPoolSize = 16
+	// quietTransactions is how many transactions must start at the limit, while nobody waits for the pool, before the
+	// reserve counts as unused.
+	quietTransactions = 32
+)
+
+// connectionBudget divides a pool among the batching handlers of an inbox, and reserves a part for the pool's other
+// users. It is safe for concurrent use.
+type connectionBudget struct {
+	mu       sync.Mutex
+	inUse    int   // by all handlers
+	handlers int   // that use a connection
+	limit    int   // the pool without the reserve
+	waits    int64 // the pool's last WaitCount
+	quiet    int   // see quietTransactions
+}
+
+// allowance returns how many connections a handler may use, including those that it holds: all that other handlers leave,
+// and at least an equal share. spare is the reserve if nobody else has needed it lately, or else 0.
+func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, spare int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	size, reserve := pool.MaxOpenConnections, 0
+	if size == 0 {
+		size = assumedPoolSize
+	} else if size > 2 {
+		reserve = max(1, size/10)
+	}
+
+	c.limit = size - reserve
+
+	if pool.WaitCount != c.waits {
+		c.waits, c.quiet = pool.WaitCount, 0
+	}
+
+	if c.quiet >= quietTransactions && c.inUse == held {
+		spare = reserve
+	}
+
+	handlers := c.handlers
+	if held == 0 {
+		handlers++
+	}
+
+	return max(1, c.limit/handlers, c.limit-(c.inUse-held)), spare
+}
+
+// acquire records that a handler takes a connection in addition to held.
+func (c *connectionBudget) acquire(held int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if held == 0 {
+		c.handlers++
+	}
+
+	if c.inUse++; c.inUse >= c.limit {
+		c.quiet = min(c.quiet+1, quietTransactions)
+	}
+}
+
+// release records that a handler returns a connection, and still holds held.
+func (c *connectionBudget) release(held int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if held == 0 {
+		c.handlers--
+	}
+
+	if c.inUse--; c.inUse == 0 {
+		c.quiet = 0
+	}
+}

@@ -1,0 +1,266 @@
+package process
+
+import "time"
+
+// strategy is a way to spread events over transactions.
+type strategy int
+
+const (
+	narrow strategy = iota // a few large batches: best when processors are the limit
+	wide                   // a batch on every connection: best when round trips are the limit
+	single                 // an event on every connection: best when batches wait for each other's locks
+	strategies
+)
+
+const (
+	// narrowSlots lets some transactions work while others wait for the disk.
+	narrowSlots = 4
+	// cautiousSize is the batch size for trials after batching has proved slower.
+	cautiousSize = 4
+
+	// A period is the unit of measurement. It has a minimum duration and a minimum number of transactions.
+	periodDuration     = 100 * time.Millisecond
+	periodTransactions = 8
+
+	// trialBudget is the share of throughput that the trials of a slower strategy should cost.
+	trialBudget   = 0.01
+	minTrialPause = time.Second
+)
+
+// maxTrialPause bounds the time until a change of the workload is noticed.
+var maxTrialPause = [strategies]time.Duration{narrow: 8 * time.Second, wide: 4 * time.Second, single: 8 * time.Second}
+
+// ending is how a transaction ended.
+type ending int
+
+const (
+	committed  ending = iota
+	failed            // an error, a panic or ErrSkip
+	conflicted        // a batch met a deadlock, a lock timeout or a serialization failure
+	oversized         // a batch was stopped because of its duration or its subtransactions
+)
+
+// observation describes a finished transaction.
+type observation struct {
+	usage
+
+	ending   ending
+	size     int  // events in the transaction
+	finished int  // events that need no further transaction
+	inFlight int  // events of the handler that are running or waiting
+	repeated bool // the event has run before, so it says nothing about new events
+	duration time.Duration
+}
+
+// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the size.
+// The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was faster than
+// the incumbent in the periods before and after.
+//
+// A scheduler reads no clock and is not safe for concurrent use.
+type scheduler struct {
+	sizer    sizer
+	observed bool // a transaction has finished
+
+	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
+	records                       [strategies]record
+	period                        tally // of the active strategy
+	periodStart                   time.Duration
+
+	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
+	busyTime time.Duration
+
+	// sharedTime advances by 1/running per second. It divides elapsed time among concurrent transactions, so that
+	// throughput can be attributed to strategies whose transactions overlap.
+	sharedTime float64
+	running    int
+	advancedAt time.Time
+}
+
+// tally sums up observations.
+type tally struct {
+	transactions, batches, finished, inFlight int
+	seconds                                   float64 // of shared time
+}
+
+func (t *tally) add(o observation, seconds float64) {
+	t.transactions++
+	t.finished += o.finished
+	t.inFlight += o.inFlight
+	t.seconds += seconds
+
+	if o.size > 1 {
+		t.batches++
+	}
+}
+
+// record is a strategy's result in the current comparison, and the time of its next trial.
+type record struct {
+	tally tally
+	pause time.Duration
+	due   time.Duration // in busy time
+}
+
+// admission identifies a running transaction to the scheduler.
+type admission struct {
+	strategy   strategy
+	at         time.Time
+	sharedTime float64
+}
+
+func newScheduler(maxSize int) *scheduler {
+	return &scheduler{sizer: sizer{maxSize: maxSize, conflictLimit: float64(maxSize)}}
+}
+
+// plan returns how many transactions may run, and how many events the next transaction may take.
+func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
+	size = s.sizer.size(1)
+	if s.incumbent == single { // the timings of single events do not show the lock waits of batches
+		size = min(size, cautiousSize)
+	}
+
+	switch {
+	case !s.observed: // the handler may be slow
+		return min(narrowSlots, connections), 1
+	case connections == 1: // a batch costs no concurrency, so a few slow calls are no reason to do without
+		return 1, s.sizer.size(timingWindow)
+	case s.active == single:
+		return connections, 1
+	case s.active == narrow && s.allowsLargeBatches():
+		return min(narrowSlots, connections), size
+	default:
+		return connections, max(1, min(size, (inFlight+connections-1)/connections))
+	}
+}
+
+func (s *scheduler) allowsLargeBatches() bool { return s.sizer.size(1) >= 8 }
+
+// savesLittle reports whether batches of this size save less than a third of the time per event.
+func (s *scheduler) savesLittle(size int) bool {
+	const batchOverhead = 1.5 // relative to a transaction for one event
+
+	return s.sizer.overheadShare()*(1-batchOverhead/float64(size)) < 1.0/3
+}
+
+// begin records the start of a transaction.
+func (s *scheduler) begin(now time.Time) admission {
+	s.advance(now)
+	s.running++
+
+	return admission{strategy: s.active, at: now, sharedTime: s.sharedTime}
+}
+
+// end records the end of a transaction.
+func (s *scheduler) end(now time.Time, a admission, o observation) {
+	s.advance(now)
+	s.running--
+	s.observed = true
+
+	s.learn(now, a, o)
+	s.records[a.strategy].tally.add(o, s.sharedTime-a.sharedTime)
+
+	if a.strategy == s.active {
+		s.period.add(o, s.sharedTime-a.sharedTime)
+	}
+
+	if s.period.transactions >= periodTransactions && s.busyTime-s.periodStart >= periodDuration {
+		s.endPeriod()
+		s.period, s.periodStart = tally{}, s.busyTime
+	}
+}
+
+// learn updates the batch size. It also serves for a transaction that finishes after end has written it off.
+func (s *scheduler) learn(now time.Time, a admission, o observation) {
+	o.duration = now.Sub(a.at)
+	s.sizer.observe(o)
+}
+
+func (s *scheduler) advance(now time.Time) {
+	if s.running > 0 {
+		s.busyTime += now.Sub(s.advancedAt)
+		s.sharedTime += now.Sub(s.advancedAt).Seconds() / float64(s.running)
+	}
+
+	s.advancedAt = now
+}
+
+func (s *scheduler) endPeriod() {
+	if s.active != single || s.sizer.conflictLimit < cautiousSize { // without batches, the absence of conflicts proves nothing
+		s.sizer.relax()
+	}
+
+	switch {
+	case s.active != s.incumbent: // the verdict waits a period for the trial's slowest transactions
+		s.active = s.incumbent
+	case s.challenger != s.incumbent:
+		s.adopt(s.judgeTrial())
+	case !s.isPromising(s.incumbent):
+		s.adopt(wide)
+	default:
+		s.startDueTrial()
+	}
+}
+
+func (s *scheduler) adopt(winner strategy) {
+	s.active, s.incumbent, s.challenger = winner, winner, winner
+}
+
+// isPromising reports whether a strategy could be the best for the load of the last period.
+func (s *scheduler) isPromising(candidate strategy) bool {
+	p := s.period
+
+	switch candidate {
+	case narrow:
+		busy := p.inFlight >= 3*narrowSlots*p.transactions
+
+		return busy && s.incumbent != single && s.allowsLargeBatches()
+	case single: // batches that wait for locks are slow, and therefore small
+		hasSmallBatches := 20*p.batches > p.transactions && p.finished < 12*p.transactions
+
+		return hasSmallBatches || s.incumbent == single
+	default:
+		return true
+	}
+}
+
+func (s *scheduler) startDueTrial() {
+	for _, candidate := range [...]strategy{wide, single, narrow} {
+		if candidate != s.incumbent && s.isPromising(candidate) && s.busyTime >= s.records[candidate].due {
+			s.records[s.incumbent].tally, s.records[candidate].tally = s.period, tally{}
+			s.active, s.challenger = candidate, candidate
+
+			return
+		}
+	}
+}
+
+// judgeTrial returns the faster strategy, and schedules the next trial of the slower strategy.
+func (s *scheduler) judgeTrial() strategy {
+	incumbent, challenger := &s.records[s.incumbent], &s.records[s.challenger]
+
+	toBeat, score := s.score(s.incumbent), s.score(s.challenger)
+	if score >= toBeat {
+		incumbent.pause, incumbent.due = 0, s.busyTime+minTrialPause // soon, because the result may be noise
+
+		return s.challenger
+	}
+
+	lost := challenger.tally.seconds * (1 - score/toBeat)
+	affordable := time.Duration(lost / trialBudget * float64(time.Second))
+	challenger.pause = min(max(minTrialPause, affordable, 2*challenger.pause), maxTrialPause[s.challenger])
+	challenger.due = s.busyTime + challenger.pause
+
+	return s.incumbent
+}
+
+// score returns a strategy's throughput. Below saturation all strategies keep up, and wide has the lowest latency, so
+// wide wins a tie.
+func (s *scheduler) score(of strategy) float64 {
+	t := s.records[of].tally
+	rate := float64(t.finished) / max(t.seconds, 1e-9)
+
+	if of == wide {
+		return 1.03 * rate
+	}
+
+	return rate
+}

@@ -1,0 +1,91 @@
+package process
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// targetHold is how long the handlers of a batch should take together, and thus hold their row locks.
+	targetHold = 75 * time.Millisecond
+	// maxRepeated is the share of handler calls that failed batches may waste.
+	maxRepeated = 0.075
+	// failureWindow is roughly the number of recent handler calls that determine the failure rate.
+	failureWindow = 1000
+	// timingWindow is roughly the number of recent transactions that determine the timings.
+	timingWindow = 8
+	// maxSubtransactions keeps a batch inside PostgreSQL's cache of 64 subtransactions. An overflow slows down the
+	// snapshots of all sessions, and replicas.
+	maxSubtransactions = 63
+
+	conflictShrink = 0.7 // per lock conflict
+	conflictGrowth = 1.1 // per period
+)
+
+// sizer estimates the best batch size from the handler's speed, failures, lock conflicts and savepoints.
+type sizer struct {
+	maxSize int
+
+	timings         int     // number of transactions timed
+	handlerTime     float64 // seconds per handler call
+	overhead        float64 // seconds per transaction outside handlers
+	failureRate     float64 // per handler call
+	conflictLimit   float64 // the size that lock conflicts allow
+	subtransactions float64 // recent peak per handler call
+}
+
+func (s *sizer) observe(o observation) {
+	s.subtransactions = max(s.subtransactions, float64(o.subtransactions))
+
+	if o.calls == 0 || o.repeated {
+		return
+	}
+
+	s.failureRate *= math.Pow(1-1.0/failureWindow, float64(o.calls))
+
+	switch o.ending {
+	case conflicted:
+		s.conflictLimit = max(2, conflictShrink*min(s.conflictLimit, float64(o.size)))
+
+		fallthrough
+	case failed:
+		s.failureRate += 1.0 / failureWindow
+	case oversized: // earlier timings are obsolete
+		s.timings = max(s.timings, timingWindow)
+		s.handlerTime = o.inHandlers.Seconds() / float64(o.calls)
+	case committed:
+		s.timings++
+		weight := 1 / float64(min(s.timings, timingWindow))
+		s.handlerTime += weight * (o.inHandlers.Seconds()/float64(o.calls) - s.handlerTime)
+		s.overhead += weight * ((o.duration - o.inHandlers).Seconds() - s.overhead)
+	}
+}
+
+// relax loosens the limits whose cause may have gone. It is called once per period.
+func (s *sizer) relax() {
+	s.conflictLimit = min(conflictGrowth*s.conflictLimit, float64(s.maxSize))
+	s.subtransactions *= 0.99
+}
+
+// size returns the largest worthwhile batch. Timings count once there are minTimings of them.
+func (s *sizer) size(minTimings int) int {
+	// A failure wastes the calls up to the failing call, (size+1)/2 on average. Division by zero yields +Inf: no limit.
+	size := min(s.conflictLimit, 2*maxRepeated/s.failureRate-1, maxSubtransactions/math.Round(s.subtransactions))
+
+	if s.timings >= minTimings && s.overhead > 0 {
+		// This size minimises overhead/size + failureRate*size/2*(handlerTime+overhead), the avoidable time per event.
+		cheapest := math.Sqrt(2 * s.overheadShare() / s.failureRate)
+		size = min(size, cheapest, targetHold.Seconds()/s.handlerTime)
+	}
+
+	return max(1, int(size))
+}
+
+// overheadShare returns the part of an unbatched transaction's time that batching can save.
+func (s *sizer) overheadShare() float64 {
+	if s.overhead <= 0 {
+		return 0
+	}
+
+	return s.overhead / (s.overhead + s.handlerTime)
+}

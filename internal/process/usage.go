@@ -1,0 +1,63 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// batchLockWait is how long a handler in a batch waits for a lock. Batches lock rows in arbitrary order, and
+	// PostgreSQL looks for a deadlock only after a second.
+	batchLockWait = 50 * time.Millisecond
+	// maxHold stops a batch whose handlers are far slower than predicted, unless most of them have run.
+	maxHold = time.Second
+)
+
+var errOversized = errors.New("the batch would take too long or have too many subtransactions")
+
+// batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive.
+type batchLimiter interface {
+	// SetLockTimeout limits each wait for a lock until the transaction ends.
+	SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) error
+}
+
+// usage is what the handlers of a transaction have consumed.
+type usage struct {
+	calls           int
+	inHandlers      time.Duration
+	subtransactions int // the most in one call
+}
+
+// runMetered calls the function of a claimed event, unless that would take a batch beyond its limits.
+func (t *transaction) runMetered(ctx context.Context, w *Work) error {
+	if w.batches == nil {
+		return t.run(ctx, w)
+	}
+
+	limiter, limited := t.p.DB.Engine.(batchLimiter)
+	savepoints := t.session.SavepointCount()
+
+	switch {
+	case limited && savepoints+t.usage.subtransactions > maxSubtransactions,
+		t.usage.inHandlers > maxHold && 2*t.usage.calls < len(t.works)-1:
+		return errOversized
+	case limited && t.tx.Batch && t.usage.calls == 0 && w.batches.limitsLockWait():
+		if err := limiter.SetLockTimeout(ctx, t.tx, batchLockWait); err != nil {
+			return err
+		}
+	}
+
+	t.usage.calls++
+	start := time.Now()
+	err := t.run(ctx, w)
+	t.usage.inHandlers += time.Since(start)
+
+	if limited {
+		t.usage.subtransactions = max(t.usage.subtransactions, t.session.SavepointCount()-savepoints)
+	}
+
+	return err
+}
