@@ -1,0 +1,335 @@
+package process
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/session"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// transaction processes events.
+type transaction struct {
+	p           *Processor
+	works       []*Work
+	tx          *store.Tx
+	session     *session.Session
+	steps       stopwatch
+	usage       usage
+	ranFunction bool    // a function of the user has run, and may be the cause of errors
+	deleted     []*Work // whose stored messages are gone if it commits
+	collections []*collection
+	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
+	ordered     bool        // it has several messages of one ordering key
+
+	mu         sync.Mutex // guards Work.wrote
+	stopped    sync.Once
+	lost       bool // the connection broke
+	unclaimErr error
+}
+
+func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, err error) {
+	t = &transaction{p: p, works: works, steps: p.Timed.stopwatch(works...)}
+	t.ordered = slices.ContainsFunc(works, func(w *Work) bool { return w.Ticket.MustWait() }) // an unfinished predecessor is always in this batch; see Batches.take
+
+	for _, w := range works {
+		w.transaction = t
+	}
+
+	t.tx, err = p.DB.Begin(ctx, p.Options)
+	if err != nil {
+		t.steps.StepEnded(StepClaim, t.steps.begun, err)
+		t.steps.tell()
+
+		return nil, t.failure(ctx, works[0].Wrap(ctx, "beginning a transaction for", err), false)
+	}
+
+	t.tx.Batch = len(works) > 1
+	t.session = session.New(ctx, t.tx, p.DB.Engine, p.Options)
+
+	if ctx.Done() != nil { // a handler that takes too long may wait for something that needs this connection
+		t.stopTimeout = context.AfterFunc(ctx, func() { t.tx.End(nil) })
+	}
+
+	return t, nil
+}
+
+func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (err error) {
+	if err = t.claim(ctx); err != nil {
+		return err
+	}
+
+	ran := 0
+
+	for _, w := range t.works {
+		if w.result.State == unclaimed && t.ordered {
+			return errUnclaimed
+		}
+
+		if w.result.State != claimed {
+			continue
+		}
+
+		if err = progress.beforeRun(w); err != nil {
+			return err
+		}
+
+		if err = t.runMetered(ctx, w); err != nil {
+			return err
+		}
+
+		ran++
+	}
+
+	if ran == 0 {
+		return t.confirmDuplicates(ctx, progress)
+	}
+
+	if t.works[0].result.State == Skipped {
+		return nil
+	}
+
+	if err = progress.beforeRun(nil); err != nil {
+		return err
+	}
+
+	if err = t.callCollected(ctx); err != nil {
+		return err
+	}
+
+	if err = progress.beforeCommit(); err != nil {
+		return err
+	}
+
+	if err = t.deleteMessages(ctx); err != nil {
+		return err
+	}
+
+	return t.commit(ctx)
+}
+
+var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
+
+// setWrote records whether the function of an event may have written something.
+func (t *transaction) setWrote(w *Work, wrote bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	w.wrote = wrote
+}
+
+// run calls the function of a claimed event.
+func (t *transaction) run(ctx context.Context, w *Work) (err error) {
+	t.setWrote(w, true)
+
+	w.result.Tx = &Tx{
+		Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w),
+		topic: message.SubscribeTopicFromCtx(w.Context), handler: message.HandlerNameFromCtx(w.Context),
+	}
+	t.ranFunction = true
+
+	if w.Lease != nil {
+		w.Lease.SetTransaction(w.result.Tx)
+	}
+
+	defer w.result.Tx.Revoke()
+
+	if !t.tx.Batch {
+		w.result.Outputs, err = w.Run(ctx, w.result.Tx)
+
+		switch err = identity.Usable(err); {
+		case errors.Is(err, ErrSkip):
+			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
+		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
+			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		}
+
+		return err
+	}
+
+	// On the goroutine of the batch, a panic has nobody to recover it. It comes again when the event is processed alone.
+	err = call.Recover(func() (err error) {
+		w.result.Outputs, err = w.Run(Values{Context: ctx, Of: context.WithoutCancel(w.Context)}, w.result.Tx)
+
+		return err
+	})
+	if err != nil {
+		return identity.Usable(err)
+	}
+
+	return t.check(ctx, w, false)
+}
+
+// deleteMessages deletes stored messages that have nothing left to do, so that they need no transaction afterwards.
+func (t *transaction) deleteMessages(ctx context.Context) error {
+	var keys []identity.Key
+
+	for _, w := range t.works {
+		if w.result.State == claimed && w.Lease != nil && len(w.result.Outputs) == 0 && !w.Lease.IsOrdered() {
+			t.deleted = append(t.deleted, w)
+			keys = append(keys, w.Key)
+		}
+	}
+
+	if len(keys) == 0 {
+		return nil
+	}
+
+	if err := t.p.DB.Ledger.DeleteMessages(ctx, t.tx, keys); err != nil {
+		return t.deleted[0].Wrap(ctx, "completing", err)
+	}
+
+	for _, w := range t.deleted { // before the commit, since a renewal after it would not find the message
+		w.Lease.SetDeleted(true)
+	}
+
+	return nil
+}
+
+// commit commits, unless a savepoint is open or broken, or a function has ended the transaction in which its event was
+// claimed.
+func (t *transaction) commit(ctx context.Context) (err error) {
+	var (
+		first = t.works[slices.IndexFunc(t.works, func(w *Work) bool { return w.result.State == claimed })]
+		start = t.steps.Now()
+	)
+
+	defer func() { t.steps.StepEnded(StepCommit, start, err) }()
+
+	if err = t.check(ctx, first, t.tx.Batch); err == nil {
+		err = t.tx.Commit(ctx)
+	}
+
+	if errors.Is(err, sql.ErrTxDone) && ctx.Err() == nil {
+		err = fmt.Errorf("the handler ended the transaction itself: %w", err)
+	}
+
+	if err != nil {
+		return first.Wrap(ctx, "committing", err)
+	}
+
+	for _, w := range t.works {
+		if w.result.State == claimed {
+			w.result.State = Processed
+		}
+	}
+
+	return nil
+}
+
+// check returns an error if a function has left the transaction in a state in which it must not be used by others, or
+// committed.
+func (t *transaction) check(ctx context.Context, w *Work, thorough bool) error {
+	if err := w.result.Tx.Check(); err != nil {
+		return err
+	}
+
+	open, err := t.p.DB.Ledger.IsOpen(ctx, t.tx, w.Key, thorough)
+	if err == nil && !open {
+		err = sql.ErrTxDone
+	}
+
+	return err
+}
+
+// end ends the transaction, if that has not happened, and returns err as a [store.Failure].
+func (t *transaction) end(ctx context.Context, err error) error {
+	if t.stopTimeout != nil {
+		t.stopTimeout()
+	}
+
+	t.stop(err)
+
+	if err != nil {
+		for _, w := range t.deleted {
+			w.Lease.SetDeleted(false)
+		}
+
+		if t.unclaimErr != nil {
+			err = errors.Join(err, t.unclaimErr)
+		}
+	}
+
+	for _, w := range t.works {
+		if w.result.State == claimed || err != nil && t.tx.Replicated { // a duplicate needs the commit too, see confirmDuplicates
+			w.result.State = unclaimed
+		}
+
+		if w.result.Tx != nil {
+			t.steps.add(w.result.Tx.steps)
+		}
+
+		if w.Lease != nil && !t.tx.Batch {
+			w.Lease.SetTransaction(nil)
+		}
+	}
+
+	t.steps.tell()
+
+	return t.failure(ctx, err, t.lost)
+}
+
+// stop rolls back, unless the transaction is committed. After that its events can be processed alone, even if the function of
+// another one has committed their claims.
+func (t *transaction) stop(err error) {
+	t.stopped.Do(func() {
+		if t.lost = t.tx.End(err); err != nil {
+			t.unclaimErr = t.unclaim()
+		}
+	})
+}
+
+func (t *transaction) failure(ctx context.Context, err error, lost bool) error {
+	if err == nil {
+		return nil
+	}
+
+	f := &store.Failure{Err: err, Broken: lost, NoDeadLetters: !t.works[0].HasSubscriber}
+	if t.ranFunction || ctx.Err() != nil {
+		f.Origin = store.FromHandler
+	}
+
+	return f
+}
+
+// unclaimTimeout limits unclaiming, which no other deadline applies to.
+const unclaimTimeout = 10 * time.Second
+
+// unclaim makes events unprocessed again for which nothing was done. A function that has committed the transaction of a batch by
+// itself has committed their claims, too.
+func (t *transaction) unclaim() error {
+	var keys []identity.Key
+
+	t.mu.Lock()
+
+	for _, w := range t.works {
+		if w.result.State == claimed && !w.wrote {
+			keys = append(keys, w.Key)
+		}
+	}
+
+	t.mu.Unlock()
+
+	if t.tx.Stamp == "" || len(keys) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), unclaimTimeout)
+	defer cancel()
+
+	err := t.p.DB.Write(ctx, func(tx *store.Tx) error { return t.p.DB.Ledger.Unclaim(ctx, tx, t.tx.Stamp, keys) })
+	if err != nil {
+		return fmt.Errorf("undoing claims: %w", err)
+	}
+
+	return nil
+}
