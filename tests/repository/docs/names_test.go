@@ -109,7 +109,7 @@ func TestTargetsOfMakeExist(t *testing.T) {
 	makefile, err := os.ReadFile(filepath.Join(root, "Makefile"))
 	require.OK(t, err)
 
-	for _, p := range readPages(t, "README.md", "docs/*.md", "AGENTS.md") {
+	for _, p := range readPages(t, "README.md", "docs/*.md", "AGENTS.md", "CONTRIBUTING.md") {
 		report(t, missingTargets(p, string(makefile)))
 	}
 }
