@@ -107,11 +107,10 @@ test_stress: ## Run every test ten times
 	$(MAKE) test COUNT=10
 
 .PHONY: fuzz
-fuzz: ## Fuzz all that decodes messages, ids and rows, FUZZTIME each (default 30s), and keep the inputs for the tests
+fuzz: ## Fuzz all that decodes messages, ids and rows, FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
 	@for folder in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs dirname | sort -u); do \
 		for target in $$(grep -ho '^func Fuzz[A-Za-z_]*' $$folder/*_test.go | cut -c 6-); do \
-			(cd $$folder && go test -run XXX -fuzz "^$$target\$$" -fuzztime $(or $(FUZZTIME),30s) . && mkdir -p testdata/fuzz && \
-				cp -r "$$(go env GOCACHE)/fuzz/$$(go list .)/$$target" testdata/fuzz) || exit 1; \
+			(cd $$folder && go test -run XXX -fuzz "^$$target\$$" -fuzztime $(or $(FUZZTIME),30s) .) || exit 1; \
 		done \
 	done
 
