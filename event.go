@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/producer"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Event is an event as one consumer sees it. Consumer, Source and ID identify it: each consumer processes an event
@@ -84,18 +87,11 @@ func defaultConsumer(msg *message.Message) string {
 
 // identify finds out which event a message is for a consumer.
 func (c *config) identify(msg *message.Message, consumer string) (Event, error) {
-	ev := Event{
-		Consumer: consumer,
-		Source:   c.source(msg),
-		Type:     c.eventType(msg),
-	}
+	found := c.findID(msg)
+	ev := Event{Consumer: consumer, Source: c.source(msg), ID: found.ID, Type: cmp.Or(c.eventType(msg), found.Type)}
 
-	for _, fn := range c.eventID {
-		if id := fn(msg); !identity.IsPlaceholder(id) {
-			ev.ID = id
-
-			break
-		}
+	if found.Source != "" && !c.customSource {
+		ev.Source = cmp.Or(msg.Metadata["event_source"], found.Source)
 	}
 
 	if ev.Consumer == "" {
@@ -104,19 +100,47 @@ func (c *config) identify(msg *message.Message, consumer string) (Event, error) 
 	}
 
 	if ev.ID == "" {
-		return ev, fmt.Errorf("inbox: %w: consumer %q, source %q, metadata keys %q (a blank, null or the nil UUID is not an id)",
-			ErrNoEventID, identity.Printable(ev.Consumer), identity.Printable(ev.Source), printableKeys(msg.Metadata))
+		advice := cmp.Or(producer.Suggest(msg.Metadata, msg.Payload), "a blank, null or the nil UUID is not an id")
+
+		return ev, fmt.Errorf("inbox: %w: consumer %q, source %q, metadata keys %q: %s",
+			ErrNoEventID, identity.Printable(ev.Consumer), identity.Printable(ev.Source), printableKeys(msg.Metadata), advice)
 	}
 
-	if t, ok := identity.TimeOf(ev.ID); ok {
-		ev.Time = t
-	} else if c.eventTime != nil {
+	ev.Time = c.timeOf(msg, ev.ID)
+	c.warnOfIgnoredID(msg, ev)
+
+	return ev, nil
+}
+
+// timeOf returns the time of the event with this id, or the zero time.
+func (c *config) timeOf(msg *message.Message, id string) time.Time {
+	if t, ok := identity.TimeOf(id); ok {
+		return t
+	}
+
+	if c.eventTime != nil {
 		if t, ok := c.eventTime(msg); ok {
-			ev.Time = t
+			return t
 		}
 	}
 
-	return ev, nil
+	return time.Time{}
+}
+
+// validate checks an event that the user has built.
+func (ev Event) validate() error {
+	switch {
+	case ev.Consumer == "":
+		return ErrNoConsumer
+	case identity.IsPlaceholder(ev.ID):
+		return ErrNoEventID
+	default:
+		return nil
+	}
+}
+
+func (ev Event) withKey() store.Event {
+	return store.Event{Event: identity.Event(ev), Key: identity.KeyOf(identity.Event(ev))}
 }
 
 func printableKeys(metadata message.Metadata) []string {

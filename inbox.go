@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -108,6 +109,9 @@ type config struct {
 
 	retention, deadLetterRetention, refuseOlderThan time.Duration // 0: off
 	archive                                         func(ctx context.Context, rows []Entry) error
+
+	customID, customSource, knownProducers bool          // whether these options were given
+	identified                             atomic.Uint64 // counts messages, see warnOfIgnoredID
 
 	rowSecurity bool // see WithRowLevelSecurity
 

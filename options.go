@@ -51,8 +51,8 @@ func WithTable(name string) Option {
 
 // WithEventID replaces the functions that find an event's id in a message; the first non-empty result is used. By
 // default the id is the metadata "event_id", else the CloudEvents id as any protocol binding spells it ("ce_id",
-// "ce-id", "Ce-Id", "cloudEvents_id", "cloudEvents:id"), else the message's UUID. If there is no id at all, the
-// middleware returns [ErrNoEventID].
+// "ce-id", "Ce-Id", "cloudEvents_id", "cloudEvents:id"), else the message's UUID, else the id of a structured CloudEvent in
+// the body. If there is no id at all, the middleware returns [ErrNoEventID]. See also [WithKnownProducers] and the package eventid.
 //
 // An event must have the same id each time it is delivered *and* each time it is published, and no other event of the
 // same source may have it. A business id is not an event id: one order has several events.
@@ -69,6 +69,7 @@ func WithEventID(fns ...func(*message.Message) string) Option {
 		}
 
 		c.eventID = append([]func(*message.Message) string(nil), fns...)
+		c.customID = true
 
 		return nil
 	})
@@ -81,7 +82,7 @@ func WithEventID(fns ...func(*message.Message) string) Option {
 // moves to another broker, set this option or have producers send "event_source". Otherwise it is processed once for
 // each topic. On live data, the function must return what the source was before: with any other one, known events become new.
 func WithSource(fn func(*message.Message) string) Option {
-	return optionFunc(checked(fn != nil, func(c *config) { c.source = fn }, "WithSource: function is nil"))
+	return optionFunc(checked(fn != nil, func(c *config) { c.source, c.customSource = fn, true }, "WithSource: function is nil"))
 }
 
 // WithEventType replaces the function that finds an event's type, which is only stored for people to read. By default

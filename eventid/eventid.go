@@ -1,0 +1,42 @@
+// Package eventid has extractors for inbox.WithEventID and inbox.WithSource:
+//
+//	inbox.WithEventID(eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id"))
+//
+// An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it is a
+// JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
+package eventid
+
+import (
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/producer"
+)
+
+// Header returns an extractor for a metadata key. It ignores case, hyphens, underscores, dots and spaces, so "event_id" also
+// finds "eventId" and "Event-Id". If a message has several spellings, the exact spelling wins.
+func Header(name string) func(*message.Message) string {
+	return func(msg *message.Message) string { return producer.Header(msg.Metadata, name) }
+}
+
+// JSON returns an extractor for a string or number in the body. Each argument is the exact name of an object member:
+// JSON("meta", "id") finds 7 in {"meta":{"id":7}}. A number is returned as it is written, with every digit.
+func JSON(name string, nested ...string) func(*message.Message) string {
+	path := slices.Concat([]string{name}, nested)
+
+	return func(msg *message.Message) string { return producer.Field(msg.Payload, path...) }
+}
+
+// Known returns the id that inbox.WithKnownProducers finds. Use it instead of that option to try your own extractor first.
+// CloudEvents ids are unique only within their source, so combine it with [KnownSource].
+func Known(msg *message.Message) string { return producer.Find(msg.Metadata, msg.Payload).ID }
+
+// KnownSource returns the source of a CloudEvent in binary or structured mode, and otherwise the subscribed topic.
+func KnownSource(msg *message.Message) string {
+	if source := producer.Find(msg.Metadata, msg.Payload).Source; source != "" {
+		return source
+	}
+
+	return message.SubscribeTopicFromCtx(msg.Context())
+}

@@ -1,0 +1,178 @@
+// Package producer finds event ids in the headers and JSON envelopes of well-known producers.
+//
+// The formats and their order decide the keys of events. A format that is added later changes the key of messages that now
+// fall back to a transport id, so it needs an option of its own.
+package producer
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Match is what a producer says about an event. ID is "" if no format matches.
+type Match struct {
+	Format           string // for people; never text from the message
+	ID, Source, Type string
+}
+
+// headerFormats have folded names. A generic name needs a companion: Spring, for example, sends a new "id" each time.
+var headerFormats = []struct{ format, id, companion string }{
+	{format: "an event id header", id: "eventid"},
+	{format: "NServiceBus", id: "nservicebusmessageid"},
+	{format: "Rebus", id: "rbs2msgid"},
+	{format: "CAP", id: "capmsgid"},
+	{format: "Axon", id: "axonmessageid"},
+	{format: "Celery", id: "id", companion: "task"},
+	{format: "Standard Webhooks", id: "webhookid", companion: "webhooktimestamp"},
+	{format: "GitHub", id: "xgithubdelivery"},
+}
+
+// Find returns the normalised id of the first format that a message matches.
+func Find(metadata map[string]string, body []byte) Match {
+	headers := foldHeaders(metadata)
+
+	m := findInHeaders(headers)
+	if m.ID == "" {
+		m = findInBody(body)
+	}
+
+	// Bridges also use this name for the transport's id, so envelopes come first.
+	if h := headers["messageid"]; m.ID == "" && strings.EqualFold(h.name, "MessageId") {
+		m = Match{Format: "MassTransit", ID: h.value}
+	}
+
+	if m.ID = NormalizeID(m.ID); identity.IsPlaceholder(m.ID) {
+		return Match{}
+	}
+
+	return m
+}
+
+func findInHeaders(headers map[string]header) Match {
+	m := Match{
+		Format: "CloudEvents", ID: cloudEventsHeader(headers, "id"),
+		Source: cloudEventsHeader(headers, "source"), Type: cloudEventsHeader(headers, "type"),
+	}
+	if m.ID != "" && headers["eventid"].name != "event_id" { // which has precedence by default, too
+		return m
+	}
+
+	for _, f := range headerFormats {
+		if id := headers[f.id].value; id != "" && (f.companion == "" || headers[f.companion].value != "") {
+			m.Format, m.ID = f.format, id
+
+			break
+		}
+	}
+
+	return m
+}
+
+// cloudEventsHeader returns an attribute in binary mode. Only the bindings with the prefix "ce-", HTTP and NATS, percent-encode values.
+func cloudEventsHeader(headers map[string]header, attribute string) string {
+	for _, prefix := range []string{"ce", "cloudevents", "cloudevents:"} {
+		h, ok := headers[prefix+attribute]
+		if !ok {
+			continue
+		}
+
+		if decoded, err := url.PathUnescape(h.value); err == nil && strings.EqualFold(h.name, "ce-"+attribute) {
+			return decoded
+		}
+
+		return h.value
+	}
+
+	return ""
+}
+
+// envelopeMarks has a piece of each envelope. Searching for them is much cheaper than parsing every body.
+var envelopeMarks = []string{`"specversion"`, `"TopicArn"`, `"detail-type"`, `"messageType"`, `"evt_`}
+
+func findInBody(body []byte) Match {
+	if len(body) > MaxBody || !slices.ContainsFunc(envelopeMarks, func(mark string) bool { return bytes.Contains(body, []byte(mark)) }) {
+		return Match{}
+	}
+
+	o := parseObject(body)
+	if o.text("Type") != "Notification" || !o.has("TopicArn") {
+		return matchEnvelope(o)
+	}
+
+	// SNS assigns a new id each time an event is published, so an id inside the notification is better.
+	if inner := matchEnvelope(parseObject([]byte(o.text("Message")))); inner.ID != "" {
+		return inner
+	}
+
+	return Match{Format: "SNS", ID: o.text("MessageId")}
+}
+
+func matchEnvelope(o object) Match {
+	switch {
+	case o.has("specversion"):
+		return matchCloudEvent(o)
+	case o.has("detail-type", "source", "detail"):
+		return Match{Format: "EventBridge", ID: o.text("id"), Type: o.text("detail-type")}
+	case o.has("message") && bytes.Contains(o["messageType"], []byte(`"urn:message:`)):
+		return Match{Format: "MassTransit", ID: o.text("messageId")}
+	case (o.text("object") == "event" || o.text("object") == "v2.core.event") && strings.HasPrefix(o.text("id"), "evt_"):
+		return Match{Format: "Stripe", ID: o.text("id"), Type: o.text("type")}
+	default:
+		return Match{}
+	}
+}
+
+// CloudEvent reads a CloudEvent in structured mode, without normalising it.
+func CloudEvent(body []byte) Match { return matchCloudEvent(parseObject(body)) }
+
+func matchCloudEvent(o object) Match {
+	m := Match{Format: "CloudEvents", ID: o.text("id"), Source: o.text("source"), Type: o.text("type")}
+	if o.text("specversion") == "" || m.ID == "" || m.Source == "" {
+		return Match{}
+	}
+
+	return m
+}
+
+// NormalizeID returns a hyphenated UUID in lower case. Other ids may be case-sensitive, and stay as they are.
+func NormalizeID(id string) string {
+	const hyphenated = 36
+
+	if len(id) == hyphenated && uuid.Validate(id) == nil {
+		return strings.ToLower(id)
+	}
+
+	return id
+}
+
+// Suggest returns advice on the option that would probably find a message's id, or "". It contains no values.
+func Suggest(metadata map[string]string, body []byte) string {
+	if m := Find(metadata, body); m.ID != "" {
+		return fmt.Sprintf("WithKnownProducers would find an id (%s)", m.Format)
+	}
+
+	headers, o := foldHeaders(metadata), parseObject(body)
+	members := slices.Sorted(maps.Keys(o))
+
+	for _, likely := range []string{"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id"} {
+		if h, ok := headers[likely]; ok {
+			return fmt.Sprintf("a candidate is WithEventID(eventid.Header(%q))", identity.Printable(h.name))
+		}
+
+		for _, name := range members {
+			if FoldName(name) == likely && o.text(name) != "" {
+				return fmt.Sprintf("a candidate is WithEventID(eventid.JSON(%q))", identity.Printable(name))
+			}
+		}
+	}
+
+	return ""
+}

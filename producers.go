@@ -1,0 +1,87 @@
+package inbox
+
+import (
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/producer"
+)
+
+// WithKnownProducers prefers the id that a well-known producer has put into a message's headers or JSON body. Unlike a
+// transport's id, that id stays the same when the event is published again. docs/identity.md lists the formats. Other
+// messages get their id from [WithEventID] or its default. UUIDs are converted to lower case, and CloudEvents headers of
+// HTTP and NATS are percent-decoded.
+//
+// It is recommended for new services. In a running service it can change the identity of processed events, so add
+// [WithFormerIdentity] with it.
+func WithKnownProducers() Option {
+	return optionFunc(func(c *config) error {
+		c.knownProducers = true
+
+		return nil
+	})
+}
+
+// findID returns a message's id, with the source and type if they come from the same format.
+func (c *config) findID(msg *message.Message) producer.Match {
+	if c.knownProducers {
+		if m := producer.Find(msg.Metadata, msg.Payload); m.ID != "" {
+			return m
+		}
+	}
+
+	for _, fn := range c.eventID {
+		if id := fn(msg); !identity.IsPlaceholder(id) {
+			return producer.Match{ID: c.normalizeID(id)}
+		}
+	}
+
+	if c.customID {
+		return producer.Match{}
+	}
+
+	return producer.CloudEvent(msg.Payload)
+}
+
+func (c *config) normalizeID(id string) string {
+	if c.knownProducers {
+		return producer.NormalizeID(id)
+	}
+
+	return id
+}
+
+// warnOfIgnoredID warns if an event has the transport's id although its producer has sent another id. Reading bodies is
+// costly, so it inspects the first messages and then a sample.
+func (c *config) warnOfIgnoredID(msg *message.Message, ev Event) {
+	const first, every = 100, 251 // a prime, so that handlers which take turns are all sampled
+
+	if n := c.identified.Add(1); c.knownProducers || n > first && n%every != 0 {
+		return
+	}
+
+	// Ignoring a header that the inbox reads by default is a deliberate choice.
+	if !isTransportID(msg, ev.ID) || identity.IDOf(msg.Metadata, "") != "" {
+		return
+	}
+
+	if m := producer.Find(msg.Metadata, msg.Payload); m.ID != "" && m.ID != producer.NormalizeID(ev.ID) {
+		c.warnOnce(ev.Consumer, warning{
+			"Inbox uses the transport's id although messages carry a producer's id (" + m.Format + "), so a republished event may be handled again",
+			"add WithKnownProducers, in a running service together with WithFormerIdentity",
+		})
+	}
+}
+
+// isTransportID reports whether id is the message's UUID, or the coordinates that an unmarshaler of brokers/ has stored.
+func isTransportID(msg *message.Message, id string) bool {
+	for key, value := range msg.Metadata {
+		if value == id && strings.HasSuffix(key, "_coordinates") {
+			return true
+		}
+	}
+
+	return id == msg.UUID
+}
