@@ -113,6 +113,8 @@ type config struct {
 	customID, customSource, knownProducers bool          // whether these options were given
 	identified                             atomic.Uint64 // counts messages, see warnOfIgnoredID
 
+	formerIdentity func(*message.Message, Event) (Event, bool) // or nil
+
 	rowSecurity bool // see WithRowLevelSecurity
 
 	hooks  Hooks
@@ -163,6 +165,14 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 
 	if err := c.deprecated.check(c.txTimeout); err != nil {
 		return nil, err
+	}
+
+	if c.formerIdentity != nil {
+		if c.deprecated.maxAttempts > 0 { // its dead letters would not claim their former identities
+			return nil, errors.New("WithFormerIdentity: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
+		}
+
+		c.batching = 1 // only the claim of a lone event includes the former identity
 	}
 
 	c.tables = c.tables.In(e.DefaultSchema())

@@ -117,7 +117,10 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 		return store.Event{}, err
 	}
 
-	return store.Event{Event: identity.Event(ev), Key: identity.KeyOf(identity.Event(ev))}, nil
+	event := ev.withKey()
+	event.Former, err = ib.findFormer(msg, event.Event)
+
+	return event, err
 }
 
 // bindHandler sets the function that runs between the claim and the commit.

@@ -42,7 +42,13 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 		return nil, nil
 	}
 
-	stored, err := ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, wire.AppendMessages(nil, outputs...))
+	encoded := wire.AppendMessages(nil, outputs...)
+
+	stored, err := ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, encoded)
+	if former := tx.Work.Former; err == nil && former != nil { // an old process may get the redelivery
+		_, err = ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), former.Key, encoded)
+	}
+
 	if err == nil && !stored {
 		err = errors.New("the event's row is gone: the handler ended the transaction")
 	}

@@ -234,6 +234,7 @@ func (ib *Inbox) workerHost() worker.Host {
 
 			return identity.Event(ev), err
 		},
+		Former:  ib.findFormer,
 		TooOld:  ib.tooOld,
 		Process: ib.processAndReport,
 		Hooks:   ib.workerHooks(),

@@ -34,10 +34,17 @@ func (t *transaction) claim(ctx context.Context) (err error) {
 	return nil
 }
 
-func (t *transaction) claimOne(ctx context.Context, w *Work) error {
-	const tries = 3
+// claimTries allows for the record of a duplicate being purged before it is read.
+const claimTries = 3
 
-	for range tries { // the record of a duplicate may be purged before it is read
+var errUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table?")
+
+func (t *transaction) claimOne(ctx context.Context, w *Work) error {
+	if decided, err := t.claimFormer(ctx, w); decided || err != nil {
+		return err
+	}
+
+	for range claimTries {
 		fresh, err := t.claimNew(ctx, []*Work{w})
 		if err != nil {
 			return err
@@ -80,7 +87,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 		}
 	}
 
-	return errors.New("its row exists but cannot be read: is there a row-level security policy on the table?")
+	return errUnreadable
 }
 
 // claimNew writes the rows of new events, and completes stored messages under their leases. It returns the keys of

@@ -45,7 +45,8 @@ type Keys map[identity.Key]bool
 // Event is an event with its key.
 type Event struct {
 	identity.Event
-	Key identity.Key
+	Key    identity.Key
+	Former *Event // its identity before a change, see inbox.WithFormerIdentity; or nil
 }
 
 // Record is what the ledger has on an event. It is zero if the event is not on record.

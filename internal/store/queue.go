@@ -84,16 +84,13 @@ type Message struct {
 // the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the same lease,
 // which still has what an earlier try has stored.
 func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
-	events, tokens := make([]Event, len(arrivals)), make([]Token, len(arrivals))
+	tokens := make([]Token, len(arrivals))
 	for i, a := range arrivals {
-		events[i], tokens[i] = a.Event, Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
+		tokens[i] = Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
 	}
 
 	again := lease.tried
 	lease.tried = true
-
-	// In the order of keys, concurrent stores of the same events wait for each other and never deadlock.
-	slices.SortFunc(events, func(a, b Event) int { return a.Key.Compare(b.Key) })
 
 	store := func(tx *Tx, active activeSeqs) error {
 		start, stored = time.Now(), make([]Result, len(arrivals))
@@ -104,6 +101,11 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 		}
 
 		if _, err := q.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		resolved, events, err := q.claimFormerIdentities(ctx, tx, arrivals)
+		if err != nil {
 			return err
 		}
 
@@ -129,7 +131,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			waiting  = make(map[OrderingKey]bool)
 		)
 
-		for i, a := range arrivals {
+		for i, a := range resolved {
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
 
 			switch {
@@ -156,7 +158,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			messages = append(messages, m)
 		}
 
-		last, err := q.db.queueStatements.StoreMessages(ctx, tx, QueueOf(events[0].Consumer, topic), *lease, data, messages)
+		last, err := q.db.queueStatements.StoreMessages(ctx, tx, QueueOf(arrivals[0].Consumer, topic), *lease, data, messages)
 		if err != nil {
 			return err
 		}

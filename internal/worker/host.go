@@ -24,6 +24,8 @@ type Host struct {
 
 	// Identify returns the event that a message is for a consumer.
 	Identify func(msg *message.Message, consumer string) (identity.Event, error)
+	// Former returns an event's former identity, or nil.
+	Former func(msg *message.Message, current identity.Event) (*store.Event, error)
 	// TooOld returns why an event is refused unless it is on record, or nil.
 	TooOld func(ev identity.Event) error
 	// Process processes the event of a delivery, and reports the result, as it does for the middleware.

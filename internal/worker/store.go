@@ -238,6 +238,10 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 	}()
 
 	a.Event.Event, err = s.host.Identify(msg, s.consumer)
+	if err == nil {
+		a.Former, err = s.host.Former(msg, a.Event.Event)
+	}
+
 	if err == nil && s.settings.OrderingKey != nil {
 		a.OrderingKey = store.OrderingKeyOf(s.queue, s.settings.OrderingKey(msg))
 	}

@@ -1,0 +1,52 @@
+package inbox
+
+import (
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// WithFormerIdentity also claims each event under the identity that it had before a change of the handler's name, the source,
+// the id function or [WithEventTime]. Processed events remain duplicates, and old and new processes can run side by side.
+// fn returns the former identity, or false if the event had none. A former identity without a consumer or an id fails the
+// message with [ErrNoConsumer] or [ErrNoEventID].
+//
+// Keep the option for as long as events from before the change can be delivered. Meanwhile each event costs a second row and
+// statement, and transactions are not shared, whatever [WithBatching] says. Stored messages stay with the consumer and topic
+// that stored them. [KeyOf] and [Once] use the current identity. See docs/identity.md for the procedure.
+func WithFormerIdentity(fn func(msg *message.Message, current Event) (former Event, ok bool)) Option {
+	return optionFunc(checked(fn != nil, func(c *config) { c.formerIdentity = fn }, "WithFormerIdentity: function is nil"))
+}
+
+// findFormer returns an event's former identity, or nil unless that has another key.
+func (c *config) findFormer(msg *message.Message, current identity.Event) (*store.Event, error) {
+	if c.formerIdentity == nil {
+		return nil, nil
+	}
+
+	ev, ok := c.formerIdentity(msg, Event(current))
+	if !ok {
+		return nil, nil
+	}
+
+	if err := ev.validate(); err != nil {
+		return nil, fmt.Errorf("inbox: WithFormerIdentity: former identity of event %s: %w", current, err)
+	}
+
+	// If fn has only replaced the id, the time from the current id must not get into the former key.
+	if t, ok := identity.TimeOf(ev.ID); ok {
+		ev.Time = t
+	} else if t, ok := identity.TimeOf(current.ID); ok && t.Equal(ev.Time) {
+		ev.Time = c.timeOf(msg, ev.ID)
+	}
+
+	former := ev.withKey()
+	if former.Key == identity.KeyOf(current) {
+		return nil, nil
+	}
+
+	return &former, nil
+}

@@ -1,0 +1,77 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Import records events as processed without handling them, for moving in from another inbox. It returns how many were new.
+// Events on record stay as they are, including stored messages and dead letters. The retention of an imported event starts now.
+//
+// Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used only
+// with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or [ErrNoEventID], and so
+// does an error from events.
+//
+// Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated after
+// an error. If events reads from the same database, the pool needs a second connection, and SQLite needs WAL mode.
+func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (imported int64, err error) {
+	const batchSize = 1000
+
+	if events == nil {
+		return 0, errors.New("inbox: Import: events is nil")
+	}
+
+	var (
+		batch []store.Event
+		read  int64
+	)
+
+	flush := func() error {
+		n, err := ib.db.Operator.Import(ctx, batch)
+		if err != nil {
+			return fmt.Errorf("inbox: importing into %s: %w", ib.tables.Ledger, err)
+		}
+
+		imported, batch = imported+n, batch[:0]
+
+		return nil
+	}
+
+	for ev, err := range events {
+		read++
+
+		if err == nil {
+			err = ev.validate()
+		}
+
+		if err != nil {
+			return imported, fmt.Errorf("inbox: importing event number %d: %w", read, err)
+		}
+
+		if batch = append(batch, ib.asDelivered(ev).withKey()); len(batch) == batchSize {
+			if err := flush(); err != nil {
+				return imported, err
+			}
+		}
+	}
+
+	err = flush()
+
+	return imported, err
+}
+
+// asDelivered returns the identity that a delivery of the event would get.
+func (c *config) asDelivered(ev Event) Event {
+	if t, ok := identity.TimeOf(ev.ID); ok || c.eventTime == nil {
+		ev.Time = t
+	}
+
+	ev.ID = c.normalizeID(ev.ID)
+
+	return ev
+}
