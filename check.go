@@ -18,7 +18,8 @@ type Finding struct {
 }
 
 // Check reports what endangers the guarantees: database settings that lose commits, missing privileges, row-level security that
-// breaks backups, a missing retention or upkeep, stored messages that no process serves, and an unknown driver. It changes nothing.
+// breaks backups, a missing retention or upkeep, stored messages that no process serves, an unknown driver, and changes of
+// identity that [Inbox.Run] has noticed. It changes nothing.
 //
 // An error means that a check could not run, for example because the database is unreachable or read-only, or the tables are
 // missing ([ErrNotMigrated]). The findings of other checks may come with it.
@@ -27,6 +28,13 @@ type Finding struct {
 // if some look unserved, so use [Inbox.Ready] for probes.
 func (ib *Inbox) Check(ctx context.Context) ([]Finding, error) {
 	found, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine, Retention: ib.retention}.Check(ctx)
+	if err == nil {
+		var conflicts []doctor.Finding
+
+		conflicts, err = ib.registry.Conflicts(ctx)
+		found = append(found, conflicts...)
+	}
+
 	if err != nil {
 		err = fmt.Errorf("inbox: checking %s: %w", ib.tables.Ledger, err)
 	}

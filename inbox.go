@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/registry"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/mysql"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
@@ -31,6 +32,7 @@ type Inbox struct {
 	processor *process.Processor
 	workers   *worker.Workers
 	upkeep    *upkeep.Upkeep
+	registry  *registry.Registry
 	joined    joinedDB
 
 	warned        warnings
@@ -69,7 +71,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	})
 	c.deprecated.configure(db)
 
-	ib := &Inbox{config: c, db: db}
+	ib := &Inbox{config: c, db: db, registry: registry.New(db, c.engine, c.recordedSettings())}
 
 	ib.processor = &process.Processor{
 		DB: db, Options: c.txOptions, Timeout: c.txTimeout,

@@ -117,6 +117,8 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 		return store.Event{}, err
 	}
 
+	ib.registry.Note(msg.Context(), identity.Event(ev))
+
 	event := ev.withKey()
 	event.Former, err = ib.findFormer(msg, event.Event)
 

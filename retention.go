@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -75,10 +76,21 @@ func (c *config) checkUpkeep() error {
 // Only one process at a time works, under a lease in the database. If it dies, another takes over within 15 s. Failures
 // are logged once and retried with growing pauses. The only error is [ErrNotMigrated], if the tables are missing at the
 // start; it is logged as well.
+//
+// In every process, Run also records each consumer's settings after its first message, and warns of changes that repeat or
+// skip events, such as a renamed handler. See docs/identity.md.
 func (ib *Inbox) Run(ctx context.Context) error {
 	if ib.upkeepWarning != nil {
 		ib.upkeepWarning.Stop()
 	}
+
+	var recording sync.WaitGroup
+	defer recording.Wait()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	recording.Go(func() { ib.registry.Run(ctx) })
 
 	if err := ib.upkeep.Run(ctx); err != nil {
 		return fmt.Errorf("inbox: upkeep of %s: %w", ib.tables.Ledger, err)

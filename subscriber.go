@@ -231,6 +231,9 @@ func (ib *Inbox) workerHost() worker.Host {
 		Batching:  ib.batching,
 		Identify: func(msg *message.Message, consumer string) (identity.Event, error) {
 			ev, err := ib.identify(msg, consumer)
+			if err == nil {
+				ib.registry.Note(msg.Context(), identity.Event(ev))
+			}
 
 			return identity.Event(ev), err
 		},

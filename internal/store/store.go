@@ -20,6 +20,7 @@ type Engine interface {
 	LeaseStatements
 	QueueStatements
 	OperatorStatements
+	ConsumerStatements
 	Upkeep
 	Migrator
 	Diagnostics

@@ -1,0 +1,91 @@
+package registry
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// record is what the last process of a consumer has stored, as JSON. Other versions read it, so fields may only be added.
+type record struct {
+	Settings
+
+	Topic         string     `json:"topic"`
+	TopicIsSource bool       `json:"topic_is_source"`
+	Program       string     `json:"program"`
+	Schema        string     `json:"schema"` // in which the service finds its own tables
+	Recorded      store.Time `json:"recorded"`
+	Conflict      conflict   `json:"conflict,omitzero"` // the latest
+}
+
+type conflict struct {
+	Problem string     `json:"problem"`
+	Fix     string     `json:"fix"`
+	Noticed store.Time `json:"noticed"`
+}
+
+// retiredAfter is the time without a start after which a consumer is no longer compared with other consumers.
+const retiredAfter = 30 * 24 * time.Hour
+
+const (
+	fixIdentity  = "undo the change, or add WithFormerIdentity"
+	fixRetention = "use one retention in all processes, or give each service its own WithTable"
+)
+
+func (r record) isSameService(other record) bool {
+	return r.Program == other.Program && r.Schema == other.Schema
+}
+
+// findConflict returns the most serious conflict of a consumer with the stored records, or the zero value.
+func (r *Registry) findConflict(name string, current record, stored map[string]record) conflict {
+	previous, known := stored[name]
+	if known {
+		if c := current.compare(previous); c.Problem != "" {
+			return c
+		}
+	}
+
+	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
+		other := stored[otherName]
+		if _, runsHere := r.seen.Load(otherName); runsHere || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
+			continue
+		}
+
+		switch same := current.isSameService(other); {
+		case same && !known && !current.HasFormerIdentity && current.Topic != "" && current.Topic == other.Topic:
+			return conflict{
+				Problem: fmt.Sprintf("is new, and %q of the same topic is missing: a renamed consumer handles processed events again", otherName),
+				Fix:     "if it was renamed, " + fixIdentity,
+			}
+		case !same && current.Retention != other.Retention:
+			return conflict{Problem: fmt.Sprintf("has another retention than %q, and the shorter applies to both", otherName), Fix: fixRetention}
+		}
+	}
+
+	return conflict{}
+}
+
+// compare returns the conflict between two processes of one consumer.
+func (r record) compare(previous record) conflict {
+	const handledAgain = "changed its %s from %q to %q, so processed events may be handled again"
+
+	switch {
+	case !r.isSameService(previous):
+		return conflict{
+			Problem: fmt.Sprintf("is used by %q in schema %q and by %q in schema %q, which skip each other's events",
+				previous.Program, previous.Schema, r.Program, r.Schema),
+			Fix: "give each service its own WithTable",
+		}
+	case !r.HasFormerIdentity && r.Options != previous.Options:
+		return conflict{Problem: fmt.Sprintf(handledAgain, "identity options", previous.Options, r.Options), Fix: fixIdentity}
+	case !r.HasFormerIdentity && r.TopicIsSource && previous.TopicIsSource && r.Topic != previous.Topic:
+		return conflict{Problem: fmt.Sprintf(handledAgain, "topic", previous.Topic, r.Topic), Fix: fixIdentity}
+	case r.Retention > 0 && r.Retention < previous.Retention:
+		return conflict{Problem: fmt.Sprintf("shortened its retention from %s to %s for all processes", previous.Retention, r.Retention), Fix: fixRetention}
+	default:
+		return conflict{}
+	}
+}

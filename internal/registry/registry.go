@@ -1,0 +1,207 @@
+// Package registry records the settings behind each consumer's event keys, and reports changes that repeat or skip events.
+// Handlers only note their consumer in memory; the goroutine of Run talks to the database.
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	maxPending  = 256             // consumers that wait for Run
+	settleTime  = 2 * time.Second // for the other handlers of a topic to get their first message
+	retryDelay  = time.Minute
+	reportedFor = 24 * time.Hour
+)
+
+// Settings are the options of an inbox that are compared.
+type Settings struct {
+	Options           string        `json:"options"` // the names of those that affect keys
+	Retention         time.Duration `json:"retention"`
+	HasFormerIdentity bool          `json:"-"`
+}
+
+// Registry has the consumers of one inbox. It is safe for concurrent use.
+type Registry struct {
+	db         *store.DB
+	statements store.ConsumerStatements
+	settings   Settings
+	seen       sync.Map // by printable name
+	pending    chan sighting
+}
+
+// sighting is the first message of a consumer in this process.
+type sighting struct {
+	consumer, topic string
+	topicIsSource   bool
+	at              time.Time
+}
+
+// New returns a registry without connecting.
+func New(db *store.DB, statements store.ConsumerStatements, s Settings) *Registry {
+	return &Registry{db: db, statements: statements, settings: s, pending: make(chan sighting, maxPending)}
+}
+
+// Note notes the consumer of an event, without blocking. ctx is the message's context.
+func (r *Registry) Note(ctx context.Context, ev identity.Event) {
+	name := identity.Printable(ev.Consumer)
+	if _, seen := r.seen.Load(name); seen {
+		return
+	}
+
+	if _, seen := r.seen.LoadOrStore(name, true); seen {
+		return
+	}
+
+	s := sighting{consumer: name, at: time.Now()}
+
+	if message.HandlerNameFromCtx(ctx) == ev.Consumer { // a name from WithConsumer may span topics
+		topic := message.SubscribeTopicFromCtx(ctx)
+		s.topic, s.topicIsSource = identity.Printable(topic), topic == ev.Source
+	}
+
+	select {
+	case r.pending <- s:
+	default: // a later message tries again
+		r.seen.Delete(name)
+	}
+}
+
+// Run records each noted consumer once, until ctx ends.
+func (r *Registry) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case s := <-r.pending:
+			r.registerEventually(ctx, s)
+		}
+	}
+}
+
+var errConflict = errors.New("the consumer's settings conflict with those of an earlier process")
+
+func (r *Registry) registerEventually(ctx context.Context, s sighting) {
+	logger, fields := r.db.Settings.Logger, watermill.LogFields{"consumer": s.consumer}
+
+	for delay := settleTime - time.Since(s.at); ; delay = retryDelay {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(delay):
+		}
+
+		c, err := r.register(ctx, s)
+		if err != nil { // the upkeep uses the same table, and reports the cause
+			logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
+
+			continue
+		}
+
+		if c.Problem != "" {
+			logger.Error("Inbox consumer "+c.Problem+"; "+c.Fix, errConflict, fields)
+		}
+
+		return
+	}
+}
+
+// register replaces a consumer's record, and returns its conflict with the earlier records.
+func (r *Registry) register(ctx context.Context, s sighting) (found conflict, err error) {
+	err = r.db.Write(ctx, func(tx *store.Tx) error {
+		schema, err := r.statements.LockConsumer(ctx, tx, s.consumer)
+		if err != nil {
+			return err
+		}
+
+		stored, now, err := r.load(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		current := record{
+			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource, Program: programName(), Schema: schema,
+			Recorded: now, Conflict: stored[s.consumer].Conflict,
+		}
+
+		if found = r.findConflict(s.consumer, current, stored); found.Problem != "" {
+			found.Noticed = now
+			current.Conflict = found
+		}
+
+		encoded, err := json.Marshal(current)
+		if err != nil {
+			return err
+		}
+
+		return r.statements.UpdateConsumer(ctx, tx, store.ConsumerRow{Name: s.consumer, Settings: string(encoded)})
+	})
+
+	return found, err
+}
+
+func programName() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info.Path
+	}
+
+	return ""
+}
+
+func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]record, now store.Time, err error) {
+	rows, err := r.statements.ConsumerRows(ctx, tx)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	stored = make(map[string]record, len(rows))
+
+	for _, row := range rows {
+		var rec record
+		if json.Unmarshal([]byte(row.Settings), &rec) == nil { // a row that was just created is empty
+			stored[row.Name] = rec
+		}
+	}
+
+	now, err = r.db.Upkeep.Clock(ctx, tx)
+
+	return stored, now, err
+}
+
+// Conflicts returns the conflicts that any process has noticed within the last day.
+func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err error) {
+	var (
+		stored map[string]record
+		now    store.Time
+	)
+
+	err = r.db.Read(ctx, func(tx *store.Tx) (err error) {
+		stored, now, err = r.load(ctx, tx)
+
+		return err
+	})
+	if r.db.Engine.ClassifyError(err) == store.Forbidden { // which the check of privileges reports
+		return nil, nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(stored)) {
+		if c := stored[name].Conflict; c.Problem != "" && now.Time().Sub(c.Noticed.Time()) < reportedFor {
+			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: fmt.Sprintf("consumer %q %s", name, c.Problem), Fix: c.Fix})
+		}
+	}
+
+	return risks, err
+}
