@@ -1,0 +1,86 @@
+package identities_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// deploy starts a service, and waits until it has recorded its consumer.
+func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s, stopped := newService(t, db, opts...), make(chan error, 1)
+	recorded := func() (settings string) {
+		query := db.Bind("SELECT COALESCE(max(last_error), '') FROM " + db.Table("inbox_upkeep") + " WHERE duty = $1")
+		require.OK(t, s.ib.DB().QueryRowContext(t.Context(), query, "consumer "+name).Scan(&settings))
+
+		return settings
+	}
+	before := recorded()
+
+	go func() { stopped <- s.ib.Run(t.Context()) }()
+
+	t.Cleanup(func() { require.OK(t, <-stopped) })
+	s.start(t, name, topic, s.write).DeliverIDs(t, "e1")
+	require.Eventually(t, "the consumer's record", func() bool { return recorded() != before })
+
+	return s
+}
+
+func conflicts(t *testing.T, db *testdb.DB) []inbox.Finding {
+	t.Helper()
+
+	findings, err := db.New(t).Check(t.Context())
+	require.OK(t, err)
+
+	return slices.DeleteFunc(findings, func(f inbox.Finding) bool { return f.Name != "identity" })
+}
+
+func TestConflicts(t *testing.T) {
+	t.Parallel()
+	testdb.ForEach(t, engines, "a rolling deploy is quiet, and a rename is reported", func(t *testing.T, db *testdb.DB) {
+		deploy(t, db, "billing", "orders")
+		deploy(t, db, "billing", "orders")
+		require.Equal(t, "conflicts", len(conflicts(t, db)), 0)
+
+		deploy(t, db, "invoicing", "orders").awaitWarning(t, `"billing"`, "WithFormerIdentity")
+		deploy(t, db, "invoicing", "orders") // the next replica keeps the finding
+		require.ErrorNames(t, errors.New(conflicts(t, db)[0].Problem), "invoicing", "renamed")
+	})
+
+	postgres := []testdb.Engine{testdb.PQ}
+
+	testdb.ForEach(t, postgres, "changed settings are reported", func(t *testing.T, db *testdb.DB) {
+		deploy(t, db, "billing", "orders")
+		deploy(t, db, "billing", "orders", withTime).awaitWarning(t, "WithEventTime")
+		deploy(t, db, "billing", "sales", withTime, inbox.WithRetention(2*time.Hour)).awaitWarning(t, "topic", "sales")
+		deploy(t, db, "billing", "sales", withTime, inbox.WithRetention(time.Hour)).awaitWarning(t, "retention")
+	})
+
+	testdb.ForEach(t, postgres, "changes with a former identity are quiet", func(t *testing.T, db *testdb.DB) {
+		deploy(t, db, "billing", "orders")
+		deploy(t, db, "billing", "orders", withTime, wasBilling)
+		deploy(t, db, "invoicing", "orders", wasBilling)
+		require.Equal(t, "conflicts", len(conflicts(t, db)), 0)
+	})
+
+	testdb.ForEach(t, postgres, "services that differ only in search_path are reported", func(t *testing.T, db *testdb.DB) {
+		separator := "?"
+		if strings.Contains(db.DSN, "?") {
+			separator = "&"
+		}
+
+		other := testdb.Reopen(t, db.Engine, db.DSN+separator+"search_path="+db.Schema, db.Schema)
+
+		deploy(t, db, "billing", "orders")
+		deploy(t, other, "billing", "orders").awaitWarning(t, db.Schema, "WithTable")
+		deploy(t, db, "mailer", "orders", inbox.WithRetention(time.Hour)).awaitWarning(t, "retention", `"billing"`)
+	})
+}

@@ -1,0 +1,96 @@
+package identities_test
+
+import (
+	"io"
+	"iter"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func eventsOf(ids ...string) iter.Seq2[inbox.Event, error] {
+	return func(yield func(inbox.Event, error) bool) {
+		for _, id := range ids {
+			// The time must be ignored: deliveries have none.
+			if !yield(inbox.Event{Consumer: "billing", Source: "orders", ID: id, Time: time.Now()}, nil) {
+				return
+			}
+		}
+	}
+}
+
+func numbers(n int) (ids []string) {
+	for i := range n {
+		ids = append(ids, strconv.Itoa(i))
+	}
+
+	return ids
+}
+
+func (s *service) requireImport(t *testing.T, want int64, ids ...string) {
+	t.Helper()
+
+	n, err := s.ib.Import(t.Context(), eventsOf(ids...))
+	require.OK(t, err)
+	require.Equal(t, "imported", n, want)
+}
+
+func TestImport(t *testing.T) {
+	t.Parallel()
+	testdb.ForEach(t, engines, "is repeatable, keeps dead letters, and stops at bad input", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		testdb.Bury(t, s.ib, "billing", "orders", io.EOF, newMessage("dead", ""))
+		s.requireImport(t, 1002, append(numbers(1002), "1001", "dead")...)
+		s.requireImport(t, 0, "0", "1001")
+		s.requireImport(t, 0)
+		require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
+
+		s.start(t, "billing", "orders", s.write).DeliverIDs(t, "0", "1001", "new")
+		db.RequireOnce(t, "new")
+
+		_, err := s.ib.Import(t.Context(), eventsOf("a", "null"))
+		require.ErrorIs(t, err, inbox.ErrNoEventID)
+		require.ErrorNames(t, err, "number 2")
+
+		_, err = s.ib.Import(t.Context(), func(yield func(inbox.Event, error) bool) { yield(inbox.Event{}, io.EOF) })
+		require.ErrorIs(t, err, io.EOF)
+	})
+}
+
+// The steps are those of docs/identity.md.
+func TestImport_cut_over_without_downtime(t *testing.T) {
+	t.Parallel()
+
+	db := openDB(t)
+	s, processed, ids := newService(t, db), db.Table("processed"), numbers(20)
+	db.Exec(t, "CREATE TABLE "+processed+" (id text PRIMARY KEY)")
+
+	handWritten := "WITH new AS (INSERT INTO " + processed + " VALUES ($1) ON CONFLICT DO NOTHING RETURNING id) " +
+		"INSERT INTO " + db.Table("effects") + " (event) SELECT id FROM new"
+	withBoth := s.start(t, "billing", "orders", func(msg *message.Message) error {
+		_, err := s.ib.DB().ExecContext(msg.Context(), handWritten, msg.UUID)
+
+		return err
+	})
+
+	withBoth.DeliverIDs(t, ids[:2]...)
+
+	for _, id := range ids[:10] { // a process without the inbox
+		db.Exec(t, handWritten, id)
+	}
+
+	withBoth.DeliverIDs(t, ids[8:12]...)
+	s.requireImport(t, 6, ids[:12]...)
+	withBoth.DeliverIDs(t, ids[12:15]...)
+
+	final := newService(t, db)
+	final.start(t, "billing", "orders", final.write).DeliverIDs(t, ids...)
+	withBoth.DeliverIDs(t, ids...)
+	s.awaitOnce(t, ids...)
+}

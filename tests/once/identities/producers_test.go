@@ -1,0 +1,152 @@
+package identities_test
+
+import (
+	"context"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/cloudevents/sdk-go/v2/binding"
+	"github.com/cloudevents/sdk-go/v2/event"
+	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
+	"github.com/go-chi/chi"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+const cloudEvent = `{"specversion":"1.0","id":"e1","source":"/shop","type":"paid"}`
+
+func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
+	t.Parallel()
+
+	const guid = "6f9619ff-8b86-4011-b42d-00c04fc964ff"
+
+	formats := map[string][]string{ // by id: the body, then headers
+		"e1":          {cloudEvent},
+		"a b":         {"", "ce-id", "a%20b"},
+		"a%20b":       {"", "ce_id", "a%20b"},
+		"header":      {"", "EVENT_ID", "header"},
+		guid:          {"", "MessageId", strings.ToUpper(guid)},
+		"masstransit": {`{"messageId":"masstransit","messageType":["urn:message:Shop:Paid"],"message":{}}`},
+		"nservicebus": {"", "NServiceBus.MessageId", "nservicebus"},
+		"rebus":       {"", "rbs2-msg-id", "rebus"},
+		"cap":         {"", "cap-msg-id", "cap"},
+		"axon":        {"", "axon-message-id", "axon"},
+		"celery":      {"", "id", "celery", "task", "shop.charge"},
+		"sns":         {`{"Type":"Notification","MessageId":"sns","TopicArn":"arn","Message":"paid"}`, "MessageId", "sqs"},
+		"inner":       {`{"Type":"Notification","MessageId":"m","TopicArn":"arn","Message":"{\"specversion\":\"1.0\",\"id\":\"inner\",\"source\":\"s\"}"}`},
+		"eventbridge": {`{"version":"0","id":"eventbridge","detail-type":"paid","source":"shop","detail":{}}`},
+	}
+	s := newService(t, openDB(t), named("billing"), inbox.WithKnownProducers())
+
+	for _, format := range formats {
+		s.deliver(t, newMessage("first", format[0], format[1:]...))
+		s.deliver(t, newMessage("second", format[0], format[1:]...))
+	}
+
+	s.deliver(t, newMessage("transport", `{"id":"order-1"}`))
+	s.db.RequireOnce(t, append(slices.Collect(maps.Keys(formats)), "transport")...)
+}
+
+func TestDefaults_use_a_CloudEvent_only_without_another_id(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, openDB(t), named("billing"))
+	s.deliver(t, newMessage("", cloudEvent))
+	s.deliver(t, newMessage("", cloudEvent))
+	s.deliver(t, newMessage("", strings.Replace(cloudEvent, "/shop", "/bank", 1), "effect", "other source"))
+	s.deliver(t, newMessage("same", "", "MessageId", "same"))
+	require.Equal(t, "warnings", len(s.warnings()), 0)
+
+	s.deliver(t, newMessage("u1", cloudEvent))
+	s.deliver(t, newMessage("u2", cloudEvent))
+	s.db.RequireOnce(t, "e1", "other source", "same", "u1", "u2")
+	s.awaitWarning(t, "CloudEvents", "WithKnownProducers")
+
+	s = newService(t, s.db, named("billing"), inbox.WithEventID(eventid.Header("kafka_coordinates")))
+	s.deliver(t, newMessage("", "", "kafka_coordinates", "orders/0/1", "MessageId", "m1"))
+	s.awaitWarning(t, "MassTransit")
+}
+
+func TestErrNoEventID_names_a_candidate_but_not_its_value(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, openDB(t), named("billing"))
+
+	for advice, msg := range map[string]*message.Message{
+		"WithKnownProducers":      newMessage("", "", "rbs2-msg-id", "secret"),
+		`eventid.Header("id")`:    newMessage("", "", "id", "secret"),
+		`eventid.JSON("eventId")`: newMessage("", `{"id":1,"eventId":"secret"}`),
+	} {
+		_, err := s.handle(msg)
+		require.ErrorIs(t, err, inbox.ErrNoEventID)
+		require.ErrorNames(t, err, advice)
+		require.Equal(t, "has the value", strings.Contains(err.Error(), "secret"), false)
+	}
+}
+
+func TestWebhooks_and_the_CloudEvents_SDK_through_HTTP(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, openDB(t), inbox.WithKnownProducers())
+	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
+
+	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: unmarshalWebhook}, nil)
+	require.OK(t, err)
+
+	_, err = s.ib.AddConsumerHandler(router, "billing", "/hooks", sub, s.write)
+	require.OK(t, err)
+	running.Run(t, router)
+
+	request := func(body string, headers ...string) *http.Request {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/hooks", strings.NewReader(body))
+		for header := range slices.Chunk(headers, 2) {
+			r.Header.Set(header[0], header[1])
+		}
+
+		return r
+	}
+
+	e := event.New()
+	e.SetID("e1")
+	e.SetSource("/shop")
+	e.SetType("paid")
+
+	for _, mode := range []context.Context{binding.WithForceBinary(t.Context()), binding.WithForceStructured(t.Context())} {
+		fromSDK := request("")
+		require.OK(t, cehttp.WriteRequest(mode, binding.ToMessage(&e), fromSDK))
+
+		for _, r := range []*http.Request{
+			fromSDK,
+			request(`{}`, "webhook-id", "msg_1", "webhook-timestamp", "1700000000"),
+			request(`{}`, "X-GitHub-Delivery", "github"),
+			request(`{"id":"evt_1","object":"event","type":"charge.succeeded"}`),
+		} {
+			response := httptest.NewRecorder()
+			mux.ServeHTTP(response, r)
+			require.Equal(t, "status", response.Code, http.StatusOK)
+		}
+	}
+
+	s.awaitOnce(t, "e1", "msg_1", "github", "evt_1")
+}
+
+func unmarshalWebhook(_ string, r *http.Request) (*message.Message, error) {
+	body, err := io.ReadAll(r.Body)
+
+	msg := message.NewMessage("", body)
+	for name := range r.Header {
+		msg.Metadata.Set(name, r.Header.Get(name))
+	}
+
+	return msg, err
+}
