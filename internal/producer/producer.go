@@ -39,6 +39,10 @@ var headerFormats = []struct{ format, id, companion string }{
 func Find(metadata map[string]string, body []byte) Match {
 	headers := foldHeaders(metadata)
 
+	if id := metadata["event_id"]; !identity.IsPlaceholder(id) { // this spelling has precedence, as it has by default
+		headers["eventid"] = header{"event_id", id}
+	}
+
 	m := findInHeaders(headers)
 	if m.ID == "" {
 		m = findInBody(body)
@@ -61,7 +65,7 @@ func findInHeaders(headers map[string]header) Match {
 		Format: "CloudEvents", ID: cloudEventsHeader(headers, "id"),
 		Source: cloudEventsHeader(headers, "source"), Type: cloudEventsHeader(headers, "type"),
 	}
-	if m.ID != "" && headers["eventid"].name != "event_id" { // which has precedence by default, too
+	if m.ID != "" && headers["eventid"].name != "event_id" {
 		return m
 	}
 

@@ -35,6 +35,7 @@ func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
 		"a b":         {"", "ce-id", "a%20b"},
 		"a%20b":       {"", "ce_id", "a%20b"},
 		"header":      {"", "EVENT_ID", "header"},
+		"exact":       {"", "eventId", "x", "ce_id", "y", "event_id", "exact"},
 		guid:          {"", "MessageId", strings.ToUpper(guid)},
 		"masstransit": {`{"messageId":"masstransit","messageType":["urn:message:Shop:Paid"],"message":{}}`},
 		"nservicebus": {"", "NServiceBus.MessageId", "nservicebus"},

@@ -22,13 +22,13 @@ var floors = [][]string{
 	{""},
 	{"internal/store/postgres", "internal/store/sqlite", "internal/store/mysql"}, // only imported by the root
 	{"internal/bridge"},
-	{"internal/worker", "internal/upkeep", "internal/doctor", "internal/chain"},
+	{"internal/worker", "internal/upkeep", "internal/registry", "internal/doctor", "internal/chain"},
 	{"internal/process"},
 	{"internal/join"},
 	{"internal/session"},
 	{"internal/store"},
-	{"internal/wire"},
-	{"internal/identity", "internal/line"},
+	{"internal/wire", "internal/producer"},
+	{"internal/identity"},
 	{"internal/call", "internal/ordering"},
 }
 
