@@ -57,7 +57,7 @@ the file nor INBOX_DSN.
 
 	root.AddCommand(
 		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.show(), a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(),
-		a.purge(), a.partitions(), a.archive(), a.copy(), a.bench(), a.console(), a.doctor(),
+		a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
 	)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 80"))
 	root.SetHelpCommand(&cobra.Command{

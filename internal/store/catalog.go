@@ -145,5 +145,6 @@ func (c Catalog) unknownSchemaError(found, fix string) error {
 
 func foreignTableError(table Table, reason string) error {
 	return schemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); nothing was changed: "+
-		"give the inbox another name with WithTable, or with --table on the command line", table, reason))
+		"give the inbox another name with WithTable, or with --table on the command line; "+
+		"inbox import can then take over the ids of a hand-written inbox", table, reason))
 }
