@@ -41,6 +41,7 @@ var packages = map[string]string{
 	"inbox":     "github.com/watermill-inbox/inbox",
 	"archive":   "github.com/watermill-inbox/inbox/archive",
 	"cqrsinbox": "github.com/watermill-inbox/inbox/cqrsinbox",
+	"eventid":   "github.com/watermill-inbox/inbox/eventid",
 	"inboxtest": "github.com/watermill-inbox/inbox/inboxtest",
 	"pgxinbox":  "github.com/watermill-inbox/inbox/pgxinbox",
 	"amqp":      "github.com/watermill-inbox/inbox/brokers/amqp",
