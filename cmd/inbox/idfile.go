@@ -145,6 +145,9 @@ func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 // mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their errors.
 var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)
 
+// decoration matches the label of a summary row, and a Markdown fence.
+var decoration = regexp.MustCompile("(?i)^((grand |sub)?totals?:?|sum:?|```.*)$")
+
 func (l layout) idOf(cells []string) (string, error) {
 	surplus := len(cells) > l.columns && !isBlank(strings.Join(cells[l.columns:], ""))
 
@@ -156,6 +159,10 @@ func (l layout) idOf(cells []string) (string, error) {
 	}
 
 	id := strings.TrimSpace(cells[l.column])
+	if decoration.MatchString(id) {
+		return "", fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))
+	}
+
 	if mangled.MatchString(id) {
 		return "", fmt.Errorf("%q looks like an id that a spreadsheet has reformatted: export the column as text, or use --query", bridge.Printable(id))
 	}

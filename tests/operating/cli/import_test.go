@@ -39,6 +39,7 @@ func TestImport(t *testing.T) {
 			"event_id;n\na;1\n1,2E+17;2":  {"line 3", "spreadsheet"},
 			"event_id,n\na,1\n,2\n":       {"line 3", "not an id"},
 			"Title\nevent_id\na\n\"b\nc":  {"line 4", "quote"},
+			"event_id,n\na,1\nTotal,1\n":  {"line 3", "Total"},
 			"id,event\n1,a\n":             {"line 1", "--column"},
 			"Processed events\na\n007\n":  {"line 1", "header"},
 			"event_id\na\nM\xfcller-17\n": {"line 3", "UTF-8"},
