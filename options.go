@@ -158,12 +158,13 @@ func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 // another, one commit. It speeds up subscribers that keep many messages in flight. From 1, the default, which disables
 // it, to 10,000.
 //
-// There is no timer. A handler has up to four transactions at a time (fewer with a smaller connection pool, one on
-// SQLite). While one of these is free, a message starts at once; the messages that have to wait then start together.
+// There is no timer: only messages that find no free transaction form a batch. The batch size and the number of
+// concurrent transactions adapt to the handler's speed, failures and lock conflicts, down to one message per transaction.
+// A tenth of the connection pool is reserved for other users, and an unlimited pool counts as 16 connections.
 //
-// When a batch fails, because of an error, a panic, [ErrSkip] or the commit, it is rolled back, and each
-// of its messages runs again in a transaction of its own. So one message never fails another, but a handler may be
-// called once more for a message than without batching.
+// When a batch fails, because of an error, a panic, [ErrSkip] or the commit, it is rolled back, and each message whose
+// handler has run is repeated in a transaction of its own. So one message never fails another, but a handler may be
+// called once more for a message than without batching. On PostgreSQL, waiting 50 ms for a lock also fails a batch.
 //
 // In a batch:
 //   - What a handler sets with SET LOCAL also applies to the handlers after it.
