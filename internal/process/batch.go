@@ -270,7 +270,7 @@ func (b *Batches) finish(w *Work, s *slot, err error) {
 	}
 
 	if b.collects.Load() { // a batch would share this time
-		o.inHandlers = 0
+		o.inHandlers, o.fastestCall = 0, 0
 	}
 
 	b.releaseLocked(s, o)

@@ -113,7 +113,7 @@ func newScheduler(maxSize int) *scheduler {
 
 // plan returns how many transactions may run, and how many events the next transaction may take.
 func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
-	size = s.sizer.size(1)
+	size = s.sizer.size(s.sizer.handlerTime)
 	if s.incumbent == single { // the timings of single events do not show the lock waits of batches
 		size = min(size, cautiousSize)
 	}
@@ -121,18 +121,25 @@ func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
 	switch {
 	case !s.observed: // the handler may be slow
 		return min(narrowSlots, connections), 1
-	case connections == 1: // a batch costs no concurrency, so a few slow calls are no reason to do without
-		return 1, s.sizer.size(timingWindow)
+	case connections == 1 && s.sizer.timings < timingWindow: // a batch costs no concurrency, so a few slow calls are no reason to do without
+		return 1, s.sizer.size(0)
+	case connections == 1:
+		return 1, s.sizer.size(s.sizer.handlerTime)
 	case s.active == single:
 		return connections, 1
 	case s.active == narrow && s.allowsLargeBatches():
-		return min(narrowSlots, connections), size
+		return min(narrowSlots, connections), s.sizer.size(max(s.sizer.narrowTime, s.sizer.fastestCall))
 	default:
 		return connections, max(1, min(size, (inFlight+connections-1)/connections))
 	}
 }
 
-func (s *scheduler) allowsLargeBatches() bool { return s.sizer.size(1) >= 8 }
+// allowsLargeBatches reports whether the handler is fast enough for narrow, which removes most waiting inside calls.
+func (s *scheduler) allowsLargeBatches() bool {
+	const large = 16
+
+	return s.sizer.size(s.sizer.fastestCall) > 1 && large*s.sizer.fastestCall <= targetHold.Seconds()
+}
 
 // savesLittle reports whether batches of this size save less than a third of the time per event.
 func (s *scheduler) savesLittle(size int) bool {
@@ -171,7 +178,7 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 // learn updates the batch size. It also serves for a transaction that finishes after end has written it off.
 func (s *scheduler) learn(now time.Time, a admission, o observation) {
 	o.duration = now.Sub(a.at)
-	s.sizer.observe(o)
+	s.sizer.observe(a.strategy, o)
 }
 
 func (s *scheduler) advance(now time.Time) {
@@ -211,8 +218,9 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 	switch candidate {
 	case narrow:
 		busy := p.inFlight >= 3*narrowSlots*p.transactions
+		couldWin := narrowSlots/s.sizer.fastestCall > float64(p.finished)/p.seconds
 
-		return busy && s.incumbent != single && s.allowsLargeBatches()
+		return busy && (s.incumbent == narrow || s.incumbent == wide && couldWin) && s.allowsLargeBatches()
 	case single: // batches that wait for locks are slow, and therefore small
 		hasSmallBatches := 20*p.batches > p.transactions && p.finished < 12*p.transactions
 

@@ -26,7 +26,7 @@ type workload struct {
 // transact returns what happens to a transaction of size events while running transactions are open.
 func (w workload) transact(random *rand.Rand, size, running int, repeated bool) observation {
 	o := observation{size: size, finished: size, inFlight: simulatedInFlight, repeated: repeated}
-	o.subtransactions = w.savepoints
+	o.subtransactions, o.fastestCall = w.savepoints, w.roundTrip*time.Duration(w.statements)
 
 	for o.calls < size && o.ending == committed {
 		if random.Float64() < w.failureRate {

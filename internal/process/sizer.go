@@ -28,13 +28,15 @@ type sizer struct {
 
 	timings         int     // number of transactions timed
 	handlerTime     float64 // seconds per handler call
+	narrowTime      float64 // the same under the narrow strategy, where calls wait less for each other
+	fastestCall     float64 // seconds per handler call that waits for neither a lock nor a processor
 	overhead        float64 // seconds per transaction outside handlers
 	failureRate     float64 // per handler call
 	conflictLimit   float64 // the size that lock conflicts allow
 	subtransactions float64 // recent peak per handler call
 }
 
-func (s *sizer) observe(o observation) {
+func (s *sizer) observe(under strategy, o observation) {
 	s.subtransactions = max(s.subtransactions, float64(o.subtransactions))
 
 	if o.calls == 0 || o.repeated {
@@ -42,6 +44,8 @@ func (s *sizer) observe(o observation) {
 	}
 
 	s.failureRate *= math.Pow(1-1.0/failureWindow, float64(o.calls))
+
+	perCall := o.inHandlers.Seconds() / float64(o.calls)
 
 	switch o.ending {
 	case conflicted:
@@ -52,12 +56,18 @@ func (s *sizer) observe(o observation) {
 		s.failureRate += 1.0 / failureWindow
 	case oversized: // earlier timings are obsolete
 		s.timings = max(s.timings, timingWindow)
-		s.handlerTime = o.inHandlers.Seconds() / float64(o.calls)
+		s.handlerTime, s.narrowTime = perCall, perCall
+		s.fastestCall = o.fastestCall.Seconds()
 	case committed:
 		s.timings++
 		weight := 1 / float64(min(s.timings, timingWindow))
-		s.handlerTime += weight * (o.inHandlers.Seconds()/float64(o.calls) - s.handlerTime)
+		s.handlerTime += weight * (perCall - s.handlerTime)
+		s.fastestCall = min(o.fastestCall.Seconds(), s.fastestCall+weight*(o.fastestCall.Seconds()-s.fastestCall))
 		s.overhead += weight * ((o.duration - o.inHandlers).Seconds() - s.overhead)
+
+		if under == narrow {
+			s.narrowTime += weight * (perCall - s.narrowTime)
+		}
 	}
 }
 
@@ -67,15 +77,18 @@ func (s *sizer) relax() {
 	s.subtransactions *= 0.99
 }
 
-// size returns the largest worthwhile batch. Timings count once there are minTimings of them.
-func (s *sizer) size(minTimings int) int {
+// size returns the largest worthwhile batch for calls that take callTime seconds. With 0, timings are ignored.
+func (s *sizer) size(callTime float64) int {
 	// A failure wastes the calls up to the failing call, (size+1)/2 on average. Division by zero yields +Inf: no limit.
 	size := min(s.conflictLimit, 2*maxRepeated/s.failureRate-1, maxSubtransactions/math.Round(s.subtransactions))
 
-	if s.timings >= minTimings && s.overhead > 0 {
+	if callTime > 0 {
+		size = min(size, targetHold.Seconds()/callTime)
+	}
+
+	if callTime > 0 && s.overhead > 0 {
 		// This size minimises overhead/size + failureRate*size/2*(handlerTime+overhead), the avoidable time per event.
-		cheapest := math.Sqrt(2 * s.overheadShare() / s.failureRate)
-		size = min(size, cheapest, targetHold.Seconds()/s.handlerTime)
+		size = min(size, math.Sqrt(2*s.overheadShare()/s.failureRate))
 	}
 
 	return max(1, int(size))

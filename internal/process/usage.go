@@ -28,6 +28,7 @@ type batchLimiter interface {
 type usage struct {
 	calls           int
 	inHandlers      time.Duration
+	fastestCall     time.Duration
 	subtransactions int // the most in one call
 }
 
@@ -53,7 +54,12 @@ func (t *transaction) runMetered(ctx context.Context, w *Work) error {
 	t.usage.calls++
 	start := time.Now()
 	err := t.run(ctx, w)
-	t.usage.inHandlers += time.Since(start)
+	took := time.Since(start)
+	t.usage.inHandlers += took
+
+	if t.usage.calls == 1 || took < t.usage.fastestCall {
+		t.usage.fastestCall = took
+	}
 
 	if limited {
 		t.usage.subtransactions = max(t.usage.subtransactions, t.session.SavepointCount()-savepoints)
