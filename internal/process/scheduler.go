@@ -58,8 +58,9 @@ type observation struct {
 //
 // A scheduler reads no clock and is not safe for concurrent use.
 type scheduler struct {
-	sizer    sizer
-	observed bool // a transaction has finished
+	sizer       sizer
+	connections int  // at the last plan
+	observed    bool // a transaction has finished
 
 	active, incumbent, challenger strategy // all equal, except during a trial and the period after it
 	records                       [strategies]record
@@ -113,6 +114,8 @@ func newScheduler(maxSize int) *scheduler {
 
 // plan returns how many transactions may run, and how many events the next transaction may take.
 func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
+	s.connections = connections
+
 	size = s.sizer.size(s.sizer.handlerTime)
 	if s.incumbent == single { // the timings of single events do not show the lock waits of batches
 		size = min(size, cautiousSize)
@@ -214,17 +217,19 @@ func (s *scheduler) adopt(winner strategy) {
 // isPromising reports whether a strategy could be the best for the load of the last period.
 func (s *scheduler) isPromising(candidate strategy) bool {
 	p := s.period
+	rate := float64(p.finished) / p.seconds
 
 	switch candidate {
 	case narrow:
 		busy := p.inFlight >= 3*narrowSlots*p.transactions
-		couldWin := narrowSlots/s.sizer.fastestCall > float64(p.finished)/p.seconds
+		couldWin := narrowSlots/s.sizer.fastestCall > rate
 
 		return busy && (s.incumbent == narrow || s.incumbent == wide && couldWin) && s.allowsLargeBatches()
-	case single: // batches that wait for locks are slow, and therefore small
-		hasSmallBatches := 20*p.batches > p.transactions && p.finished < 12*p.transactions
+	case single:
+		hasBatches, areSmall := 20*p.batches > p.transactions, p.finished < 2*cautiousSize*p.transactions
+		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
 
-		return hasSmallBatches || s.incumbent == single
+		return s.incumbent == single || hasBatches && (areSmall || couldWin)
 	default:
 		return true
 	}
