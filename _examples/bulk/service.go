@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// Up to four transactions run at a time, and each can take a batch. So that the next batches are complete when a
+// About four transactions run at a time, and each can take a batch. So that the next batches are complete when a
 // transaction ends, about as many messages must be in flight.
 const (
 	batch    = 1000
