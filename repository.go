@@ -307,6 +307,8 @@ type Stats struct {
 	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
 	// SQLite the size of the database file.
 	Bytes int64
+	// Outage reports that this process holds its messages, because it cannot write to the database.
+	Outage bool
 }
 
 // UpkeepStats tells how a duty of [Inbox.Run] is doing. The duties are "purge" with [WithRetention], "dead letters"
@@ -326,7 +328,7 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
 	}
 
-	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes}
+	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
 	if r.Size.OldestEnds != (identity.Key{}) {
 		stats.OldestPartition = r.Size.OldestEnds.Time()
 	}

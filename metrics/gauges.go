@@ -69,7 +69,12 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	gauge(g.up, 1)
+	up := 1.0
+	if stats.Outage {
+		up = 0
+	}
+
+	gauge(g.up, up)
 	gauge(g.partitions, float64(stats.Partitions))
 	gauge(g.bytes, float64(stats.Bytes))
 	gauge(g.retention, stats.Retention.Seconds())

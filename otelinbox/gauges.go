@@ -80,7 +80,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 	stats, err := g.queryStats(ctx, ib)
 	one := metric.WithAttributes(g.name)
 
-	o.ObserveInt64(g.up, oneIf(err == nil), one)
+	o.ObserveInt64(g.up, oneIf(err == nil && !stats.Outage), one)
 
 	if err != nil {
 		return

@@ -39,6 +39,9 @@ func newOutages(db *DB) *Outages {
 	return &Outages{db: db, probing: make(chan struct{}, 1), backoff: firstProbeBackoff}
 }
 
+// IsUnavailable reports whether the last probe has failed.
+func (o *Outages) IsUnavailable() bool { return o.unavailable.Load() }
+
 // SinceOutage returns how long ago every process noticed the end of the last outage. Without an outage, that is many years.
 func (o *Outages) SinceOutage() time.Duration {
 	return time.Since(time.UnixMilli(o.ended.Load())) - probeTimeout - maxProbeBackoff

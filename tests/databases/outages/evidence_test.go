@@ -120,6 +120,10 @@ func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, 
 	publish(t, broker, s.topic, events(5)...)
 	require.Eventually(t, "the log names the cause", func() bool { return s.log.count(cause) > 0 })
 	require.ErrorNames(t, s.inbox.Ready(t.Context()), cause)
+
+	stats, err := s.inbox.Stats(t.Context())
+	require.OK(t, err)
+	require.Equal(t, "outage in the statistics", stats.Outage, true)
 	end()
 	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 5 })
 	require.Equal(t, "nacks", s.log.count("Handler returned error")+s.log.count("nacks"), 0)
