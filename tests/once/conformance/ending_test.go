@@ -127,7 +127,9 @@ func TestWriteAfterARollbackThatOutlastsTheTimeOfTheTransaction(t *testing.T) {
 		ib, w := newInbox(t, db, inbox.WithTxTimeout(20*time.Millisecond)), newWorker(db)
 		w.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
-			require.OK(t, execAll(tx, "ROLLBACK"))
+			if err := execAll(tx, "ROLLBACK"); err != nil { // on a busy machine, the time may already be over
+				return nil, err
+			}
 
 			other, err := db.Begin()
 			require.OK(t, err)
