@@ -115,11 +115,13 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 		return true
 	}
 
-	start := time.Now()
-	needsSpace := o.needsSpace.Swap(false)
+	start, kind := time.Now(), writeProbe
+	if o.needsSpace.Swap(false) {
+		kind = spaceProbe
+	}
 
-	err := o.probe(ctx, needsSpace)
-	if err != nil && needsSpace {
+	err := o.probe(ctx, kind)
+	if err != nil && kind == spaceProbe {
 		o.needsSpace.Store(true)
 	}
 

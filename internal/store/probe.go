@@ -19,13 +19,22 @@ const (
 	spaceProbeBytes = 256 << 10
 )
 
+// probeKind says how thorough a probe is.
+type probeKind uint8
+
+const (
+	quickProbe probeKind = iota // does not wait for SQLite's other writer, and then proves nothing
+	writeProbe
+	spaceProbe // writes spaceProbeBytes
+)
+
 // probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
-func (o *Outages) probe(ctx context.Context, needsSpace bool) error {
+func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
-		err := o.tryWriting(ctx, needsSpace)
+		err := o.tryWriting(ctx, kind)
 		if errors.Is(err, errPoolClosed) || errors.Is(err, ErrPoolInUse) && ctx.Err() != nil { // the server was never asked
 			return nil
 		}
@@ -40,7 +49,12 @@ func (o *Outages) probe(ctx context.Context, needsSpace bool) error {
 
 // CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
 func (o *Outages) CheckWritable(ctx context.Context) error {
-	if err := o.tryWriting(ctx, o.unavailable.Load()); o.db.Engine.ClassifyError(err) != Locked {
+	kind := quickProbe
+	if o.unavailable.Load() {
+		kind = spaceProbe
+	}
+
+	if err := o.tryWriting(ctx, kind); o.db.Engine.ClassifyError(err) != Locked {
 		return err
 	}
 
@@ -52,13 +66,13 @@ var errProbed = errors.New("the probe has succeeded")
 
 // tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With synchronous
 // replication it rolls back to a savepoint and commits, which waits for the standby.
-func (o *Outages) tryWriting(ctx context.Context, needsSpace bool) error {
+func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
 		if _, err := tx.Exec(ctx, "SAVEPOINT inbox_probe"); err != nil {
 			return err
 		}
 
-		if err := o.writeProbeEvent(ctx, tx, needsSpace); err != nil || !tx.Replicated {
+		if err := o.writeProbeEvent(ctx, tx, kind); err != nil || !tx.Replicated {
 			return cmp.Or(err, errProbed)
 		}
 
@@ -77,18 +91,18 @@ func (o *Outages) tryWriting(ctx context.Context, needsSpace bool) error {
 	}
 }
 
-func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, needsSpace bool) error {
+func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) error {
 	event := identity.Event{Consumer: "inbox", Source: "probe", ID: uuid.NewString()}
 	key := identity.KeyOf(event)
 
 	data := []byte{0}
-	if needsSpace {
+	if kind == spaceProbe {
 		data = make([]byte, spaceProbeBytes)
 		_, _ = rand.Read(data) // incompressible
 	}
 
-	// After a read, SQLite reports another writer at once instead of waiting. That writer proves nothing about free space.
-	if o.db.Engine.OneWriter() && !needsSpace {
+	// After a read, SQLite reports another writer at once instead of waiting.
+	if o.db.Engine.OneWriter() && kind == quickProbe {
 		if _, err := o.db.Ledger.Record(ctx, tx, key, false); err != nil {
 			return err
 		}
