@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // contextConn is what a driver's connections must implement. If they lack other interfaces of database/sql, the wrapper
@@ -30,6 +31,7 @@ type conn struct {
 	connector *Connector
 	stmts     map[*stmt]bool
 	dropped   bool
+	altered   bool // MySQL's autocommit is off, so the connection cannot pass for a new one
 }
 
 // call is a request to the database.
@@ -92,7 +94,7 @@ func (c *conn) Close() error {
 	switch {
 	case c.dropped:
 		return nil
-	case c.IsValid():
+	case c.IsValid() && !c.altered:
 		c.connector.keep(c.inner)
 
 		return nil
@@ -158,6 +160,9 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 func (c *conn) exec(query string, exec func() (driver.Result, error)) (res driver.Result, err error) {
 	err = c.pass("exec "+query, call{do: func() (err error) {
 		res, err = exec()
+		if value, ok := strings.CutPrefix(query, "SET autocommit = "); ok {
+			c.altered = value == "0"
+		}
 
 		return err
 	}})
