@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"encoding/json"
 	"errors"
 
@@ -21,7 +20,11 @@ func consume(ctx context.Context, s *setting) (err error) {
 		inbox.WithOutbox(s.publisherIn),
 		inbox.WithHooks(inbox.Hooks{
 			// At this moment, the transaction is committed, and the message is not acked yet.
-			Processed: func(context.Context, inbox.Event) { s.holdHere() },
+			Processed: func(ctx context.Context, event inbox.Event) {
+				s.holdHere()
+				s.recordDelivery(ctx, event)
+			},
+			Duplicate: s.recordDelivery,
 		}),
 	)
 	if err != nil {
@@ -49,7 +52,7 @@ func consume(ctx context.Context, s *setting) (err error) {
 		return err
 	}
 
-	r.AddMiddleware(s.recordDeliveries, ib.Middleware)
+	r.AddMiddleware(ib.Middleware)
 	r.AddHandler("billing", s.ordersTopic(), retrying, invoicesTopic, noPublisher{}, s.chargeOrder)
 
 	return runRouter(ctx, r, s)
@@ -94,21 +97,10 @@ func (noPublisher) Publish(string, ...*message.Message) error {
 
 func (noPublisher) Close() error { return nil }
 
-// recordDeliveries must be the outermost middleware. It counts the messages that were handled, duplicates too, outside
-// of the inbox's transaction.
-func (s *setting) recordDeliveries(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		outputs, err := h(msg)
-		if err != nil {
-			return nil, err
-		}
-
-		return outputs, s.recordDelivery(context.WithoutCancel(msg.Context()), s.db, msg.UUID)
+// recordDelivery counts a handled message or a duplicate, outside of the inbox's transaction.
+func (s *setting) recordDelivery(ctx context.Context, event inbox.Event) {
+	_, err := s.db.ExecContext(context.WithoutCancel(ctx), s.query(`INSERT INTO {schema}.deliveries (event_id) VALUES ($1)`), event.ID)
+	if err != nil {
+		s.logger.Error("Cannot count a delivery", err, nil)
 	}
-}
-
-func (s *setting) recordDelivery(ctx context.Context, db *sql.DB, id string) error {
-	_, err := db.ExecContext(ctx, s.query(`INSERT INTO {schema}.deliveries (event_id) VALUES ($1)`), id)
-
-	return err
 }
