@@ -236,6 +236,13 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 }
 
 func (s *scheduler) startDueTrial() {
+	// Calls this fast cross no network, so narrow is probably best, and a short burst would not repay a trial.
+	const localCall = 200 * time.Microsecond
+
+	if s.incumbent == narrow && s.busyTime < minTrialPause && s.sizer.fastestCall < localCall.Seconds() {
+		return
+	}
+
 	for _, candidate := range [...]strategy{wide, single, narrow} {
 		if candidate != s.incumbent && s.isPromising(candidate) && s.busyTime >= s.records[candidate].due {
 			s.records[s.incumbent].tally, s.records[candidate].tally = s.period, tally{}
