@@ -26,8 +26,6 @@ database alone  no broker and no library: the same claims and the same effects, 
 
 // many compares handlers for single messages with one for many.
 func many(ctx context.Context, b bench) error {
-	b.widths = numbers{1, 8}
-
 	contestants := []contestant{
 		{name: "plain", mode: withoutInbox},
 		{name: "batched", mode: sameTransaction, prefetched: true, fast: true, opts: batching()},

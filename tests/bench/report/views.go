@@ -23,77 +23,43 @@ type group struct {
 // views return the text of a generated section.
 var views = map[string]func(g *group) string{
 	"machine": func(g *group) string {
-		return fmt.Sprintf("The charts, and the tables with a date, were measured with %s.\n", g.machine)
+		return fmt.Sprintf("Measured with %s.\n", g.machine)
 	},
-	"ratios": func(g *group) string {
-		return g.table(func(i int, c results.Contestant) string {
-			switch {
-			case i == 0:
-				return perSecond(c.Rate.Median)
-			case c.Aim > 0:
-				return "**" + short(c.Ratio.Median) + "**"
-			default:
-				return short(c.Ratio.Median)
-			}
-		}) + g.pictures(ratioChart) + g.source()
-	},
-	"spreads": func(g *group) string {
-		return intros[g.comparisons[0].Group] + g.list() + g.pictures(ratioChart) + g.source()
-	},
-	"latencies": func(g *group) string {
-		if len(g.comparisons[0].Contestants[0].Latency) == 0 {
-			return "" // because latency is only measured with -latency
-		}
-
-		return "Latency in milliseconds, from when an event was due to be published until its commit, so that " +
-			"[stalls count](https://github.com/giltene/wrk2#readme). Each cell has the median and the 99th percentile, first at 20 %, and " +
-			"then at 80 % of the rate that is possible while events are published on the same machine:\n\n" +
-			g.table(func(_ int, c results.Contestant) string {
-				var cell []string
-				for _, l := range c.Latency {
-					cell = append(cell, short(l.P50.Median)+", "+short(l.P99.Median))
-				}
-
-				return strings.Join(cell, "; ")
-			}) + g.pictures(latencyChart)
-	},
-	"levels": (*group).levels,
-	"processors": func(g *group) string {
-		return "Processor time of the consumer, the database and the broker, in percent of one processor:\n\n" +
-			g.table(func(_ int, c results.Contestant) string {
-				return fmt.Sprintf("%.0f, %.0f, %.0f", c.CPU.Consumer, c.CPU.Database, c.CPU.Broker)
-			})
-	},
+	"ratios":   func(g *group) string { return g.table() + g.source() },
+	"speedups": func(g *group) string { return g.speedups() + g.source() },
+	"levels":   (*group).levels,
 }
 
-// intros introduce sections that are only in the page if there are results.
-var intros = map[string]string{
-	"keys": "Events with the same ordering key wait for each other. Here, there are 1,000 keys, with prefetching and batches. Either all have " +
-		"the same number of events, or half of the events have one of ten \"hot\" keys:\n\n",
-	"processes": "Several processes of one consumer group share the processors with the broker and the database:\n\n",
-	"growth": "The rate depends on the number of events in flight, on the number of handlers that share 64 events in flight, and on the size of " +
-		"stored messages:\n\n",
+// grid is a Markdown table whose rows and columns are in the order of their first cells.
+type grid struct {
+	rows, columns []string
+	cells         map[[2]string]string
 }
 
-// table returns a table with a row per comparison and a column per contestant.
-func (g *group) table(cell func(i int, c results.Contestant) string) string {
-	var (
-		b     strings.Builder
-		names = contestants(g.comparisons)
-	)
+func newGrid() *grid { return &grid{cells: make(map[[2]string]string)} }
 
-	fmt.Fprintf(&b, "| | %s |\n|%s\n", strings.Join(names, " | "), strings.Repeat("---|", len(names)+1))
+func (g *grid) set(row, column, text string) {
+	if !slices.Contains(g.rows, row) {
+		g.rows = append(g.rows, row)
+	}
 
-	for _, comparison := range g.comparisons {
-		fmt.Fprintf(&b, "| %s |", comparison.Title)
+	if !slices.Contains(g.columns, column) {
+		g.columns = append(g.columns, column)
+	}
 
-		for _, name := range names {
-			text := ""
-			if i := slices.IndexFunc(comparison.Contestants, func(c results.Contestant) bool { return c.Name == name }); i >= 0 {
-				text = cell(i, comparison.Contestants[i])
-			}
+	g.cells[[2]string{row, column}] = text
+}
 
-			fmt.Fprintf(&b, " %s |", text)
+func (g *grid) String() string {
+	var b strings.Builder
+
+	fmt.Fprintf(&b, "| | %s |\n|%s\n", strings.Join(g.columns, " | "), strings.Repeat("---|", len(g.columns)+1))
+
+	for _, row := range g.rows {
+		fmt.Fprintf(&b, "| %s |", row)
+
+		for _, column := range g.columns {
+			fmt.Fprintf(&b, " %s |", g.cells[[2]string{row, column}])
 		}
 
 		b.WriteString("\n")
@@ -102,29 +68,32 @@ func (g *group) table(cell func(i int, c results.Contestant) string) string {
 	return b.String()
 }
 
-// list returns a table with a row per contestant, and the spread between rounds.
-func (g *group) list() string {
-	var b strings.Builder
+// table has a row per comparison, with the first contestant's rate and the ratios of the other contestants.
+func (g *group) table() string {
+	table := newGrid()
 
-	b.WriteString("| | | rate | ratio to the first | lowest, highest | |\n|---|---|---|---|---|---|\n")
+	for _, c := range g.comparisons {
+		table.set(c.Title, c.Contestants[0].Name, perSecond(c.Contestants[0].Rate.Median))
 
-	for _, comparison := range g.comparisons {
-		title := comparison.Title
-
-		for _, c := range comparison.Contestants {
-			latency := ""
-			if len(c.Latency) > 0 {
-				latency = fmt.Sprintf("latency %s ms, 99th percentile %s ms", short(c.Latency[0].P50.Median), short(c.Latency[0].P99.Median))
-			}
-
-			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s, %s | %s |\n",
-				title, c.Name, perSecond(c.Rate.Median), short(c.Ratio.Median), short(c.Ratio.Min), short(c.Ratio.Max), latency)
-
-			title = ""
+		for _, other := range c.Contestants[1:] {
+			table.set(c.Title, other.Name, short(other.Ratio.Median))
 		}
 	}
 
-	return b.String()
+	return table.String()
+}
+
+// speedups has the second contestant's ratio in comparisons with the title "driver, handler, round-trip time".
+func (g *group) speedups() string {
+	table := newGrid()
+
+	for _, c := range g.comparisons {
+		driver, rest, _ := strings.Cut(c.Title, ", ")
+		handler, rtt, _ := strings.Cut(rest, ", ")
+		table.set(handler, driver+", "+rtt, short(c.Contestants[1].Ratio.Median))
+	}
+
+	return table.String()
 }
 
 // source returns the command that measures the same.
@@ -141,26 +110,6 @@ func (g *group) source() string {
 
 func measured(on time.Time, with ...string) string {
 	return fmt.Sprintf("\nMeasured on %s:\n\n```\n%s\n```\n", on.Format("2 January 2006"), strings.Join(with, "\n"))
-}
-
-// pictures returns a link to a chart for each family of comparisons.
-func (g *group) pictures(c chart) string {
-	var b strings.Builder
-
-	for _, f := range families(g.comparisons) {
-		if !c.fits(f) {
-			continue
-		}
-
-		text, err := c.draw(f)
-		if err != nil {
-			g.err = fmt.Errorf("drawing %s: %w", c.file(f), err)
-		}
-
-		b.WriteString(g.picture(f.name+": "+c.name, c.file(f), text))
-	}
-
-	return b.String()
 }
 
 // picture adds a chart, and returns a link to it.
