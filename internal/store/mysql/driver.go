@@ -61,3 +61,26 @@ func number(err error) uint64 {
 		return 0
 	})
 }
+
+// Status flags, see https://dev.mysql.com/doc/dev/mysql-server/latest/mysql__com_8h.html.
+const (
+	flagInTransaction = 1 << iota
+	flagAutocommit
+)
+
+// statusFlags returns the flags that the server sent after the last successful statement; they only save round trips. It reads
+// go-sql-driver's connection by reflection, so that this package does not depend on the driver.
+func statusFlags(tx *store.Tx) (flags uint64, known bool) {
+	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so
+		conn := reflect.Indirect(reflect.ValueOf(driverConn))
+		if conn.Kind() == reflect.Struct && conn.Type().PkgPath() == "github.com/go-sql-driver/mysql" {
+			if status := conn.FieldByName("status"); status.CanUint() {
+				flags, known = status.Uint(), true
+			}
+		}
+
+		return nil
+	})
+
+	return flags, known
+}
