@@ -38,9 +38,11 @@ func (Engine) ClassifyError(err error) store.Meaning {
 // Interrupter returns nil: the driver does not give its socket away.
 func (Engine) Interrupter(any) io.Closer { return nil }
 
+const goSQLDriver = "github.com/go-sql-driver/mysql"
+
 // DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
-	if store.PackageOf(driverConn) == "github.com/go-sql-driver/mysql" {
+	if store.PackageOf(driverConn) == goSQLDriver {
 		return store.Driver{Known: true}
 	}
 
@@ -73,7 +75,7 @@ const (
 func statusFlags(tx *store.Tx) (flags uint64, known bool) {
 	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so
 		conn := reflect.Indirect(reflect.ValueOf(driverConn))
-		if conn.Kind() == reflect.Struct && conn.Type().PkgPath() == "github.com/go-sql-driver/mysql" {
+		if conn.Kind() == reflect.Struct && store.PackageOf(driverConn) == goSQLDriver {
 			if status := conn.FieldByName("status"); status.CanUint() {
 				flags, known = status.Uint(), true
 			}
