@@ -216,7 +216,8 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			load := "load 1m\n" +
+			// Series load in random order, and the storage refuses samples long before its first sample.
+			load := "load 1m\n  first_sample 0\n\nload 1m\n" +
 				ofService(`job="billing", namespace="shop"`, test.sick) +
 				ofService(`job="mailer", namespace="shop"`, test.healthy) +
 				ofService(`job="billing", namespace="staging"`, test.healthy)
