@@ -5,8 +5,8 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20261225034945-d2ff5b6dc1c8
-	github.com/watermill-inbox/inbox/console v0.0.0-20261225034945-d2ff5b6dc1c8
+	github.com/watermill-inbox/inbox v0.0.0-20261225060055-913d9b0d5052
+	github.com/watermill-inbox/inbox/console v0.0.0-20261225060055-913d9b0d5052
 	golang.org/x/sync v0.24.0
 	modernc.org/sqlite v1.62.0
 )

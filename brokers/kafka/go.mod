@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.60.2
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20261225034945-d2ff5b6dc1c8
+	github.com/watermill-inbox/inbox v0.0.0-20261225060055-913d9b0d5052
 )
 
 require (
