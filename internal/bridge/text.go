@@ -1,0 +1,39 @@
+package bridge
+
+import (
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Escape replaces control, bidirectional and invisible characters and invalid UTF-8 with Go escape sequences. The result is one
+// line that cannot control a terminal or reorder the text around it. Unlike [Printable], Escape does not truncate.
+func Escape(text string) string { return escape(text, false) }
+
+// EscapeLines is like [Escape], but keeps tabs and the line endings LF and CRLF.
+func EscapeLines(text string) string { return escape(text, true) }
+
+func escape(text string, keepLines bool) string {
+	const joiners = "\u200c\u200d" // part of ordinary spelling in several scripts, and of emoji
+
+	var b strings.Builder
+
+	b.Grow(len(text))
+
+	for text != "" {
+		r, size := utf8.DecodeRuneInString(text)
+		valid := r != utf8.RuneError || size > 1
+		layout := r == '\n' || r == '\t' || strings.HasPrefix(text, "\r\n")
+
+		if valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r)) || keepLines && layout {
+			b.WriteString(text[:size])
+		} else {
+			b.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))
+		}
+
+		text = text[size:]
+	}
+
+	return b.String()
+}
