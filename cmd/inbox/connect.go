@@ -36,10 +36,10 @@ func (a *app) dsn() (string, error) {
 	}
 
 	if dsn == "" {
-		return "", usage("where is the database? Set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
+		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
 	}
 
-	return dsn, nil
+	return normalizeDSN(dsn), nil
 }
 
 var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
@@ -93,6 +93,8 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 		}
 
 		driver, dialect, dsn = "mysql", inbox.MySQL, c.FormatDSN()
+	} else {
+		dsn = withoutClientParameters(dsn)
 	}
 
 	db, err = sql.Open(driver, dsn)
@@ -227,5 +229,5 @@ func few(names []string) string {
 }
 
 func newerTablesError(m inbox.Migrations) error {
-	return fmt.Errorf("the tables are of version %d, and this program knows %d: use a newer one", m.Applied, m.Known)
+	return fmt.Errorf("the tables have version %d, and this program knows %d: upgrade the program", m.Applied, m.Known)
 }

@@ -88,14 +88,14 @@ func (a *app) migrate() *cobra.Command {
 				return partlyDone{err}
 			}
 
-			text := fmt.Sprintf("the tables of %s are of version %d now", a.flags.table, m.Known)
+			text := fmt.Sprintf("the tables of %s have version %d now", a.flags.table, m.Known)
 			if period > 0 {
-				text += ", and the ledger is partitioned"
+				text += ", and the inbox table is partitioned"
 			}
 
 			switch {
 			case m.Pending == "":
-				text = fmt.Sprintf("nothing to do: the tables of %s are of version %d", a.flags.table, m.Known)
+				text = fmt.Sprintf("nothing to do: the tables of %s have version %d", a.flags.table, m.Known)
 			case len(m.Others) > 0:
 				text += "; other inboxes in this database: " + few(m.Others)
 			}
@@ -113,7 +113,7 @@ func (a *app) migrate() *cobra.Command {
 }
 
 func (a *app) partitioning(c *cobra.Command, period *time.Duration) {
-	c.Flags().DurationVar(period, "partitioning", 0, "partition the ledger by this `period`, such as 24h")
+	c.Flags().DurationVar(period, "partitioning", 0, "partition the inbox table by this `period`, such as 24h")
 }
 
 func addRowSecurityFlag(c *cobra.Command) {
