@@ -26,15 +26,15 @@ import (
 // Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
 // Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
 type Batches struct {
-	p           *Processor
-	collects    atomic.Bool // the handler uses Tx.Collect
-	hadConflict atomic.Bool // a batch has met a lock conflict
+	p        *Processor
+	collects atomic.Bool // the handler uses Tx.Collect
 
 	mu         sync.Mutex
 	slotsInUse int
 	running    map[identity.Key]*member // events that have been taken, and not ended
 	waiting    []*member
 	scheduler  *scheduler
+	contention contention
 	suspects   map[identity.Key]struct{} // events that failed alone, and so would fail a batch
 }
 
@@ -72,10 +72,6 @@ func (b *Batches) plan() (slots, size int) {
 }
 
 func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }
-
-// limitsLockWait reports whether batches get batchLockWait. A function for many messages can lock its rows in order, and
-// its batches are expensive to repeat, so it may wait until it has had a conflict.
-func (b *Batches) limitsLockWait() bool { return !b.collects.Load() || b.hadConflict.Load() }
 
 // member is an event that waits for its turn.
 type member struct {
@@ -330,6 +326,7 @@ type batch struct {
 	members []*member // nil for those that have left
 	works   []*Work
 	slot    *slot
+	timeout time.Duration // for locks
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 
@@ -347,7 +344,7 @@ var (
 
 // start processes a batch on a goroutine of its own: a function may end its goroutine, or wait for any of the members.
 func (b *Batches) start(s *slot, members []*member) {
-	r := &batch{batches: b, members: members, slot: s}
+	r := &batch{batches: b, members: members, slot: s, timeout: b.contention.lockTimeout(time.Now(), b.collects.Load())}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 
 	for _, m := range members {
@@ -366,6 +363,8 @@ func (r *batch) run() {
 
 	_ = call.Observe(func() error { return r.batches.p.attempt(ctx, r.works, r) }, func(_ call.Ending, err error) { r.end(err) })
 }
+
+func (r *batch) lockTimeout() time.Duration { return r.timeout }
 
 // beforeRun returns an error if the batch is given up.
 func (r *batch) beforeRun(w *Work) error { return r.advance(w, false) }
@@ -442,8 +441,10 @@ func (r *batch) end(err error) {
 	defer b.mu.Unlock()
 
 	o := observation{usage: r.works[0].transaction.usage, ending: b.endingOf(err), size: len(r.works), inFlight: b.inFlight()}
-	if o.ending == conflicted {
-		b.hadConflict.Store(true)
+	if errors.Is(err, errMayHaveTimedOut) && b.collects.Load() {
+		b.contention.noteTooShort(r.timeout)
+	} else if o.ending == conflicted {
+		b.contention.noteConflict(time.Now())
 	}
 
 	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the
@@ -478,7 +479,7 @@ func (b *Batches) endingOf(err error) ending {
 		return committed
 	case errors.Is(err, errOversized):
 		return oversized
-	case class == store.Conflict, class == store.Locked:
+	case class == store.Conflict, class == store.Locked, errors.Is(err, errMayHaveTimedOut):
 		return conflicted
 	default:
 		return failed

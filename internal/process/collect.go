@@ -69,7 +69,7 @@ func (c *collection) add(t *Tx, msg *message.Message) {
 // callCollected calls the functions for which messages were collected.
 func (t *transaction) callCollected(ctx context.Context) error {
 	for _, c := range t.collections {
-		if err := t.callBatchFunc(ctx, c); err != nil {
+		if err := t.withinLockTimeout(func() error { return t.callBatchFunc(ctx, c) }); err != nil {
 			return err
 		}
 	}

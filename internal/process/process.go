@@ -179,13 +179,16 @@ type progress interface {
 	// beforeRun is called before the function of an event, and with nil before a function that many events share.
 	beforeRun(w *Work) error
 	beforeCommit() error
+	// lockTimeout returns how long the functions may wait for a lock, or 0 for the database's setting.
+	lockTimeout() time.Duration
 }
 
 // unbatched is the progress of a lone event, which is never stopped.
 type unbatched struct{}
 
-func (unbatched) beforeRun(*Work) error { return nil }
-func (unbatched) beforeCommit() error   { return nil }
+func (unbatched) beforeRun(*Work) error      { return nil }
+func (unbatched) beforeCommit() error        { return nil }
+func (unbatched) lockTimeout() time.Duration { return 0 }
 
 // attempt is one transaction: claim the events, run the function of each that is new, and commit.
 //

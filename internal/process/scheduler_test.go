@@ -32,7 +32,7 @@ func (w workload) transact(random *rand.Rand, size, running int, repeated bool) 
 		if random.Float64() < w.failureRate {
 			o.ending = failed
 		} else if random.Float64() < w.deadlocks*float64(o.calls) {
-			o.ending, o.inHandlers = conflicted, batchLockWait
+			o.ending, o.inHandlers = conflicted, shortLockTimeout
 		}
 
 		o.calls++

@@ -25,8 +25,9 @@ type transaction struct {
 	session     *session.Session
 	steps       stopwatch
 	usage       usage
-	ranFunction bool    // a function of the user has run, and may be the cause of errors
-	deleted     []*Work // whose stored messages are gone if it commits
+	lockTimeout time.Duration // set by the inbox for the user's statements, or 0
+	ranFunction bool          // a function of the user has run, and may be the cause of errors
+	deleted     []*Work       // whose stored messages are gone if it commits
 	collections []*collection
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
 	ordered     bool        // it has several messages of one ordering key
@@ -77,6 +78,12 @@ func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (er
 
 		if w.result.State != claimed {
 			continue
+		}
+
+		if ran == 0 {
+			if err = t.limitLockWaits(ctx, progress.lockTimeout()); err != nil {
+				return err
+			}
 		}
 
 		if err = progress.beforeRun(w); err != nil {
@@ -205,7 +212,7 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 
 	defer func() { t.steps.StepEnded(StepCommit, start, err) }()
 
-	if err = t.check(ctx, first, t.tx.Batch); err == nil {
+	if err = t.checkBeforeCommit(ctx, first); err == nil {
 		err = t.tx.Commit(ctx)
 	}
 

@@ -8,20 +8,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-const (
-	// batchLockWait is how long a handler in a batch waits for a lock. Batches lock rows in arbitrary order, and
-	// PostgreSQL looks for a deadlock only after a second.
-	batchLockWait = 50 * time.Millisecond
-	// maxHold stops a batch whose handlers are far slower than predicted, unless most of them have run.
-	maxHold = time.Second
-)
+// maxHold stops a batch whose handlers are far slower than predicted, unless most of them have run.
+const maxHold = time.Second
 
 var errOversized = errors.New("the batch would take too long or have too many subtransactions")
 
 // batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive.
 type batchLimiter interface {
-	// SetLockTimeout limits each wait for a lock until the transaction ends.
-	SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) error
+	// SetLockTimeout limits each wait for a lock until the transaction ends. It returns the limit, which may be less than requested.
+	SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) (time.Duration, error)
+	// RunDeferred runs the triggers that would otherwise run in the commit, and reports whether the claims still stand.
+	RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error)
 }
 
 // usage is what the handlers of a transaction have consumed.
@@ -38,22 +35,16 @@ func (t *transaction) runMetered(ctx context.Context, w *Work) error {
 		return t.run(ctx, w)
 	}
 
-	limiter, limited := t.p.DB.Engine.(batchLimiter)
+	_, limited := t.p.DB.Engine.(batchLimiter)
 	savepoints := t.session.SavepointCount()
 
-	switch {
-	case limited && savepoints+t.usage.subtransactions > maxSubtransactions,
-		t.usage.inHandlers > maxHold && 2*t.usage.calls < len(t.works)-1:
+	if limited && savepoints+t.usage.subtransactions > maxSubtransactions || t.usage.inHandlers > maxHold && 2*t.usage.calls < len(t.works)-1 {
 		return errOversized
-	case limited && t.tx.Batch && t.usage.calls == 0 && w.batches.limitsLockWait():
-		if err := limiter.SetLockTimeout(ctx, t.tx, batchLockWait); err != nil {
-			return err
-		}
 	}
 
 	t.usage.calls++
 	start := time.Now()
-	err := t.run(ctx, w)
+	err := t.withinLockTimeout(func() error { return t.run(ctx, w) })
 	took := time.Since(start)
 	t.usage.inHandlers += took
 

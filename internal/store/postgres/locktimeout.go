@@ -2,15 +2,58 @@ package postgres
 
 import (
 	"context"
-	"strconv"
+	"database/sql/driver"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// SetLockTimeout limits each wait for a lock until the transaction ends.
-func (Engine) SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) error {
-	_, err := tx.SQL.ExecContext(ctx, "SET LOCAL lock_timeout = "+strconv.FormatInt(timeout.Milliseconds(), 10))
+// setLockTimeout stays below deadlock_timeout, so that a batch normally gives way before the server chooses another transaction
+// as a deadlock's victim.
+const setLockTimeout = `SELECT set_config('lock_timeout',
+	least($1::integer, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)`
 
-	return err
+// SetLockTimeout limits each wait for a lock until the transaction ends. It returns the limit, which may be less than requested.
+func (Engine) SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) (time.Duration, error) {
+	setting, err := store.Get[string](ctx, tx, setLockTimeout, timeout.Milliseconds())
+	if err != nil {
+		return 0, err
+	}
+
+	return time.ParseDuration(setting)
+}
+
+// RunDeferred runs the triggers that would otherwise run in the commit. Like a thorough IsOpen, it reports whether this is still
+// the transaction that has claimed the events.
+func (Engine) RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error) {
+	const runDeferred = `SET CONSTRAINTS ALL IMMEDIATE`
+
+	if !acceptsScripts(tx) {
+		if _, err := tx.Exec(ctx, runDeferred); err != nil {
+			return false, err
+		}
+
+		return store.Get[bool](ctx, tx, isCurrent, tx.Stamp)
+	}
+
+	result, err := tx.SQL.ExecContext(ctx, runDeferred+`; SELECT WHERE txid_current_if_assigned() = `+tx.Stamp)
+	if err != nil {
+		return false, err
+	}
+
+	rows, err := result.RowsAffected()
+
+	return rows == 1, err
+}
+
+// acceptsScripts reports whether several statements can share a round trip. lib/pq and pgx allow that, unless a wrapper makes
+// database/sql prepare every statement.
+func acceptsScripts(tx *store.Tx) (accepts bool) {
+	_ = tx.Raw(func(driverConn any) error {
+		_, accepts = driverConn.(driver.ExecerContext)
+
+		return nil
+	})
+
+	return accepts && tx.Status != nil
 }

@@ -101,7 +101,6 @@ func (p *Postgres) settings() []string {
 		"fsync=off",
 		"max_connections=500",
 		"shared_buffers=256MB",
-		"deadlock_timeout=200ms",
 		"wal_level=replica",
 		"max_wal_senders=0",
 	}, p.given...)
