@@ -164,7 +164,8 @@ func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 //
 // When a batch fails, because of an error, a panic, [ErrSkip] or the commit, it is rolled back, and each message whose
 // handler has run is repeated in a transaction of its own. So one message never fails another, but a handler may be
-// called once more for a message than without batching. On PostgreSQL, waiting 50 ms for a lock also fails a batch.
+// called once more for a message than without batching. On PostgreSQL, a call that outlasts the batch's lock timeout
+// (500 ms, or 50 ms after a lock conflict) also fails the batch.
 //
 // In a batch:
 //   - What a handler sets with SET LOCAL also applies to the handlers after it.
