@@ -25,6 +25,10 @@ type Hooks struct {
 	Processed func(ctx context.Context, ev Event)
 	// Duplicate is called when an event is delivered that was processed before, or stored before by a subscriber.
 	Duplicate func(ctx context.Context, ev Event)
+	// Collision is called in addition to Duplicate if the duplicate's payload differs from the first delivery's. Either two
+	// events share an id, and the second is not handled, or the producer changes the payload when it publishes an event
+	// again. See [WithCollisionDeadLetters].
+	Collision func(ctx context.Context, ev Event)
 	// Failed is called when an attempt has failed and the message will be nacked, or becomes a dead letter. The cause
 	// may be the handler's error or panic, an event in flight elsewhere, or the database. It is not called for
 	// [ErrSkip].
@@ -95,6 +99,7 @@ func (h Hooks) and(other Hooks) Hooks {
 	return Hooks{
 		Processed: both2(h.Processed, other.Processed),
 		Duplicate: both2(h.Duplicate, other.Duplicate),
+		Collision: both2(h.Collision, other.Collision),
 		Failed:    both3(h.Failed, other.Failed),
 		Retried:   both3(h.Retried, other.Retried),
 		Dead:      both3(h.Dead, other.Dead),
@@ -184,6 +189,7 @@ func (ib *Inbox) workerHooks() worker.Hooks {
 	return worker.Hooks{
 		Processed: func(ctx context.Context, ev identity.Event) { ib.callHook(ctx, ib.hooks.Processed, Event(ev)) },
 		Duplicate: func(ctx context.Context, ev identity.Event) { ib.reportDuplicate(ctx, Event(ev)) },
+		Collision: func(ctx context.Context, ev identity.Event) { ib.reportCollision(ctx, Event(ev)) },
 		Failed:    errorHook(ib.hooks.Failed),
 		Dead:      errorHook(ib.hooks.Dead),
 		LeaseLost: func(ctx context.Context, ev identity.Event) { ib.callHook(ctx, ib.hooks.LeaseLost, Event(ev)) },

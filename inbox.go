@@ -36,6 +36,7 @@ type Inbox struct {
 	joined    joinedDB
 
 	warned        warnings
+	collisionLogs sync.Map    // by consumer, the time.Time at which a collision was last logged
 	upkeepWarning *time.Timer // warns if nobody does the upkeep; nil without a retention
 	picked        sync.Map    // what Pick calls: handlers under Middleware, by the *message.HandlerFunc that they wrap
 }

@@ -120,6 +120,7 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 	ib.registry.Note(msg.Context(), identity.Event(ev))
 
 	event := ev.withKey()
+	event.Fingerprint = store.FingerprintOf(msg.Payload)
 	event.Former, err = ib.findFormer(msg, event.Event)
 
 	return event, err

@@ -53,6 +53,10 @@ func (ib *Inbox) reportResult(w *process.Work, d *worker.Delivery, result proces
 	case process.Duplicate, process.Stored:
 		if w.Lease == nil { // otherwise the subscriber has dispatched it again, and not a broker
 			ib.reportDuplicate(w.Context, ev)
+
+			if d == nil && w.Collides() { // a subscriber reports collisions when it answers the broker
+				ib.reportCollision(w.Context, ev)
+			}
 		}
 	case process.Failed:
 		if !w.InTx && w.TimeoutErr() == nil { // the subscriber reports timeouts, and nacks after InTx, from which a handler may recover

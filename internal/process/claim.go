@@ -172,11 +172,11 @@ func (t *transaction) claimAll(ctx context.Context) error {
 	}
 
 	for _, w := range byKey {
-		if !processed[w.Key] {
+		if !processed[w.Key].Matches {
 			continue
 		}
 
-		w.record = store.Record{Known: true, Processed: true}
+		w.record = store.Record{Known: true, Processed: true, Fingerprint: processed[w.Key].Fingerprint}
 		if w.MayHaveOutputs {
 			if w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true); err != nil {
 				return err

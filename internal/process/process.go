@@ -64,6 +64,11 @@ type Work struct {
 	batches     *Batches     // or nil
 }
 
+// Collides reports whether an event that is a Duplicate or Stored is on record with another payload.
+func (w *Work) Collides() bool {
+	return w.OtherInboxLease == nil && w.Fingerprint.Differs(w.record.Fingerprint)
+}
+
 // Result is the outcome of processing an event.
 type Result struct {
 	State   State

@@ -26,8 +26,8 @@ type Ledger interface {
 	// Unclaim makes events unprocessed that the batch with this stamp has claimed. They can be claimed again, see ClaimOrphan.
 	Unclaim(ctx context.Context, tx *Tx, stamp string, keys []identity.Key) error
 
-	// Processed returns those of the keys whose events are processed.
-	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Processed looks events up, and tests whether they are processed.
+	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Sightings, error)
 	// Record returns what is on record about an event, with its outputs if wanted.
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
 	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
@@ -47,13 +47,16 @@ type Event struct {
 	identity.Event
 	Key    identity.Key
 	Former *Event // its identity before a change, see inbox.WithFormerIdentity; or nil
+
+	Fingerprint Fingerprint // of the delivered payload
 }
 
 // Record is what the ledger has on an event. It is zero if the event is not on record.
 type Record struct {
-	Known     bool
-	Processed bool
-	Outputs   []byte // encoded; nil if there are none, or if they were not wanted
+	Known       bool
+	Processed   bool
+	Fingerprint Fingerprint
+	Outputs     []byte // encoded; nil if there are none, or if they were not wanted
 }
 
 // Step is what an external call has returned, see inbox.Once.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Schema creates, migrates and checks the tables of an inbox.
@@ -192,7 +194,9 @@ func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
 		}
 	}
 
-	return nil
+	_, err := s.db.Ledger.Record(ctx, tx, identity.Key{}, false) // reads a fingerprint, which each engine keeps in its own way
+
+	return err
 }
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.

@@ -57,6 +57,9 @@ type Arrival struct {
 	Lease       bool          // store it leased, if it is new and has no ordering key
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
+
+	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
+	Recorded Fingerprint
 }
 
 // Result is the result of storing one Arrival.
@@ -109,7 +112,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			return err
 		}
 
-		fresh, unfinished, err := q.storeNewEvents(ctx, tx, events)
+		fresh, known, err := q.storeNewEvents(ctx, tx, events)
 		if err != nil {
 			return err
 		}
@@ -121,10 +124,6 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			}
 		}
 
-		if len(fresh)+len(unfinished)+len(leased) == 0 {
-			return nil
-		}
-
 		var (
 			messages []Message
 			data     []byte
@@ -133,6 +132,11 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 		for i, a := range resolved {
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
+
+			arrivals[i].Recorded = known[a.Key].Fingerprint
+			if fresh[a.Key] {
+				arrivals[i].Recorded = a.Fingerprint
+			}
 
 			switch {
 			case leased[a.Key]:
@@ -143,7 +147,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
 			case fresh[a.Key] && a.Lease:
 				stored[i], m.Leased = StoredLeased, true
-			case fresh[a.Key], unfinished[a.Key]:
+			case fresh[a.Key], known[a.Key].Matches:
 				stored[i] = StoredDue
 
 				if a.OrderingKey != 0 {
@@ -156,6 +160,10 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			data = wire.AppendStored(data, wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message})
 			m.Size = len(data) - m.Start
 			messages = append(messages, m)
+		}
+
+		if len(messages) == 0 {
+			return nil
 		}
 
 		last, err := q.db.queueStatements.StoreMessages(ctx, tx, QueueOf(arrivals[0].Consumer, topic), *lease, data, messages)
@@ -178,8 +186,8 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 	return stored, start, err
 }
 
-// storeNewEvents returns the keys of the events whose messages have to be stored: of the new ones, and of others.
-func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh, unfinished Keys, err error) {
+// storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.
+func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh Keys, unfinished Sightings, err error) {
 	fresh, err = q.db.queueStatements.StoreEvents(ctx, tx, events)
 	if err != nil {
 		return nil, nil, err
@@ -340,7 +348,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 
 		owned = make(Keys, len(completions))
 
-		var committed Keys // by a transaction whose answer was lost
+		var committed Sightings // by a transaction whose answer was lost
 
 		if len(forgotten) > 0 {
 			if committed, err = q.db.Ledger.Processed(ctx, tx, forgotten); err != nil {
@@ -358,7 +366,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		}
 
 		for _, key := range forgotten {
-			if owned[key] && !committed[key] {
+			if owned[key] && !committed[key].Matches {
 				if _, err := q.db.queueStatements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
 					return err
 				}

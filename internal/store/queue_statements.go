@@ -29,9 +29,9 @@ type QueueStatements interface {
 	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
 	// another transaction that is processing one of them.
 	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)
-	// Unfinished returns those of the keys whose message is not stored, but has to be: the event is unprocessed, or has outputs
-	// that are not published.
-	Unfinished(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Unfinished looks events up, and tests whether their message is not stored but has to be: the event is unprocessed, or has
+	// outputs that are not published.
+	Unfinished(ctx context.Context, tx *Tx, keys []identity.Key) (Sightings, error)
 	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one piece, because
 	// drivers and servers are slow with lists of long values.
 	StoreMessages(ctx context.Context, tx *Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)

@@ -38,6 +38,9 @@ var (
 	sideTables = []string{"outputs", "payloads", "steps", "upkeep", "migrations"}
 	indexes    = []string{"unprocessed", "untimed", "due", "ordering", "turn", "requeued", "dead", "idle", "made"}
 	suffixes   = slices.Concat(sideTables, indexes)
+
+	// laterSuffixes were added after the first release, so ParseTables must keep accepting names that end in them.
+	laterSuffixes = []string{"blocking", "fingerprints", "forgotten"}
 )
 
 // All returns the names of all tables, without the schema.
@@ -96,7 +99,7 @@ func (t Tables) In(schema string) Tables {
 // tables and indexes without the schema, and {schema} is the quoted schema.
 func (t Tables) Fill(statement string) string {
 	names := []string{"{ledger}", t.Ledger.String(), "{:ledger}", Quote(t.Ledger.Name), "{schema}", Quote(t.Ledger.Schema)}
-	for _, suffix := range suffixes {
+	for _, suffix := range slices.Concat(suffixes, laterSuffixes) {
 		side := t.Side(suffix)
 		names = append(names, "{"+suffix+"}", side.String(), "{:"+suffix+"}", Quote(side.Name))
 	}

@@ -126,12 +126,12 @@ func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, er
 	}, statement, args...)
 }
 
-// Record reads what is on record about an event: whether it is processed, and its outputs.
+// Record reads what is on record about an event: whether it is processed, its fingerprint and its outputs.
 func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Record, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		r.Known = true
 
-		return rows.Scan(&r.Processed, &r.Outputs)
+		return rows.Scan(&r.Processed, &r.Fingerprint, &r.Outputs)
 	}, statement, args...)
 
 	return r, err

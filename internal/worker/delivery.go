@@ -27,6 +27,7 @@ type Delivery struct {
 	delayEnd time.Time         // zero without a delay
 	watchdog *process.Watchdog // nil without WithHandlerTimeout
 	recorded atomic.Bool       // the outcome is in the database, or was given up
+	collides atomic.Bool       // the event is on record with another payload
 
 	storing sync.Mutex // held while the message is being stored during its attempt; taken before mu
 	lease   *held      // nil as long as the message is not stored; guarded by mu until then
@@ -228,6 +229,7 @@ func (d *Delivery) RecordResult(w *process.Work, r process.Result) {
 	switch {
 	case r.State == process.Refused:
 	case r.State != process.Failed:
+		d.collides.Store((r.State == process.Duplicate || r.State == process.Stored) && w.Collides())
 		d.SetState(r.State, len(r.Outputs) > 0)
 	case w.InTx: // the handler may still recover
 		d.NoteError(r.Err)

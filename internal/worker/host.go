@@ -36,8 +36,8 @@ type Host struct {
 
 // Hooks are told what happened to events. None is nil. The durations of steps go to Processor.Timed instead.
 type Hooks struct {
-	Processed, Duplicate, LeaseLost func(ctx context.Context, ev identity.Event)
-	Failed, Dead                    func(ctx context.Context, ev identity.Event, err error)
+	Processed, Duplicate, Collision, LeaseLost func(ctx context.Context, ev identity.Event)
+	Failed, Dead                               func(ctx context.Context, ev identity.Event, err error)
 }
 
 // Settings are the settings of a subscriber, as documented for the options of inbox.Subscriber.
@@ -51,6 +51,7 @@ type Settings struct {
 	MaxAttempts    int
 	OrderingKey    func(*message.Message) string
 	StoreOnFailure bool
+	KeepCollisions bool
 }
 
 // same reports whether two subscribers have the same settings. Functions are the same if their source is.

@@ -224,7 +224,7 @@ func (s *subscription) identify(msg *message.Message) (a store.Arrival) {
 	}
 
 	a.Key = identity.KeyOf(a.Event.Event)
-	a.Message = msg
+	a.Message, a.Fingerprint = msg, store.FingerprintOf(msg.Payload)
 
 	return a
 }
@@ -289,9 +289,7 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 	}
 
 	for _, a := range arrivals {
-		for _, msg := range a.Received {
-			msg.Ack()
-		}
+		s.ackStored(a)
 	}
 
 	due := false

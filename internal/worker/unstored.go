@@ -65,7 +65,7 @@ func (s *subscription) dispatchRedelivered(d *Delivery) {
 		s.answer(d.arrived, err)
 	case duplicate:
 		d.SkipDuplicate()
-		d.arrived.Ack()
+		s.ackUnstored(d)
 	case s.offerUnstored(d):
 		s.awaitUnstored(d)
 	}
@@ -115,17 +115,21 @@ func (s *subscription) awaitUnstored(d *Delivery) {
 		d.arrived.Nack()
 	case d.Lease() != nil: // see StoreNow
 		s.complete(c)
-		d.arrived.Ack()
+		s.ackUnstored(d)
 	case c.Outcome == store.Done:
 		if c.stage == handling && !c.Forgets {
 			d.warnOfNoTransaction()
 		}
 
-		d.arrived.Ack()
+		s.ackUnstored(d)
 	case c.Outcome == store.Returned && (s.life.isEnding() || takenBack(d.arrived)):
 		d.arrived.Nack()
 	default: // also after the broker's ack deadline, or the next delivery would overrun it, too
-		s.answer(d.arrived, s.storeOnFailure(c, until))
+		if err := s.storeOnFailure(c, until); err != nil {
+			s.answer(d.arrived, err)
+		} else {
+			s.ackUnstored(d)
+		}
 	}
 }
 
@@ -222,14 +226,15 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 	defer context.AfterFunc(s.life.receiving, cancel)()
 
 	var (
-		lease  = s.newLease()
-		stored []store.Result
-		start  time.Time
+		lease    = s.newLease()
+		arrivals = []store.Arrival{{Event: d.event, Message: d.arrived, Lease: true}}
+		stored   []store.Result
+		start    time.Time
 	)
 
 	err := s.retryWhileLocked(waiting, func() error {
 		return s.hold(waiting, s.life.messages, func(ctx context.Context) (err error) {
-			stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, []store.Arrival{{Event: d.event, Message: d.arrived, Lease: true}})
+			stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, arrivals)
 
 			return err
 		})
@@ -237,6 +242,8 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 	if err != nil {
 		return 0, err
 	}
+
+	d.collides.Store(d.event.Fingerprint.Differs(arrivals[0].Recorded))
 
 	switch stored[0] {
 	case store.StoredLeased:

@@ -38,7 +38,7 @@ var shorthands = strings.NewReplacer(
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
 	"{numbers}", listTable(`n BIGINT PATH '$[0]'`),
 	"{events}", listTable(`k CHAR(32) PATH '$[0]', consumer VARCHAR(255) PATH '$[1]', source VARCHAR(255) PATH '$[2]',
-		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]'`),
+		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]', fingerprint INT PATH '$[5]'`),
 	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
 		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,

@@ -14,9 +14,9 @@ import (
 // with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides other errors.
 const (
 	// claimOne waits if the row exists but is not committed yet.
-	claimOne  = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, processed_at, batch) VALUES (?, ?, ?, ?, ?, {now}, ?)`
-	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, processed_at, batch)
-		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, {now}, CAST(? AS SIGNED) FROM {events}`
+	claimOne  = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch) VALUES (?, ?, ?, ?, ?, ?, {now}, ?)`
+	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch)
+		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED) FROM {events}`
 	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at REPEATABLE READ.
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
@@ -60,6 +60,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 func columns(e store.Event) []any {
 	return []any{
 		e.Key.Hex(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
+		int64(e.Fingerprint),
 	}
 }
 
@@ -148,16 +149,16 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	return err
 }
 
-const processed = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE l.processed_at IS NOT NULL`
+const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
 
-// Processed returns those of the keys whose events are processed.
-func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, processed, keyList(keys))
+// Processed tests whether events are processed.
+func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
+	return tx.Sightings(ctx, processed, keyList(keys))
 }
 
 const (
-	known  = `SELECT l.processed_at IS NOT NULL, NULL FROM {ledger} AS l WHERE l.key = ?`
-	record = `SELECT l.processed_at IS NOT NULL, (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key) FROM {ledger} AS l WHERE l.key = ?`
+	known  = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL FROM {ledger} AS l WHERE l.key = ?`
+	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key) FROM {ledger} AS l WHERE l.key = ?`
 )
 
 // Record reads both tables at once. In a transaction that has waited for another one in its claim, this is the first

@@ -19,11 +19,11 @@ func tokenColumns(t store.Token) []any { return []any{t.Key.Hex(), t.Owner.Hex()
 const (
 	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
 
-	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type)
-		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type FROM {events}`
-	unfinished = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)
-		WHERE (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`
+	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint)
+		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint FROM {events}`
+	unfinished = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key) IS NOT NULL)
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
 )
 
 // StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that is
@@ -43,9 +43,9 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 	return fresh, err
 }
 
-// Unfinished returns those of the keys whose message has to be stored again.
-func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, unfinished, keyList(keys))
+// Unfinished tests whether the messages of events have to be stored again.
+func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
+	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
 // storeMessages takes the texts from the list and the messages from one binary value. With CAST instead of CONVERT, MariaDB

@@ -22,7 +22,7 @@ func (e Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, e
 		database = "'" + t.Ledger.Schema + "'"
 	}
 
-	names := strings.NewReplacer("{database_name}", database, "{payloads_name}", "'"+t.Side("payloads").Name+"'")
+	names := strings.NewReplacer("{database_name}", database, "{ledger_name}", "'"+t.Ledger.Name+"'", "{payloads_name}", "'"+t.Side("payloads").Name+"'")
 
 	migrations, err := store.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
 	if err == nil && t.Ledger.Schema != "" {
@@ -32,15 +32,16 @@ func (e Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, e
 	return migrations, err
 }
 
-// Error numbers about indexes.
+// Error numbers about columns and indexes.
 const (
+	columnExists = 1060
 	indexExists  = 1061
 	indexMissing = 1176
 )
 
-// ApplyStatement accepts that a concurrent migration has just added the same index.
+// ApplyStatement accepts that a concurrent migration has just added the same column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
-	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists {
+	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists && number(err) != columnExists {
 		return err
 	}
 
@@ -92,7 +93,7 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) e
 	case "ledger":
 		columns = append(columns, "batch")
 	case "payloads":
-		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order"
+		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order, blocking"
 	}
 
 	_, err := tx.Exec(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))

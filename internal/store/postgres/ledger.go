@@ -3,6 +3,8 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"encoding/binary"
+	"strconv"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -11,8 +13,8 @@ import (
 const (
 	// claimOne is the one statement that a new event costs. If the row exists but is not committed yet, it waits; if it is
 	// committed, it does nothing, and no transaction id is assigned.
-	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
-		VALUES ($1, $2, $3, $4, $5::text || {limit_idle}, now()) ON CONFLICT (key) DO NOTHING`
+	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
+		VALUES ($1, $2, $3, $4, $5::text || {limit_idle}, $6, now()) ON CONFLICT (key) DO NOTHING`
 
 	// limitLockWait has an INSERT wait for a second at most. After that the events are written one by one, so that the one which is being
 	// processed elsewhere does not hold up the others. The lock timeout changes before rows are written (the INSERT selects
@@ -25,9 +27,9 @@ const (
 	restoreLockWait = `COALESCE(left(set_config('lock_timeout', (SELECT setting FROM limited), true), 0), '')`
 
 	claimMany = `WITH ` + limitLockWait + `, claimed AS (
-			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
-			SELECT e.key, e.consumer, e.source, e.id, e.type, now()
-			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[]) AS e (key, consumer, source, id, type)
+			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
+			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint, now()
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[]) AS e (key, consumer, source, id, type, fingerprint)
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
@@ -40,11 +42,11 @@ const (
 // Claim records events as processed, unless they are on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if tx.Batch {
-		return keysAndStamp(ctx, tx, claimMany, lists(events, 5, columns)...)
+		return keysAndStamp(ctx, tx, claimMany, lists(events, 6, columns)...)
 	}
 
 	c := columns(events[0])
-	n, err := tx.Exec(ctx, claimOne, c[0], c[1], c[2], c[3], c[4])
+	n, err := tx.Exec(ctx, claimOne, c[0], c[1], c[2], c[3], c[4], int64(events[0].Fingerprint))
 
 	return store.Keys{events[0].Key: n == 1}, err
 }
@@ -52,6 +54,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (st
 func columns(e store.Event) []string {
 	return []string{
 		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
+		strconv.Itoa(int(e.Fingerprint)),
 	}
 }
 
@@ -156,22 +159,22 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	return err
 }
 
-const processed = `SELECT {keys}, ` + restorePlanner + ` || ` + isReplicated + `
-	FROM {ledger} WHERE key = ANY($1::uuid[]) AND processed_at IS NOT NULL`
+var processed = `SELECT ` + sightings(`l.processed_at IS NOT NULL`) + `, ` + restorePlanner + ` || ` + isReplicated + `
+	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
-// Processed returns those of the keys whose events are processed.
-func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+// Processed tests whether events are processed.
+func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
 	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
 		return nil, err
 	}
 
-	return keysOnRecord(ctx, tx, processed, keys)
+	return findOnRecord(ctx, tx, processed, keys)
 }
 
 // Without EXISTS: with that, the planner keeps a plan for all partitions, which locks them all each time.
 const (
-	known  = `SELECT processed_at IS NOT NULL, NULL::bytea, ` + isReplicated + ` FROM {ledger} WHERE key = $1`
-	record = `SELECT processed_at IS NOT NULL, (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
+	known  = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated + ` FROM {ledger} WHERE key = $1`
+	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
 )
 
 // Record takes one statement, so that the result is consistent even while the event is being purged.
@@ -184,7 +187,7 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		r.Known = true
 
-		return rows.Scan(&r.Processed, &r.Outputs, &tx.Replicated)
+		return rows.Scan(&r.Processed, &r.Fingerprint, &r.Outputs, &tx.Replicated)
 	}, statement, key.String())
 
 	return r, err
@@ -225,4 +228,27 @@ func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.
 // keyList returns a list of keys as an argument.
 func keyList(keys []identity.Key) any {
 	return lists(keys, 1, func(key identity.Key) []string { return []string{key.String()} })[0]
+}
+
+// sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow with many rows.
+func sightings(condition string) string {
+	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition + `) IS TRUE), '')`
+}
+
+// findOnRecord runs a statement that returns sightings and isReplicated.
+func findOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Sightings, error) {
+	const fingerprintAt, conditionAt, size = 16, 20, 21
+
+	var packed []byte
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&packed, &tx.Replicated) }, statement, keyList(keys))
+	found := make(store.Sightings, len(keys))
+
+	for ; len(packed) >= size; packed = packed[size:] {
+		found[identity.Key(packed)] = store.Sighting{
+			Fingerprint: store.Fingerprint(binary.BigEndian.Uint32(packed[fingerprintAt:])), Matches: packed[conditionAt] != 0,
+		}
+	}
+
+	return found, err
 }

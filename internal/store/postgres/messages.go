@@ -21,30 +21,28 @@ func tokenList(tokens []store.Token) []any {
 const (
 	// storeEvents leaves out events on record, because ON CONFLICT would wait for a transaction that is processing one.
 	storeEvents = `WITH ` + limitLockWait + `, new AS (
-			INSERT INTO {ledger} (key, consumer, source, event_id, event_type)
-			SELECT e.key, e.consumer, e.source, e.id, e.type
-			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[]) AS e (key, consumer, source, id, type)
+			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint)
+			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[]) AS e (key, consumer, source, id, type, fingerprint)
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			AND e.key NOT IN (SELECT l.key FROM {ledger} AS l WHERE l.key = ANY($1::uuid[]))
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
 		SELECT {keys}, ` + restoreLockWait + ` FROM new`
-	unfinished = `WITH unfinished AS (
-			SELECT l.key FROM {ledger} AS l
-			WHERE l.key = ANY($1::uuid[]) AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))
-		)
-		SELECT {keys}, ` + isReplicated + ` FROM unfinished`
 )
+
+var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+		AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key))`) + `, ` + isReplicated + `
+	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
 
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	return keysAndStamp(ctx, tx, storeEvents, lists(events, 5, columns)...)
+	return keysAndStamp(ctx, tx, storeEvents, lists(events, 6, columns)...)
 }
 
-// Unfinished returns those of the keys whose message has to be stored again.
-func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return keysOnRecord(ctx, tx, unfinished, keys)
+// Unfinished tests whether the messages of events have to be stored again.
+func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
+	return findOnRecord(ctx, tx, unfinished, keys)
 }
 
 const storeMessages = `WITH stored AS (INSERT INTO {payloads}

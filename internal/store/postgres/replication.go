@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -12,20 +11,6 @@ var _ store.Replicator = Engine{}
 
 // isReplicated is true if commits wait for a standby. Statements that find duplicates return it, which saves a round trip.
 const isReplicated = `current_setting('synchronous_standby_names') <> ''`
-
-// keysOnRecord runs a statement that returns keys and isReplicated.
-func keysOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []identity.Key) (store.Keys, error) {
-	found := make(store.Keys)
-
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
-		var row []byte
-		if err := rows.Scan(&row, &tx.Replicated); err != nil {
-			return err
-		}
-
-		return found.Add(row)
-	}, statement, keyList(keys))
-}
 
 // TouchRecord takes the weakest row lock. A commit waits for the standby only if its transaction has written to the WAL. A row
 // lock does that without creating a row version or blocking a handler, and logical decoding does not see it.

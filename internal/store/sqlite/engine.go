@@ -47,7 +47,7 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimLeased, known, record, storeOutputs, deleteMessages,
+		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record, storeOutputs, deleteMessages,
 		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished, release, makeDue,
 	}
 }

@@ -18,6 +18,15 @@ const (
 
 // Claim records events as processed, unless they are on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
+	fresh, err := insertClaims(ctx, tx, events)
+	if err != nil {
+		return nil, err
+	}
+
+	return fresh, storeFingerprints(ctx, tx, events, fresh)
+}
+
+func insertClaims(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if tx.Batch {
 		return claim(ctx, tx, claimMany, list(events, columns), tx.Stamp) // that of ClaimLeased, if that was before
 	}
@@ -65,12 +74,14 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 	return n == 1, err
 }
 
+const isProcessed = `SELECT processed_at IS NOT NULL FROM {ledger} WHERE key = ?1`
+
 // IsOpen reads the event's row back. In a batch, it also tries to begin one, which only works if none is
 // open: otherwise the next event's handler would write outside of it. For one event, the commit fails in that case.
-func (e Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
-	r, err := e.Record(ctx, tx, claimed, false)
-	if err != nil || !r.Processed || !tx.Batch {
-		return r.Processed, err
+func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
+	processed, err := store.Get[bool](ctx, tx, isProcessed, claimed[:])
+	if err != nil || !processed || !tx.Batch {
+		return processed, err
 	}
 
 	_, nested := tx.SQL.ExecContext(ctx, `BEGIN`)
@@ -88,14 +99,14 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	return err
 }
 
-// Processed returns those of the keys whose events are processed.
-func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, `SELECT key FROM {ledger} WHERE key {in_list} AND processed_at IS NOT NULL`, keyList(keys))
+// Processed tests whether events are processed.
+func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
+	return tx.Sightings(ctx, `SELECT key, `+fingerprint+`, processed_at IS NOT NULL FROM {ledger} AS l WHERE key {in_list}`, keyList(keys))
 }
 
 const (
-	known  = `SELECT processed_at IS NOT NULL, NULL FROM {ledger} WHERE key = ?1`
-	record = `SELECT processed_at IS NOT NULL, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} WHERE key = ?1`
+	known  = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, NULL FROM {ledger} AS l WHERE key = ?1`
+	record = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
 )
 
 // Record reads both tables at once.

@@ -22,19 +22,24 @@ func tokenList(tokens []store.Token) any {
 const (
 	storeEvents = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type)
 		SELECT unhex({0}), {1}, {2}, {3}, {4} FROM json_each(?1) AS r WHERE true ON CONFLICT (key) DO NOTHING RETURNING key`
-	unfinished = `SELECT l.key FROM {ledger} AS l WHERE l.key {in_list}
-		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
-		AND (l.processed_at IS NULL OR EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = l.key))`
+	unfinished = `SELECT l.key, ` + fingerprint + `, NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
+			AND (l.processed_at IS NULL OR EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = l.key))
+		FROM {ledger} AS l WHERE l.key {in_list}`
 )
 
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	return tx.Keys(ctx, storeEvents, list(events, columns))
+	fresh, err := tx.Keys(ctx, storeEvents, list(events, columns))
+	if err != nil {
+		return nil, err
+	}
+
+	return fresh, storeFingerprints(ctx, tx, events, fresh)
 }
 
-// Unfinished returns those of the keys whose message has to be stored again.
-func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, unfinished, keyList(keys))
+// Unfinished tests whether the messages of events have to be stored again.
+func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
+	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
 const storeMessages = `INSERT INTO {payloads} (key, queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)

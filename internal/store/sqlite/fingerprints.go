@@ -1,0 +1,34 @@
+package sqlite
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// fingerprint is the fingerprint of an event l.
+	fingerprint = `COALESCE((SELECT f.fingerprint FROM {fingerprints} AS f WHERE f.key = l.key), 0)`
+
+	storeOneFingerprint   = `REPLACE INTO {fingerprints} (key, fingerprint) VALUES (?1, ?2)`
+	storeManyFingerprints = `REPLACE INTO {fingerprints} (key, fingerprint) SELECT unhex({0}), {1} FROM json_each(?1) AS r`
+)
+
+// storeFingerprints stores the fingerprints of the events that were just recorded. A trigger deletes them with the records.
+func storeFingerprints(ctx context.Context, tx *store.Tx, events []store.Event, fresh store.Keys) (err error) {
+	events = slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return !fresh[e.Key] || e.Fingerprint == 0 })
+
+	switch len(events) {
+	case 0:
+	case 1:
+		_, err = tx.Exec(ctx, storeOneFingerprint, events[0].Key[:], int64(events[0].Fingerprint))
+	default:
+		_, err = tx.Exec(ctx, storeManyFingerprints, list(events, func(e store.Event) []string {
+			return []string{e.Key.Hex(), strconv.Itoa(int(e.Fingerprint))}
+		}))
+	}
+
+	return err
+}
