@@ -3,6 +3,7 @@ package identity
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -37,12 +38,26 @@ func Usable(err error) (usable error) {
 
 var errNone = errors.New("none")
 
-// LastError returns the text of an error in a form that can be stored.
-func LastError(err error) string { return printableUpTo(err.Error(), MaxLastError) }
+// LastError returns the text of an error in a form that can be stored. A long text loses its middle, because the root cause of
+// a wrapped error comes last.
+func LastError(err error) string {
+	const tail = MaxLastError / 2
+
+	text := err.Error()
+	if len(text) > 2*MaxLastError { // bounds the cost of escaping
+		text = strings.ToValidUTF8(text[:MaxLastError], "?") + strings.ToValidUTF8(text[len(text)-MaxLastError:], "?")
+	}
+
+	if text = printableUpTo(text, math.MaxInt); len(text) <= MaxLastError {
+		return text
+	}
+
+	return strings.ToValidUTF8(text[:MaxLastError-tail-len(ellipsis)]+ellipsis+text[len(text)-tail:], "")
+}
+
+const ellipsis = "…"
 
 func printableUpTo(s string, most int) string {
-	const ellipsis = "…"
-
 	if len(s) <= most && isPlain(s) {
 		return s
 	}
