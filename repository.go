@@ -58,6 +58,9 @@ type Entry struct {
 	// Outputs are the messages that the handler returned, which are kept to publish them again on redelivery. Only
 	// [Inbox.Entries] with [Filter].Keys fills them in.
 	Outputs []*message.Message
+	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message. Of
+	// more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
+	History []HistoryRecord
 }
 
 // Filter selects events on record. Zero fields match everything.
@@ -411,6 +414,8 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, details bool)
 	if !details {
 		return e, nil
 	}
+
+	e.History = historyOf(f.History)
 
 	outputs, steps, err := ib.db.Operator.Details(ctx, f.Key)
 	if err == nil {

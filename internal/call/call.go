@@ -1,10 +1,7 @@
 // Package call runs the user's functions, and tells a return, a panic and [runtime.Goexit] apart.
 package call
 
-import (
-	"errors"
-	"fmt"
-)
+import "errors"
 
 // Ending is the way in which a function has ended.
 type Ending uint8
@@ -28,7 +25,7 @@ func Observe(fn func() error, ended func(how Ending, err error)) (err error) {
 		if returned {
 			ended(Returned, err)
 		} else if value := recover(); value != nil {
-			ended(Panicked, fmt.Errorf("handler panicked: %v", value))
+			ended(Panicked, newPanicError("handler panicked", value))
 			panic(value)
 		} else {
 			ended(Exited, ErrExited)
@@ -45,7 +42,7 @@ func Observe(fn func() error, ended func(how Ending, err error)) (err error) {
 func Recover(fn func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {
-			err = fmt.Errorf("panic: %v", value)
+			err = newPanicError("panic", value)
 		}
 	}()
 

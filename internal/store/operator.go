@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Operator runs the queries and actions of the command line, the console and the operator API.
@@ -65,6 +66,10 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64
 		}
 
 		n = int64(len(requeued))
+
+		if err := o.db.Queue.recordAction(ctx, tx, requeued, wire.Requeued); err != nil {
+			return err
+		}
 
 		if len(order) > 0 {
 			if err := o.db.queueStatements.MakeNotDue(ctx, tx, order, o.db.Queue.bounds.of(order)); err != nil {

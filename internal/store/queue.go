@@ -132,6 +132,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 		for i, a := range resolved {
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
+			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message}
 
 			arrivals[i].Recorded = known[a.Key].Fingerprint
 			if fresh[a.Key] {
@@ -145,6 +146,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 				continue
 			case fresh[a.Key] && a.Refused != nil:
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
+				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
 			case fresh[a.Key] && a.Lease:
 				stored[i], m.Leased = StoredLeased, true
 			case fresh[a.Key], known[a.Key].Matches:
@@ -157,7 +159,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 				continue
 			}
 
-			data = wire.AppendStored(data, wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message})
+			data = wire.AppendStored(data, content)
 			m.Size = len(data) - m.Start
 			messages = append(messages, m)
 		}
@@ -291,8 +293,9 @@ type Completion struct {
 	Outcome     Outcome
 	Delay       time.Duration
 	Err         string
-	Published   bool // the event's outputs, so they can be deleted
-	Forgets     bool // with Done: the event is not on record afterwards
+	History     HistoryWrite // zero if there is nothing to record
+	Published   bool         // the event's outputs, so they can be deleted
+	Forgets     bool         // with Done: the event is not on record afterwards
 }
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
@@ -374,7 +377,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		}
 
 		if len(others) > 0 {
-			released, err := q.db.queueStatements.Release(ctx, tx, others)
+			released, err := q.release(ctx, tx, others)
 			if err != nil {
 				return err
 			}
@@ -386,4 +389,22 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 	})
 
 	return owned, err
+}
+
+// release ends the leases of messages that stay in the table, and returns the keys of those that the owner still had.
+func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (Keys, error) {
+	released, err := q.db.queueStatements.Release(ctx, tx, completions)
+	if err != nil {
+		return nil, err
+	}
+
+	var histories []HistoryWrite
+
+	for _, c := range completions {
+		if released[c.Key] && len(c.History.Records) > 0 {
+			histories = append(histories, c.History)
+		}
+	}
+
+	return released, q.writeHistories(ctx, tx, histories)
 }

@@ -45,6 +45,8 @@ type QueueStatements interface {
 	Finish(ctx context.Context, tx *Tx, tokens []Token, published []identity.Key) (Keys, error)
 	// Release ends leases with an outcome other than [Done], and returns the keys of the messages.
 	Release(ctx context.Context, tx *Tx, completions []Completion) (Keys, error)
+	// WriteHistories changes the ends of locked messages. It skips a message that would become too large for the server.
+	WriteHistories(ctx context.Context, tx *Tx, writes []HistoryWrite) error
 	// OrderingKeys returns the ordering keys of stored messages.
 	OrderingKeys(ctx context.Context, tx *Tx, keys []identity.Key) ([]OrderingKey, error)
 	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.

@@ -54,6 +54,10 @@ func DecodeMessages(b []byte) ([]*message.Message, error) {
 
 	d := decoder{rest: b}
 
+	return d.messages()
+}
+
+func (d *decoder) messages() ([]*message.Message, error) {
 	var messages []*message.Message
 
 	for n := d.number(); n > 0 && !d.failed; n-- {

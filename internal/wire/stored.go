@@ -19,6 +19,10 @@ type Stored struct {
 	Event   identity.Event
 	Topic   string
 	Message *message.Message
+	History []Record
+
+	// HistoryOffset is set by DecodeStored if anything follows the message, to the number of bytes before the history.
+	HistoryOffset int
 }
 
 // AppendStored appends the encoding of s, which preserves every byte.
@@ -32,7 +36,7 @@ func AppendStored(b []byte, s Stored) []byte {
 	at, _ := s.Event.Time.UTC().MarshalBinary() // in UTC it has no offset to fail on
 	b = identity.AppendPrefixed(b, at)
 
-	return AppendMessages(b, s.Message)
+	return AppendRecords(AppendMessages(b, s.Message), s.History...)
 }
 
 // DecodeStored reverses AppendStored. With an error, it returns the fields that it could read, without the message.
@@ -54,7 +58,7 @@ func DecodeStored(b []byte) (s Stored, err error) {
 		return s, ErrTruncated
 	}
 
-	messages, err := DecodeMessages(d.rest)
+	messages, err := d.messages()
 	if err != nil {
 		return s, err
 	}
@@ -64,6 +68,11 @@ func DecodeStored(b []byte) (s Stored, err error) {
 	}
 
 	s.Message = messages[0]
+
+	if len(d.rest) > 0 {
+		s.HistoryOffset = len(b) - len(d.rest)
+		s.History = d.records()
+	}
 
 	return s, nil
 }

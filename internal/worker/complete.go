@@ -18,7 +18,8 @@ type completion struct {
 	delivery *Delivery
 	stage    stage
 	err      error
-	reported bool // to the hook Failed
+	took     time.Duration // from dispatch to ack or nack; 0 if no handler got the message
+	reported bool          // to the hook Failed
 }
 
 // complete ends a lease. It blocks while too many completions are waiting for the database.
@@ -50,6 +51,8 @@ func (s *subscription) complete(c completion) {
 	if failed && d.lease.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = identity.LastError(c.err)
 	}
+
+	c.History = c.historyWrite()
 
 	if again && c.Delay == 0 {
 		c.Delay = s.backoff(c)

@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Delivery is a message that this process has dispatched: a stored one that it has leased or, with WithStoreOnFailure, one
@@ -88,6 +89,8 @@ type held struct {
 	seq         int64
 	attempts    int // including this one
 	crashes     crashRecord
+	content     wire.Stored // as it was fetched; zero for a message that was just stored
+	unreadable  bool
 	suspect     bool      // it has to run alone
 	unpublished bool      // the event was processed before: only its outputs remain to be published
 	end         time.Time // of the lease, on the clock of this process; not later than on the database's. Guarded by Delivery.mu

@@ -60,6 +60,9 @@ func (s *subscription) dispatched(d *Delivery) {
 
 // await waits for the message's ack or nack, and decides about its outcome. It returns false if the subscription gives up before.
 func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok bool) {
+	dispatched := time.Now()
+	defer func() { c.took = max(time.Since(dispatched), 1) }()
+
 	acked, ok := s.awaitAnswer(d)
 	if !ok {
 		return c, false

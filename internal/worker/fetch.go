@@ -184,6 +184,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 	}
 
 	d := s.newLeasedDelivery(l, stored.Event, msg, start)
+	d.lease.content, d.lease.unreadable = stored, err != nil
 	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
 	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
 

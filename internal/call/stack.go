@@ -1,0 +1,51 @@
+package call
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+)
+
+// panicError describes a recovered panic.
+type panicError struct{ text, stack string }
+
+func (e *panicError) Error() string { return e.text }
+
+// newPanicError must be called by the deferred function that has recovered the value.
+func newPanicError(prefix string, value any) error {
+	return &panicError{text: fmt.Sprintf("%s: %v", prefix, value), stack: panicStack()}
+}
+
+// StackOf returns the stack trace of an error that describes a panic, or "".
+func StackOf(err error) string {
+	if p := (*panicError)(nil); errors.As(err, &p) {
+		return p.stack
+	}
+
+	return ""
+}
+
+// panicStack returns the frames from the original panic outwards, without the frames that have recovered it and panicked again.
+// Unlike debug.Stack, it prints no arguments, which may be parts of a payload.
+func panicStack() string {
+	const maxFrames, maxBytes = 256, 4000
+
+	var (
+		counters [maxFrames]uintptr
+		stack    []byte
+	)
+
+	frames := runtime.CallersFrames(counters[:runtime.Callers(0, counters[:])])
+
+	for more := true; more; {
+		var frame runtime.Frame
+
+		if frame, more = frames.Next(); frame.Function == "runtime.gopanic" {
+			stack = stack[:0]
+		} else if len(stack) < maxBytes {
+			stack = fmt.Appendf(stack, "%s\n\t%s:%d\n", frame.Function, frame.File, frame.Line)
+		}
+	}
+
+	return string(stack)
+}
