@@ -261,6 +261,7 @@ type Leased struct {
 	OrderingKey OrderingKey
 	Seq         int64 // its position in the order of storing; 0 if it was requeued, on engines with bounds
 	Attempts    int
+	ReceivedAt  Time   // 0 if the event is not on record
 	Data        []byte // see wire.DecodeStored
 	Processed   bool   // only its outputs remain to be published
 	Outputs     bool

@@ -25,6 +25,7 @@ type Delivery struct {
 	ctx      context.Context // the message's context when it is dispatched
 	cancel   context.CancelCauseFunc
 	arrived  *message.Message  // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
+	received time.Time         // when the event arrived from the broker
 	delayEnd time.Time         // zero without a delay
 	watchdog *process.Watchdog // nil without WithHandlerTimeout
 	recorded atomic.Bool       // the outcome is in the database, or was given up
@@ -132,11 +133,15 @@ func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg 
 		unpublished: l.Processed && l.Outputs, end: start.Add(s.settings.Lease),
 	}
 
+	if l.ReceivedAt != 0 {
+		d.received = l.ReceivedAt.Time()
+	}
+
 	return d
 }
 
 func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *message.Message) *Delivery {
-	d := &Delivery{sub: s, event: ev, msg: msg, delayEnd: delayEndOf(msg, ev.Time)}
+	d := &Delivery{sub: s, event: ev, msg: msg, received: time.Now(), delayEnd: delayEndOf(msg, ev.Time)}
 	if s.settings.HandlerTimeout > 0 {
 		d.watchdog = process.NewWatchdog(s.settings.HandlerTimeout)
 	}
@@ -150,6 +155,14 @@ func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *mes
 
 // Event returns the event, as it was identified when the message arrived.
 func (d *Delivery) Event() store.Event { return d.event }
+
+// Attempt returns the number of this attempt, the limit of attempts, and the time at which the event arrived.
+func (d *Delivery) Attempt() (number, limit int, received time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.attempts(), d.sub.settings.MaxAttempts, d.received
+}
 
 // DB returns the database of the inbox that dispatched the message.
 func (d *Delivery) DB() *store.DB { return d.sub.host.DB }

@@ -138,6 +138,7 @@ var (
 		ORDER BY p.due_at, p.seq LIMIT ?`
 	lockDue = `SELECT p.key, p.seq, CASE WHEN p.requeued THEN 0 ELSE p.seq END, p.attempts + ` + newAttempt + `,
 			COALESCE(p.ordering_key, 0), p.message, COALESCE(` + lastError + `, ''),
+			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
 			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
 			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false), ` + micros("p.due_at") + `, ` + micros("{now}") + `
 		FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
@@ -152,7 +153,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l s
 
 	scan := func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
+		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
 		f.Messages, seqs = append(f.Messages, m), append(seqs, f.Last.Seq)
 
 		return err

@@ -103,7 +103,7 @@ const (
 			(SELECT (extract(epoch FROM due_at) * 1000000)::bigint FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			(SELECT seq FROM due ORDER BY due_at DESC, seq DESC LIMIT 1),
 			{clock}`
-	finished = `SELECT {keys} FROM {ledger} WHERE key = ANY($1::uuid[]) AND processed_at IS NOT NULL`
+	finished = `SELECT key, processed_at IS NOT NULL, (extract(epoch FROM received_at) * 1000000)::bigint FROM {ledger} WHERE key = ANY($1::uuid[])`
 	clock    = `SELECT {clock}`
 )
 
@@ -127,12 +127,27 @@ func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l sto
 		return f, err
 	}
 
-	processed, err := tx.Keys(ctx, finished, lists(f.Messages, 1, func(m store.Leased) []string { return []string{m.Key.String()} })...)
-	for i, m := range f.Messages {
-		f.Messages[i].Processed = processed[m.Key]
+	return f, readRecords(ctx, tx, f.Messages)
+}
+
+// readRecords sets the fields of fetched messages that come from the ledger.
+func readRecords(ctx context.Context, tx *store.Tx, messages []store.Leased) error {
+	records := make(map[identity.Key]store.Leased, len(messages))
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
+		var r store.Leased
+
+		err := rows.Scan(&r.Key, &r.Processed, &r.ReceivedAt)
+		records[r.Key] = r
+
+		return err
+	}, finished, lists(messages, 1, func(m store.Leased) []string { return []string{m.Key.String()} })...)
+
+	for i, m := range messages {
+		messages[i].Processed, messages[i].ReceivedAt = records[m.Key].Processed, records[m.Key].ReceivedAt
 	}
 
-	return f, err
+	return err
 }
 
 const due = `SELECT string_agg(uuid_send(q.name), '') FROM unnest($1::uuid[]) AS q (name)

@@ -75,6 +75,7 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 			THEN '` + store.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
 	WHERE p.seq IN (SELECT seq FROM {payloads} WHERE queue = ?1 AND due_at <= {now} ORDER BY due_at, seq LIMIT ?5)
 	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message, COALESCE(last_error, ''),
+		(SELECT {ms:received_at} * 1000 FROM {ledger} AS l WHERE l.key = {:payloads}.key),
 		EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = {:payloads}.key AND l.processed_at IS NOT NULL),
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
@@ -82,7 +83,7 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, _ store.Cursor, limit int) (f store.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Processed, &m.Outputs)
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs)
 		f.Messages = append(f.Messages, m)
 
 		return err
