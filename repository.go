@@ -61,6 +61,8 @@ type Entry struct {
 	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message. Of
 	// more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
 	History []HistoryRecord
+	// Blocking reports that a dead letter blocks its ordering key, see [WithStrictOrder].
+	Blocking bool
 }
 
 // Filter selects events on record. Zero fields match everything.
@@ -78,6 +80,9 @@ type Filter struct {
 	// Brief leaves out messages and topics, which are most of what there is to read. The strings of an Event are then the
 	// printable forms in the table.
 	Brief bool
+	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead, and
+	// excludes Newest.
+	Blocking bool
 }
 
 func (f Filter) check() error {
@@ -86,6 +91,8 @@ func (f Filter) check() error {
 		return fmt.Errorf("Filter.Limit %d must not be negative", f.Limit)
 	case f.OlderThan < 0:
 		return fmt.Errorf("Filter.OlderThan %s must not be negative", f.OlderThan)
+	case f.Blocking && (f.State != StateDead || f.Newest):
+		return fmt.Errorf("Filter.Blocking needs Filter.State %q, without Filter.Newest", StateDead)
 	case f.Newest && f.State != StateDead:
 		return fmt.Errorf("Filter.Newest needs Filter.State %q", StateDead)
 	}
@@ -107,6 +114,7 @@ func (f Filter) matches(e store.Entry) bool {
 	state := State(e.State)
 
 	return (f.State == "" || f.State == state || f.State == StateUnprocessed && state != StateDead && state != StateProcessed) &&
+		(!f.Blocking || e.Blocking) &&
 		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&
 		(f.EventID == "" || identity.Printable(e.Event.ID) == identity.Printable(f.EventID)) &&
 		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
@@ -157,6 +165,8 @@ func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool
 		entries, err = ib.db.Operator.Find(ctx, identityKeys(f.Keys), f.Brief)
 	case f.EventID != "":
 		entries, err = ib.db.Operator.FindID(ctx, f.EventID, f.Brief)
+	case f.Blocking:
+		return ib.db.Operator.Each(ctx, store.BlockingDeadLetters, store.Position{}, f.Brief, each)
 	case f.Newest:
 		from := store.Position{At: store.Time(time.Now().Add(-f.OlderThan).UnixMicro()), Seq: math.MaxInt64}
 		if f.OlderThan == 0 {
@@ -218,6 +228,8 @@ func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("inbox: discarding: %w", err)
 	}
+
+	ib.workers.Wake()
 
 	return n, nil
 }
@@ -290,6 +302,9 @@ type ConsumerStats struct {
 	// messages that are due, that are leased or wait for their next attempt, that wait for their turn with an ordering key, and that
 	// are dead. MySQL has three: the last two of these are one. SQLite counts everything.
 	AtLeast bool
+	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are counted for
+	// all consumers together.
+	BlockedKeys int64
 }
 
 // Stats is the state of an inbox.
@@ -394,7 +409,7 @@ func entryOf(f store.Entry) Entry {
 	e := Entry{
 		Key: Key(f.Key), Event: Event(f.Event), State: State(f.State), Topic: f.Topic,
 		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
-		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message,
+		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message, Blocking: f.Blocking,
 	}
 
 	if e.State == StateWaiting || e.State == StateReceived {

@@ -90,6 +90,10 @@ func (c *config) subscriberSettings(opts []SubscriberOption) (worker.Settings, e
 		return s, errors.New("WithStoreOnFailure and WithOrderingKey exclude each other: the order is that of storing")
 	}
 
+	if s.StrictOrder && s.OrderingKey == nil {
+		return s, errors.New("WithStrictOrder requires WithOrderingKey")
+	}
+
 	return s, nil
 }
 
@@ -210,11 +214,24 @@ func WithBackoff(initial, max time.Duration) SubscriberOption {
 // WithOrderingKey dispatches messages with the same key one at a time, in the order in which they were stored. fn is
 // called when a message is stored; messages for which it returns "" have no order.
 //
-// While a message waits for its next attempt, the others of its key wait too. A dead letter does not hold them up, and
-// a requeued one is the next of its key. The order of storing can differ from the order of publishing if the broker
+// While a message waits for its next attempt, the others of its key wait too. A dead letter does not hold them up, except
+// with [WithStrictOrder]. A requeued message is the next of its key. The order of storing can differ from the order of publishing if the broker
 // delivers messages concurrently, to several processes, or again.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return subscriberOptionFunc(checked(fn != nil, func(s *worker.Settings) { s.OrderingKey = fn }, "WithOrderingKey: function is nil"))
+}
+
+// WithStrictOrder makes a dead letter block its ordering key: later messages of the key are stored, but wait until an
+// operator requeues or discards the dead letter. Other keys continue. It requires [WithOrderingKey].
+//
+// [WithDeadLetterRetention] never deletes a blocking dead letter, so watch [ConsumerStats].BlockedKeys. Adding or removing the
+// option does not affect existing dead letters.
+func WithStrictOrder() SubscriberOption {
+	return subscriberOptionFunc(func(s *worker.Settings) error {
+		s.StrictOrder = true
+
+		return nil
+	})
 }
 
 // roundUp rounds up to milliseconds, the unit of durations in SQL statements.

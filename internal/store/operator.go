@@ -45,12 +45,44 @@ type OperatorStatements interface {
 // RequeueAll makes dead letters due again, with their full number of attempts, and messages that wait for their next
 // attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
 // wait, but not before one that is leased.
-func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
+func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
+	return o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
+		return o.requeue(ctx, tx, keys, order, wire.Requeued)
+	})
+}
+
+func (o *Operator) requeue(ctx context.Context, tx *Tx, keys []identity.Key, order []OrderingKey, action wire.Kind) (int, error) {
+	requeued, err := o.db.queueStatements.Requeue(ctx, tx, keys)
+	if err == nil {
+		err = o.db.Queue.recordAction(ctx, tx, requeued, action)
+	}
+
+	if err == nil && len(order) > 0 {
+		err = o.db.queueStatements.MakeNotDue(ctx, tx, order, o.db.Queue.bounds.of(order))
+	}
+
+	return len(requeued), err
+}
+
+// DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
+func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (int64, error) {
+	return o.changeMessages(ctx, keys, func(tx *Tx, _ []OrderingKey) (int, error) {
+		discarded, err := o.Discard(ctx, tx, keys, Never)
+
+		return len(discarded), err
+	})
+}
+
+// changeMessages runs an operator's action under the locks of the messages' ordering keys, and then makes the next message
+// of each key due. change returns the number of events that it has changed.
+func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, change func(tx *Tx, order []OrderingKey) (int, error)) (int64, error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
 
-	err = o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+	var changed int
+
+	err := o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
 		order, err := o.db.queueStatements.OrderingKeys(ctx, tx, keys)
 		if err != nil {
 			return err
@@ -60,39 +92,17 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (n int64
 			return err
 		}
 
-		requeued, err := o.db.queueStatements.Requeue(ctx, tx, keys)
-		if err != nil {
+		if changed, err = change(tx, order); err != nil {
 			return err
-		}
-
-		n = int64(len(requeued))
-
-		if err := o.db.Queue.recordAction(ctx, tx, requeued, wire.Requeued); err != nil {
-			return err
-		}
-
-		if len(order) > 0 {
-			if err := o.db.queueStatements.MakeNotDue(ctx, tx, order, o.db.Queue.bounds.of(order)); err != nil {
-				return err
-			}
 		}
 
 		return o.db.Queue.makeNextDue(ctx, tx, order, active)
 	})
+	if err != nil {
+		return 0, err
+	}
 
-	return n, err
-}
-
-// DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
-func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (n int64, err error) {
-	err = o.db.Write(ctx, func(tx *Tx) error {
-		discarded, err := o.Discard(ctx, tx, keys, Never)
-		n = int64(len(discarded))
-
-		return err
-	})
-
-	return n, err
+	return int64(changed), nil
 }
 
 // ForgetEvent deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is

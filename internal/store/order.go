@@ -14,7 +14,8 @@ import (
 // OrderingKey identifies the messages of a queue that have the same ordering key; 0 is none.
 //
 // Of the messages with an ordering key that are not dead letters, only one is due or leased: the first by seq, but requeued
-// ones go before the others. The rest wait. Changing this requires the lock of the ordering key.
+// ones go before the others. The rest wait, and all wait while a dead letter blocks the key.
+// Changing this requires the lock of the ordering key.
 type OrderingKey int64
 
 // OrderingKeyOf hashes an ordering key. Two different keys have the same hash once in 2^63 cases, which only costs some

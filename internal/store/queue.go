@@ -57,6 +57,7 @@ type Arrival struct {
 	Lease       bool          // store it leased, if it is new and has no ordering key
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
+	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
 
 	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
 	Recorded Fingerprint
@@ -144,6 +145,9 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 				stored[i] = StoredLeased
 
 				continue
+			case fresh[a.Key] && a.Refused != nil && a.DiesInTurn:
+				stored[i], waiting[a.OrderingKey] = StoredDue, true
+				content.History = []wire.Record{FailureRecord(wire.Refused, a.Refused)}
 			case fresh[a.Key] && a.Refused != nil:
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
 				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
@@ -286,6 +290,8 @@ const (
 	Returned  Outcome = "returned"  // due now; this attempt does not count
 )
 
+func (o Outcome) isDead() bool { return o == Dead || o == Rejected || o == Exhausted }
+
 // Completion is the end of one lease.
 type Completion struct {
 	Token
@@ -295,6 +301,7 @@ type Completion struct {
 	Delay       time.Duration
 	Err         string
 	History     HistoryWrite // zero if there is nothing to record
+	Blocks      bool         // its ordering key, if it becomes a dead letter
 	Published   bool         // the event's outputs, so they can be deleted
 	Forgets     bool         // with Done: the event is not on record afterwards
 }
@@ -314,7 +321,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		for _, c := range completions {
 			order = append(order, c.OrderingKey)
 
-			if c.Forgets || c.Outcome == Dead || c.Outcome == Rejected || c.Outcome == Exhausted {
+			if c.Forgets || c.Outcome.isDead() {
 				unsure = append(unsure, c.Token)
 			}
 
@@ -399,11 +406,24 @@ func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (
 		return nil, err
 	}
 
-	var histories []HistoryWrite
+	var (
+		histories []HistoryWrite
+		blocking  []identity.Key
+	)
 
 	for _, c := range completions {
 		if released[c.Key] && len(c.History.Records) > 0 {
 			histories = append(histories, c.History)
+		}
+
+		if released[c.Key] && c.Blocks && c.Outcome.isDead() {
+			blocking = append(blocking, c.Key)
+		}
+	}
+
+	if len(blocking) > 0 {
+		if err := q.db.queueStatements.Block(ctx, tx, blocking); err != nil {
+			return nil, err
 		}
 	}
 

@@ -57,7 +57,9 @@ type QueueStatements interface {
 	// LockOrder keeps others from changing which message of an ordering key is due. There are fewer locks than keys. It
 	// returns which server this is and since when it runs, or "" if the engine needs neither locks nor bounds.
 	LockOrder(ctx context.Context, tx *Tx, locks []int) (server string, err error)
-	// MakeDue makes the first message of each ordering key due, unless one is, and returns the seq of those that are due, or 0
+	// Block makes dead letters block their ordering keys, by setting their not_before to [Never]. Requeue clears that.
+	Block(ctx context.Context, tx *Tx, keys []identity.Key) error
+	// MakeDue makes the first message of each unblocked ordering key due, unless one is, and returns the seq of those that are due, or 0
 	// for requeued ones. bounds has a seq for each ordering key: its messages before that are dead letters
 	// or requeued.
 	MakeDue(ctx context.Context, tx *Tx, order []OrderingKey, bounds []int64) (map[OrderingKey]int64, error)

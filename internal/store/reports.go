@@ -25,10 +25,12 @@ type Entry struct {
 	Attempts    int
 	Rejected    bool // a dead letter that was not out of attempts
 	LastError   string
+	Blocking    bool // a dead letter that blocks its ordering key
+	IsStored    bool // it has a message, which may not have been read
 }
 
 // ScanEntry reads an entry from the columns key, consumer, source, event id, event type, state, received, processed, due,
-// dead, attempts, whether it was rejected, last error and message.
+// dead, attempts, whether it was rejected, last error, whether it is blocking, whether it is stored, and message.
 func ScanEntry(rows *sql.Rows, e *Entry) error {
 	var (
 		received, processed, due, dead Time
@@ -36,7 +38,7 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 	)
 
 	err := rows.Scan(&e.Key, &e.Event.Consumer, &e.Event.Source, &e.Event.ID, &e.Event.Type, &e.State,
-		&received, &processed, &due, &dead, &e.Attempts, &e.Rejected, &e.LastError, &data)
+		&received, &processed, &due, &dead, &e.Attempts, &e.Rejected, &e.LastError, &e.Blocking, &e.IsStored, &data)
 	e.ReceivedAt, e.ProcessedAt, e.DueAt, e.DeadAt = received.Time(), processed.Time(), due.Time(), dead.Time()
 
 	if err != nil || data == nil {
@@ -153,6 +155,7 @@ type ConsumerStats struct {
 	Received, Leased, Waiting, Dead int64
 	OldestUnprocessed               time.Duration
 	AtLeast                         bool
+	BlockedKeys                     int64
 }
 
 // ScanConsumer reads the columns consumer, received, leased, waiting, dead, age of the oldest in milliseconds, and whether there
@@ -207,6 +210,10 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 			return err
 		}
 
+		if err = o.countBlockedKeys(ctx, tx, r.Consumers); err != nil {
+			return err
+		}
+
 		if r.Duties, err = o.db.Upkeep.Duties(ctx, tx); err != nil {
 			return err
 		}
@@ -221,6 +228,34 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 	})
 
 	return r, err
+}
+
+// maxCountedBlocked limits the blocked keys that a report counts.
+const maxCountedBlocked = 1_000
+
+func (o *Operator) countBlockedKeys(ctx context.Context, tx *Tx, consumers []ConsumerStats) error {
+	if !slices.ContainsFunc(consumers, func(c ConsumerStats) bool { return c.Dead > 0 || c.AtLeast }) {
+		return nil
+	}
+
+	page, err := o.Page(ctx, tx, BlockingDeadLetters, Position{}, maxCountedBlocked)
+	if err != nil {
+		return err
+	}
+
+	blocking, err := o.entriesOf(ctx, tx, keysOf(page), false)
+
+	counts := make(map[string]int64)
+	for _, e := range blocking {
+		counts[e.Event.Consumer]++
+	}
+
+	for i, c := range consumers {
+		consumers[i].BlockedKeys = counts[c.Consumer]
+		consumers[i].AtLeast = c.AtLeast || c.Dead > 0 && len(page) == maxCountedBlocked
+	}
+
+	return err
 }
 
 // Details returns the encoded outputs of an event, and the results of its steps.
@@ -253,9 +288,10 @@ type Listing uint8
 
 // The listings.
 const (
-	All               Listing = iota // by key, and so by time if their ids have one
-	Unprocessed                      // without dead letters, the oldest first
-	Unpublished                      // processed, with a stored message that waits until its outputs are published; by key
-	DeadLetters                      // the oldest first
-	NewestDeadLetters                // the newest first
+	All                 Listing = iota // by key, and so by time if their ids have one
+	Unprocessed                        // without dead letters, the oldest first
+	Unpublished                        // processed, with a stored message that waits until its outputs are published; by key
+	DeadLetters                        // the oldest first
+	NewestDeadLetters                  // the newest first
+	BlockingDeadLetters                // by ordering key, which is the Seq of a position
 )

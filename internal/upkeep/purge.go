@@ -280,7 +280,7 @@ func (u *Upkeep) callArchive(ctx context.Context, entries []store.Entry) error {
 }
 
 // discardDead discards dead letters that are older than their retention, after which their events count as processed.
-// This makes no other message due, since messages with the same ordering key do not wait for a dead letter.
+// It leaves dead letters that block their ordering key, so it makes no other message due.
 func (u *Upkeep) discardDead(ctx context.Context) error {
 	var from store.Position // it goes on from there, since an archive may leave some
 
@@ -305,7 +305,11 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 				keys = append(keys, d.Key)
 			}
 
-			return keys, err
+			if err != nil || len(keys) == 0 {
+				return nil, err
+			}
+
+			return u.withoutBlocking(ctx, tx, keys)
 		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
 			gone, err := u.DB.Operator.Discard(ctx, tx, keys, before)
 
@@ -319,6 +323,17 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 
 		store.Sleep(ctx, rest(time.Since(start), minPurgingShare))
 	}
+}
+
+func (u *Upkeep) withoutBlocking(ctx context.Context, tx *store.Tx, dead []identity.Key) (keys []identity.Key, err error) {
+	entries, err := u.DB.Operator.Entries(ctx, tx, dead, false)
+	for _, e := range entries {
+		if !e.Blocking {
+			keys = append(keys, e.Key)
+		}
+	}
+
+	return keys, err
 }
 
 const (

@@ -37,6 +37,7 @@ func (s *subscription) complete(c completion) {
 	}
 
 	c.Token, c.OrderingKey, c.Seq = d.lease.Token, d.lease.orderingKey, d.lease.seq
+	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
 	c.Published = c.Outcome == store.Done && c.stage == publishing && !identity.IsRequest(d.msg.Metadata)
 
 	if c.err == nil {
@@ -217,7 +218,12 @@ func (s *subscription) followUp(c completion, owned bool) {
 	case store.Retry, store.Postponed:
 		s.backlog.wakeIn(c.Delay)
 	case store.Dead, store.Exhausted, store.Rejected:
-		s.host.Logger.Error("Inbox keeps a message as a dead letter; fix the cause, then requeue it", c.err, d.event.LogFields())
+		if c.Blocks {
+			s.host.Logger.Error("Inbox keeps a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.event.LogFields())
+		} else {
+			s.host.Logger.Error("Inbox keeps a message as a dead letter; fix the cause, then requeue it", c.err, d.event.LogFields())
+		}
+
 		s.host.Hooks.Dead(d.ctx, d.event.Event, c.err)
 	case store.Returned:
 	}

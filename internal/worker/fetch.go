@@ -187,6 +187,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 	d.lease.content, d.lease.unreadable = stored, err != nil
 	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
 	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
+	refusal := pendingRefusal(stored.History)
 
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
@@ -196,6 +197,8 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
 	case err != nil:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
+	case refusal != nil:
+		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, refusal)
 	case exhausted != nil:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, exhausted)
 	case s.storeUnderRealID(d):

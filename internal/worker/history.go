@@ -38,3 +38,12 @@ func (c completion) historyWrite() store.HistoryWrite {
 var historyKinds = map[store.Outcome]wire.Kind{
 	store.Retry: wire.Failed, store.Postponed: wire.Postponed, store.Dead: wire.Dead, store.Rejected: wire.Dead, store.Exhausted: wire.Dead,
 }
+
+// pendingRefusal returns why a message was refused on arrival, unless it has died for that since. See [store.Arrival].DiesInTurn.
+func pendingRefusal(history []wire.Record) error {
+	if len(history) != 1 || history[0].Kind != wire.Refused {
+		return nil
+	}
+
+	return errors.New(history[0].Error)
+}

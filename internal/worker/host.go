@@ -50,6 +50,7 @@ type Settings struct {
 	HandlerTimeout time.Duration // 0: none
 	MaxAttempts    int
 	OrderingKey    func(*message.Message) string
+	StrictOrder    bool
 	StoreOnFailure bool
 	KeepCollisions bool
 }

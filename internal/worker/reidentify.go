@@ -1,6 +1,9 @@
 package worker
 
 import (
+	"context"
+	"errors"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -32,14 +35,34 @@ func (s *subscription) storeUnderRealID(d *Delivery) bool {
 		return false
 	}
 
-	a.Received = []*message.Message{a.Message}
-	lease := s.newLease()
-
-	if err := s.store(&lease, []store.Arrival{a}); err != nil {
+	if err := s.storeReplacement(d, a); err != nil {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: s.settings.InitialBackoff}, err)
 	} else {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
 	}
 
 	return true
+}
+
+var errReidentified = errors.New("inbox: the message arrived without an event id")
+
+func (s *subscription) storeReplacement(d *Delivery, a store.Arrival) error {
+	if !d.IsOrdered() || a.Refused != nil {
+		a.Received = []*message.Message{a.Message}
+		lease := s.newLease()
+
+		return s.store(&lease, []store.Arrival{a})
+	}
+
+	// Only a requeued dead letter goes before the messages that wait for this delivery.
+	a.Refused, a.DiesInTurn = errReidentified, false
+	if _, err := s.storeDead(a); err != nil {
+		return err
+	}
+
+	return s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) error {
+		_, err := s.host.DB.Operator.RequeueAll(ctx, []identity.Key{a.Key})
+
+		return err
+	})
 }

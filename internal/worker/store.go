@@ -242,8 +242,9 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 		a.Former, err = s.host.Former(msg, a.Event.Event)
 	}
 
-	if err == nil && s.settings.OrderingKey != nil {
+	if s.settings.OrderingKey != nil && (err == nil || s.settings.StrictOrder) {
 		a.OrderingKey = store.OrderingKeyOf(s.queue, s.settings.OrderingKey(msg))
+		a.DiesInTurn = s.settings.StrictOrder && a.OrderingKey != 0 // so that it blocks only later messages
 	}
 
 	if err == nil {

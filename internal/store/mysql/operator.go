@@ -119,6 +119,9 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after sto
 	case store.Unpublished:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
 			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
+	case store.BlockingDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p FORCE INDEX (blocking)
+			WHERE `+isBlocking+` AND p.ordering_key > ? ORDER BY p.ordering_key LIMIT ?`, after.Seq, limit)
 	case store.DeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at >= `+moment+` AND (p.dead_at > `+moment+` OR p.seq > ?)
@@ -150,7 +153,8 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
 	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
-			COALESCE(p.last_error, ''), CASE WHEN ? THEN p.message END
+			COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
 }
 

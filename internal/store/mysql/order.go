@@ -32,11 +32,14 @@ type head struct {
 	requeued bool
 	seq      int64
 	due      bool // or leased
+	blocked  bool // by a dead letter of its key
 }
 
 const (
 	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
-	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.due_at IS NOT NULL FROM {payloads} AS p FORCE INDEX (key_order)
+	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.due_at IS NOT NULL,
+			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking) WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
+		FROM {payloads} AS p FORCE INDEX (key_order)
 		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
 
 	// maxHeadQueries limits a statement, since each query in it opens the table again.
@@ -53,7 +56,7 @@ func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, boun
 
 	for chunk := range slices.Chunk(queries, maxHeadQueries) {
 		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, h *head) error {
-			return rows.Scan(&h.key, &h.requeued, &h.seq, &h.due)
+			return rows.Scan(&h.key, &h.requeued, &h.seq, &h.due, &h.blocked)
 		}, strings.Join(chunk, " UNION ALL "))
 		if err != nil {
 			return nil, err
@@ -92,7 +95,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	var next []int64
 
 	for _, h := range first {
-		busy := h.due
+		busy := h.due || h.blocked
 		if !busy && h.requeued { // a later message may have been leased before this message was requeued
 			if busy, err = store.Get[bool](ctx, tx, hasDue, h.key); err != nil {
 				return nil, err

@@ -251,7 +251,8 @@ var makeDue = `WITH looked AS MATERIALIZED (
 			(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NULL
 				ORDER BY p.due_at, p.seq LIMIT 1),
 			(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.dead_at IS NULL AND p.seq >= l.bound
-				ORDER BY p.seq LIMIT 1)) FROM looked AS l WHERE l.active IS NULL))
+				ORDER BY p.seq LIMIT 1)) FROM looked AS l WHERE l.active IS NULL
+			AND (SELECT true FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND ` + isBlocking + ` LIMIT 1) IS NULL))
 		RETURNING p.ordering_key, {bound} AS bound
 	)
 	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`

@@ -98,6 +98,8 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after sto
 				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
 			SELECT 0, 0, l.key FROM due JOIN {ledger} AS l ON l.key = due.key
 			WHERE $1::bigint + $4::bigint IS NOT NULL AND l.processed_at IS NOT NULL AND l.key > $2::uuid ORDER BY l.key LIMIT $3`,
+		store.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
+			AND ` + isBlocking + ` AND p.ordering_key > $4::bigint ORDER BY p.ordering_key LIMIT $3`,
 		store.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at, p.seq LIMIT $3`,
 		store.NewestDeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
@@ -149,7 +151,8 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 				WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END,
 			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
 			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
-			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''), CASE WHEN $2 THEN p.message END
+			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN $2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`, keyList(keys), messages)
 }
 

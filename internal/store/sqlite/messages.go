@@ -173,7 +173,8 @@ const makeDue = `UPDATE {payloads} SET due_at = max({now}, COALESCE(not_before, 
 		SELECT (SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND p.dead_at IS NULL
 			ORDER BY p.requeued DESC, p.seq LIMIT 1)
 		FROM json_each(?1) AS r
-		WHERE NOT EXISTS (SELECT 1 FROM {payloads} AS a WHERE a.ordering_key = CAST({0} AS INTEGER) AND a.due_at IS NOT NULL))`
+		WHERE NOT EXISTS (SELECT 1 FROM {payloads} AS a WHERE a.ordering_key = CAST({0} AS INTEGER) AND a.due_at IS NOT NULL)
+		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = CAST({0} AS INTEGER) AND ` + isBlocking + `))`
 
 func orderingKeyList(keys []store.OrderingKey) any {
 	return list(keys, func(k store.OrderingKey) []string { return []string{strconv.FormatInt(int64(k), 10)} })

@@ -96,6 +96,8 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after sto
 			ORDER BY received_at, key LIMIT ?3`,
 		store.Unpublished: `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
 			WHERE ?2 + ?4 IS NOT NULL AND p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?3`,
+		store.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE ?1 IS NOT NULL AND ?2 IS NOT NULL
+			AND ` + isBlocking + ` AND p.ordering_key > ?4 ORDER BY p.ordering_key LIMIT ?3`,
 		store.DeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (?2 / 1000, ?4)
 			ORDER BY dead_at, seq LIMIT ?3`,
 		store.NewestDeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (?2 / 1000, ?4)
@@ -121,7 +123,8 @@ const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.du
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
 	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, {ms:received_at} * 1000, {ms:processed_at} * 1000,
-			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''), CASE WHEN ?2 THEN p.message END
+			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"strconv"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -17,6 +18,20 @@ func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []store.H
 		list(writes, func(w store.HistoryWrite) []string {
 			return []string{w.Key.Hex(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
 		}))
+
+	return err
+}
+
+const (
+	never = `253402300799000` // store.Never
+
+	// isBlocking holds for a dead letter p that blocks its ordering key.
+	isBlocking = `p.not_before = ` + never
+)
+
+// Block marks dead letters.
+func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`, keyList(keys))
 
 	return err
 }
