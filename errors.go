@@ -36,6 +36,9 @@ var (
 	// stored message is finished for good, provided that the inbox sees the error: in its middleware or in [InTx].
 	ErrSkip = process.ErrSkip
 
+	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.
+	ErrChanged = store.ErrChanged
+
 	// ErrNotMigrated is returned when the inbox's tables are missing or outdated, see [Inbox.Migrate].
 	ErrNotMigrated = store.ErrNotMigrated
 

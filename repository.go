@@ -63,6 +63,10 @@ type Entry struct {
 	History []HistoryRecord
 	// Blocking reports that a dead letter blocks its ordering key, see [WithStrictOrder].
 	Blocking bool
+	// Revision identifies the current state of a dead letter, for [Inbox.RequeueEdited]. Original is the message as it was
+	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
+	Revision string
+	Original *message.Message
 }
 
 // Filter selects events on record. Zero fields match everything.
@@ -137,7 +141,7 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 
 			found++
 
-			entry, err := ib.detailedEntry(ctx, e, f.Keys != nil)
+			entry, err := ib.detailedEntry(ctx, e, f)
 
 			return yield(entry, err) && err == nil && found != f.Limit
 		}
@@ -424,12 +428,13 @@ func entryOf(f store.Entry) Entry {
 }
 
 // detailedEntry also reads the outputs and steps, if wanted.
-func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, details bool) (e Entry, err error) {
+func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, filter Filter) (e Entry, err error) {
 	e = entryOf(f)
-	if !details {
+	if filter.Keys == nil {
 		return e, nil
 	}
 
+	e.Revision = f.Revision()
 	e.History = historyOf(f.History)
 
 	outputs, steps, err := ib.db.Operator.Details(ctx, f.Key)
@@ -442,7 +447,11 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, details bool)
 	}
 
 	for _, s := range steps {
-		e.Steps = append(e.Steps, s.Name)
+		if s.Name != store.OriginalStep {
+			e.Steps = append(e.Steps, s.Name)
+		} else if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 && !filter.Brief {
+			e.Original = original[0]
+		}
 	}
 
 	return e, nil

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/wire"
@@ -98,6 +99,10 @@ func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, chan
 
 		return o.db.Queue.makeNextDue(ctx, tx, order, active)
 	})
+	if errors.Is(err, errStoredMeanwhile) {
+		return o.changeMessages(ctx, keys, change)
+	}
+
 	if err != nil {
 		return 0, err
 	}

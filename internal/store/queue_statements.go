@@ -51,6 +51,14 @@ type QueueStatements interface {
 	OrderingKeys(ctx context.Context, tx *Tx, keys []identity.Key) ([]OrderingKey, error)
 	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.
 	Requeue(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// LockUnleased locks the messages that have no running lease, and skips messages that another transaction has locked.
+	LockUnleased(ctx context.Context, tx *Tx, keys []identity.Key) (Keys, error)
+	// Abandon deletes locked messages, and records their events as processed.
+	Abandon(ctx context.Context, tx *Tx, keys []identity.Key) error
+	// DeleteResults deletes the outputs and the steps of events.
+	DeleteResults(ctx context.Context, tx *Tx, keys []identity.Key) error
+	// ReplaceMessage replaces the encoding of a locked message.
+	ReplaceMessage(ctx context.Context, tx *Tx, key identity.Key, data []byte) error
 	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
 	Forget(ctx context.Context, tx *Tx, key identity.Key, steps bool) (bool, error)
 

@@ -64,6 +64,17 @@ func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected
 	return result.RowsAffected()
 }
 
+// ExecEach runs several statements with the same arguments.
+func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) error {
+	for _, statement := range statements {
+		if _, err := tx.Exec(ctx, statement, args...); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // Each calls row for each row that a statement returns.
 func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
 	var rows *sql.Rows

@@ -17,9 +17,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// maxStoredBytes is the largest size of a message's payload and metadata together. PostgreSQL limits a value to 1 GiB,
+// MaxStoredBytes is the largest size of a message's payload and metadata together. PostgreSQL limits a value to 1 GiB,
 // and needs twice the size of a message to read it.
-const maxStoredBytes = 256 << 20
+const MaxStoredBytes = 256 << 20
 
 // sizeLimit is the size that the server allows for a message; 0: any.
 type sizeLimit struct {
@@ -29,7 +29,7 @@ type sizeLimit struct {
 
 // check returns why a message cannot be stored, or nil.
 func (l sizeLimit) check(msg *message.Message) error {
-	size, most, reason := sizeOf(msg), maxStoredBytes, ""
+	size, most, reason := sizeOf(msg), MaxStoredBytes, ""
 	if l.bytes > 0 && l.bytes < most {
 		most, reason = l.bytes, "; the limit is the server's "+l.setting
 	}

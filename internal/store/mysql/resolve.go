@@ -33,3 +33,30 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 
 	return err
 }
+
+// LockUnleased does not wait for handlers.
+func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)
+		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
+}
+
+// Abandon deletes messages, and records their events as processed.
+func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
+}
+
+// DeleteResults deletes outputs and steps.
+func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deletePublished, `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`}, keyList(keys))
+}
+
+// ReplaceMessage replaces the encoding of a message.
+func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	if err := e.fits(ctx, tx, data); err != nil {
+		return err
+	}
+
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ? WHERE "key" = ?`, data, key[:])
+
+	return err
+}

@@ -35,3 +35,31 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 
 	return err
 }
+
+// LockUnleased does not wait for handlers.
+func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `SELECT uuid_send(key) FROM {payloads}
+		WHERE key = ANY($1::uuid[]) AND (owner IS NULL OR due_at <= now()) FOR UPDATE SKIP LOCKED`, keyList(keys))
+}
+
+// Abandon deletes messages, and records their events as processed.
+func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]))
+		UPDATE {ledger} SET processed_at = now() WHERE key = ANY($1::uuid[]) AND {unprocessed}`, keyList(keys))
+
+	return err
+}
+
+// DeleteResults deletes outputs and steps.
+func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`, keyList(keys))
+
+	return err
+}
+
+// ReplaceMessage replaces the encoding of a message.
+func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
+
+	return err
+}

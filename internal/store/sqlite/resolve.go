@@ -35,3 +35,25 @@ func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) erro
 
 	return err
 }
+
+// LockUnleased locks nothing: there is one writer.
+func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`, keyList(keys))
+}
+
+// Abandon deletes messages, and records their events as processed.
+func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
+}
+
+// DeleteResults deletes outputs and steps.
+func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deletePublished, `DELETE FROM {steps} WHERE key {in_list}`}, keyList(keys))
+}
+
+// ReplaceMessage replaces the encoding of a message.
+func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
+
+	return err
+}

@@ -1,0 +1,84 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/worker"
+)
+
+// RequeueEdited replaces the payload of a dead letter, and requeues it like [Inbox.Requeue]. The event keeps its identity,
+// metadata and ordering key, whatever the new payload says. [Entry].Original keeps the message as it was received.
+//
+// revision is the [Entry].Revision on which the edit is based. If the event is no longer that dead letter, nothing changes and
+// the error is [ErrChanged].
+func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, payload []byte) (err error) {
+	switch {
+	case revision == "":
+		err = errors.New("the revision is empty: read the dead letter with Filter.Keys, without Filter.Brief")
+	case len(payload) > worker.MaxStoredBytes:
+		err = fmt.Errorf("the payload has %d bytes, more than the %d that can be stored", len(payload), worker.MaxStoredBytes)
+	default:
+		err = ib.db.Operator.RequeueEdited(ctx, identity.Key(key), revision, payload)
+	}
+
+	if err != nil {
+		return fmt.Errorf("inbox: editing dead letter %s: %w", key, err)
+	}
+
+	ib.workers.Wake()
+
+	return nil
+}
+
+// Cancel gives up stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
+// number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next message
+// of an ordering key can run.
+//
+// It skips events that a handler has right now, processed events whose outputs are not published yet, and dead letters
+// (see [Inbox.Discard]).
+func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
+	n, err := ib.db.Operator.CancelAll(ctx, identityKeys(keys))
+	if err != nil {
+		return 0, fmt.Errorf("inbox: cancelling: %w", err)
+	}
+
+	ib.workers.Wake()
+
+	return n, nil
+}
+
+// Erase deletes the stored message, history, original, outputs and step results of events, for erasure requests, and returns
+// how many of the events were on record. An unfinished event is given up, and unpublished outputs are never published.
+//
+// The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, and a 32-bit checksum
+// of the payload. Archives and backups are not changed.
+//
+// A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
+// remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
+func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {
+	const patience, pause = 5 * time.Second, 100 * time.Millisecond
+
+	defer ib.workers.Wake()
+
+	for start, remaining := time.Now(), identityKeys(keys); ; store.Sleep(ctx, pause) {
+		var n int64
+
+		n, remaining, err = ib.db.Operator.EraseAll(ctx, remaining)
+		erased += n
+
+		switch {
+		case err != nil:
+			return erased, fmt.Errorf("inbox: erasing: %w", err)
+		case len(remaining) == 0:
+			return erased, nil
+		case time.Since(start) > patience:
+			return erased, fmt.Errorf("inbox: erasing: %w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
+				ErrInFlight, len(remaining), remaining[0])
+		}
+	}
+}
