@@ -29,6 +29,8 @@ type OperatorStatements interface {
 
 	// Page returns the positions of the next events of a listing.
 	Page(ctx context.Context, tx *Tx, l Listing, after Position, limit int) ([]Position, error)
+	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text, unless it is empty.
+	ScanDeadLetters(ctx context.Context, tx *Tx, after Position, limit int, text []byte) ([]Candidate, error)
 	// Search returns the keys of events with a printable id, from one key to another. It reads all events between them.
 	Search(ctx context.Context, tx *Tx, id string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.

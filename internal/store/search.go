@@ -1,0 +1,123 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/wire"
+)
+
+// Search selects dead letters. inbox.DeadLetterQuery documents its fields.
+type Search struct {
+	Consumer, Error string
+	Payload         []byte
+	Limit           int
+}
+
+// Candidate is a dead letter that a search has scanned.
+type Candidate struct {
+	Position
+
+	LastError string
+	BytesRead int
+	HasText   bool // in its payload, or elsewhere in the encoded message
+}
+
+// ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
+func ScanCandidate(rows *sql.Rows, c *Candidate) error {
+	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.LastError, &c.BytesRead, &c.HasText)
+}
+
+// No index can find a substring, so one call scans a limited number of dead letters and bytes.
+const (
+	scanPage        = 250
+	maxScanned      = 5_000
+	maxScannedBytes = 32 << 20
+)
+
+// SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
+// continue. That position is zero if all dead letters have been scanned.
+func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from Position) (found []Entry, next Position, err error) {
+	err = o.db.Read(ctx, func(tx *Tx) error {
+		found, next = nil, from
+
+		for rows, size := 0, 0; rows < maxScanned && size < maxScannedBytes; rows += scanPage {
+			page, err := o.ScanDeadLetters(ctx, tx, next, scanPage, s.Payload)
+			if err != nil {
+				return err
+			}
+
+			matches, err := o.readMatches(ctx, tx, s, page, s.Limit-len(found))
+			if err != nil {
+				return err
+			}
+
+			for _, c := range page {
+				if len(found) == s.Limit {
+					return nil
+				}
+
+				if e, ok := matches[c.Key]; ok {
+					found = append(found, e)
+				}
+
+				next, size = c.Position, size+c.BytesRead
+			}
+
+			if len(page) < scanPage {
+				next = Position{}
+
+				break
+			}
+		}
+
+		return nil
+	})
+
+	return found, next, err
+}
+
+// readMatches returns the entries of the candidates that match. It may stop once it has the wanted number.
+func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, error) {
+	var (
+		keys      []identity.Key
+		largest   = 1
+		errorText = strings.ToLower(s.Error)
+		matches   = make(map[identity.Key]Entry)
+	)
+
+	for _, c := range page {
+		if c.HasText && strings.Contains(strings.ToLower(c.LastError), errorText) {
+			keys, largest = append(keys, c.Key), max(largest, c.BytesRead)
+		}
+	}
+
+	for chunk := range slices.Chunk(keys, max(maxScannedBytes/largest, 1)) {
+		if len(matches) >= wanted {
+			break
+		}
+
+		entries, err := o.entriesOf(ctx, tx, chunk, len(s.Payload) > 0)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range entries {
+			if s.matches(e) {
+				e.Stored = wire.Stored{Event: e.Event}
+				matches[e.Key] = e
+			}
+		}
+	}
+
+	return matches, nil
+}
+
+func (s Search) matches(e Entry) bool {
+	return !e.DeadAt.IsZero() && (s.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(s.Consumer)) &&
+		(len(s.Payload) == 0 || e.Message != nil && bytes.Contains(e.Message.Payload, s.Payload))
+}
