@@ -331,6 +331,9 @@ type Stats struct {
 	Bytes int64
 	// Outage reports that this process holds its messages, because it cannot write to the database.
 	Outage bool
+	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none has
+	// recorded a retention. It is for tools, which do not have the options of the services.
+	RecordedRetention time.Duration
 }
 
 // UpkeepStats tells how a duty of [Inbox.Run] is doing. The duties are "purge" with [WithRetention], "dead letters"
@@ -353,6 +356,10 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
 	if r.Size.OldestEnds != (identity.Key{}) {
 		stats.OldestPartition = r.Size.OldestEnds.Time()
+	}
+
+	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {
+		return Stats{}, fmt.Errorf("inbox: reading the recorded retention: %w", err)
 	}
 
 	for _, c := range r.Consumers {

@@ -183,19 +183,7 @@ func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]re
 
 // Conflicts returns the conflicts that any process has noticed within the last day.
 func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err error) {
-	var (
-		stored map[string]record
-		now    store.Time
-	)
-
-	err = r.db.Read(ctx, func(tx *store.Tx) (err error) {
-		stored, now, err = r.load(ctx, tx)
-
-		return err
-	})
-	if r.db.Engine.ClassifyError(err) == store.Forbidden { // which the check of privileges reports
-		return nil, nil
-	}
+	stored, now, err := r.read(ctx)
 
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		if c := stored[name].Conflict; c.Problem != "" && now.Time().Sub(c.Noticed.Time()) < reportedFor {
@@ -204,4 +192,28 @@ func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err
 	}
 
 	return risks, err
+}
+
+// LongestRetention returns the longest retention that a consumer has recorded, or 0.
+func (r *Registry) LongestRetention(ctx context.Context) (longest time.Duration, err error) {
+	stored, _, err := r.read(ctx)
+	for _, rec := range stored {
+		longest = max(longest, rec.Retention)
+	}
+
+	return longest, err
+}
+
+// read is load in a transaction of its own.
+func (r *Registry) read(ctx context.Context) (stored map[string]record, now store.Time, err error) {
+	err = r.db.Read(ctx, func(tx *store.Tx) (err error) {
+		stored, now, err = r.load(ctx, tx)
+
+		return err
+	})
+	if r.db.Engine.ClassifyError(err) == store.Forbidden { // which the check of privileges reports
+		return nil, 0, nil
+	}
+
+	return stored, now, err
 }
