@@ -202,6 +202,10 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 		cancel()
 
 		msg.SetContext(original)
-		msg.UUID, msg.Metadata, msg.Payload = uuid, metadata, payload
+		msg.Metadata, msg.Payload = metadata, payload
+
+		if msg.UUID != uuid { // a subscriber may be reading it, to log its wait for the ack
+			msg.UUID = uuid
+		}
 	}
 }
