@@ -6,7 +6,7 @@
 // Two workers work on one to three events; in one scenario there is also a process in same-transaction mode. A step is
 // one of their transactions, or a statement of a transaction that stays open while a handler runs, or an incident: a
 // crash, an expired lease, a lost answer, a redelivery, or an operator's decision. Steps can follow each other in any
-// order. Each schedule has at most three or four incidents; everything else is unlimited.
+// order. Each schedule has at most two to four incidents; everything else is unlimited.
 //
 // There is no time in the model: a lease may end at any moment, and a pause before a retry is over at once. A worker
 // that stalls makes no steps while others do, and then continues with what it remembers, including its bound of the
@@ -21,6 +21,7 @@
 //   - Every delivery that a handler may have seen counts as an attempt, unless the worker returned it while closing.
 //   - Of the rows of an ordering key that are not dead, exactly one is active and at most one is leased. Events are
 //     processed in the order in which they were stored, unless one of them becomes a dead letter.
+//   - Under strict order, that order has no exception, and no row is active beside a dead letter.
 //   - From every state, all events can still be completed or become dead letters.
 //
 // The second test removes one rule of the protocol at a time, and expects the search to find a schedule that violates a
@@ -28,10 +29,10 @@
 //
 // This is where the rules are in the code, below internal. Their statements are in store/<engine>/messages.go and ledger.go.
 //
-//	store.go     storing, and the ack afterwards           worker/store.go; store/messages.go, Store
+//	store.go     storing, and the ack afterwards           worker/store.go; store/queue.go, Store
 //	dispatch.go  fetching, returning, renewing             worker/fetch.go, dispatch.go, lease.go
-//	finish.go    ack, nack, dead letters, InTx, middleware worker/delivery.go, complete.go; store/messages.go, Complete
-//	order.go     ordering keys, requeueing, discarding     store/order.go; store/messages.go, RequeueAll, DiscardAll
+//	finish.go    ack, nack, dead letters, InTx, middleware worker/delivery.go, complete.go; store/queue.go, Complete
+//	order.go     ordering keys, operators' actions         store/order.go, operator.go, resolve.go
 //	sametx.go    taking over in same-transaction mode      process/claim.go
 //
 // If you change a rule there, change it here first.

@@ -13,12 +13,17 @@ var (
 	orderedWithInTx = scenario{name: "ordering key with InTx", events: 2, slots: 1, ordered: true, inTx: true, maxAttempts: 2, incidents: 3}
 	orderedRefusals = scenario{name: "ordering key with refusals", events: 2, slots: 1, ordered: true, refuses: true, plain: true, maxAttempts: 2, incidents: 3}
 	longOrdered     = scenario{name: "long ordering key", events: 3, slots: 1, ordered: true, plain: true, maxAttempts: 1, incidents: 3}
+	strictOrder     = scenario{name: "strict order", events: 3, slots: 1, ordered: true, strict: true, cancels: true, plain: true, maxAttempts: 1, incidents: 2}
+	strictWithInTx  = scenario{name: "strict order with InTx", events: 2, slots: 1, ordered: true, strict: true, cancels: true, inTx: true, maxAttempts: 2, incidents: 2}
+
+	// The code has no such refusals under strict order: a refused message waits, and dies in its turn like any other.
+	strictRefusals = scenario{events: 2, slots: 1, ordered: true, strict: true, refuses: true, plain: true, maxAttempts: 1, incidents: 2}
 )
 
 func TestNoScheduleCompletesAnEventTwiceOrLeavesItUnclaimable(t *testing.T) {
 	t.Parallel()
 
-	for _, sc := range []scenario{plainHandlers, transactions, bothModes, ordered, orderedWithInTx, orderedRefusals, longOrdered} {
+	for _, sc := range []scenario{plainHandlers, transactions, bothModes, ordered, orderedWithInTx, orderedRefusals, longOrdered, strictOrder, strictWithInTx} {
 		t.Run(sc.name, func(t *testing.T) {
 			t.Parallel()
 
@@ -78,6 +83,11 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		{"discarding leaves the ledger row as it is", rules{discardOpen: true}, plainHandlers, goneForGood},
 		{"nobody is made due at a completion", rules{stayAtComplete: true}, ordered, noneActive},
 		{"nobody is made due at a death", rules{stayAtDeath: true}, ordered, noneActive},
+		{"nobody is made due at a discard", rules{stayAtDiscard: true}, strictOrder, noneActive},
+		{"nobody is made due at a cancellation", rules{stayAtCancel: true}, strictOrder, noneActive},
+		{"a dead letter does not block its key", rules{blockIgnored: true}, strictOrder, "it was processed before e1"},
+		{"a refused message dies before its turn", rules{}, strictRefusals, "it was processed before e1"},
+		{"cancelling does not heed row locks", rules{cancelLocked: true}, strictWithInTx, intruded},
 		{"the newest is made due", rules{makeNewestDue: true}, longOrdered, "it was processed before e2"},
 		{"a requeued row does not look at its ordering key", rules{requeueActive: true}, ordered, twoActive},
 		{"a bound is raised past a message that is live", rules{boundPast: true}, orderedWithInTx, twoActive},

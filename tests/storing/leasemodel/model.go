@@ -14,6 +14,8 @@ type scenario struct {
 	events      uint8
 	slots       int
 	ordered     bool // all events have the same ordering key
+	strict      bool // a dead letter blocks the key
+	cancels     bool // operators cancel events
 	plain       bool // handlers that do not use the database, and only ack
 	inTx        bool // handlers that use InTx or run under the middleware
 	refuses     bool // some events become dead letters when they arrive
@@ -50,10 +52,11 @@ func (m model) next(s state, out func(step, state)) {
 	for e := range m.events {
 		m.expire(s, e, do)
 		m.redeliver(s, e, do)
-		m.discard(s, e, do)
 
 		for w := range uint8(workers) {
 			m.requeue(s, w, e, do)
+			m.discard(s, w, e, do)
+			m.cancel(s, w, e, do)
 			m.store(s, w, e, do)
 			m.ackBroker(s, w, e, do)
 			m.claim(s, w, e, do)
@@ -130,6 +133,7 @@ const (
 	redelivers
 	requeues
 	discards
+	cancels
 )
 
 func (s step) String() string {
@@ -202,6 +206,8 @@ func (s step) String() string {
 		return fmt.Sprintf("the operator requeues e%d", e)
 	case discards:
 		return fmt.Sprintf("the operator discards e%d", e)
+	case cancels:
+		return fmt.Sprintf("the operator cancels e%d", e)
 	default:
 		return "?"
 	}

@@ -1,5 +1,7 @@
 package leasemodel
 
+import "slices"
+
 // All of this is done with the ordering key's lock held from before the first look, so that each is part of one step.
 
 // lookIntoOrder returns which row of the ordering key is next, apart from e; sawNothing if all others are dead.
@@ -61,7 +63,7 @@ func (m model) first(s *state, w uint8) (first *row) {
 
 // makeDue makes the next row of the ordering key active, unless another one is.
 func (m model) makeDue(s *state, w uint8, looked look, forgotten bool) {
-	if !m.ordered || forgotten {
+	if !m.ordered || forgotten || m.isBlocked(s) && !m.blockIgnored {
 		return
 	}
 
@@ -86,6 +88,11 @@ func (m model) makeDue(s *state, w uint8, looked look, forgotten bool) {
 		next.due = past
 		*bound = max(*bound, m.boundOf(*next))
 	}
+}
+
+// isBlocked reports whether a dead letter blocks the ordering key.
+func (m model) isBlocked(s *state) bool {
+	return m.strict && slices.ContainsFunc(s.events[:], func(ev event) bool { return ev.row.dead })
 }
 
 // boundOf returns from which number on the others of the ordering key are, as far as this row tells.
@@ -140,7 +147,7 @@ func (m model) requeue(s state, w, e uint8, do emit) {
 }
 
 // discard completes a dead letter without effect.
-func (m model) discard(s state, e uint8, do emit) {
+func (m model) discard(s state, w, e uint8, do emit) {
 	ev := &s.events[e]
 	if !ev.row.dead {
 		return
@@ -153,5 +160,23 @@ func (m model) discard(s state, e uint8, do emit) {
 		ev.ledger = processed
 	}
 
+	m.makeDue(&s, w, notYet, m.stayAtDiscard)
 	do(step{verb: discards, event: e}, s)
+}
+
+// cancel completes a waiting event without effect. Its lease may have ended while a worker still has it.
+func (m model) cancel(s state, w, e uint8, do emit) {
+	ev := &s.events[e]
+
+	waiting := ev.row.exists && !ev.row.dead && ev.row.due != future && ev.ledger == unprocessed
+	if !m.cancels || !waiting || s.locked(e) && !m.cancelLocked || !s.incident() {
+		return
+	}
+
+	m.remove(&s, e)
+
+	ev.discarded, ev.ledger = true, processed
+
+	m.makeDue(&s, w, notYet, m.stayAtCancel)
+	do(step{verb: cancels, event: e}, s)
 }

@@ -101,14 +101,14 @@ func changedTables(from, to state) bool {
 }
 
 // firstOfOrder checks that an event is processed after those that were stored before it, except for dead letters. It may have been
-// requeued itself.
+// requeued itself. Strict order has neither exception.
 func (m model) firstOfOrder(from state, a, b event) string {
-	if !m.ordered || a.row.requeued || a.ledger == processed || b.ledger != processed || b.discarded {
+	if !m.ordered || a.row.requeued && !m.strict || a.ledger == processed || b.ledger != processed || b.discarded {
 		return ""
 	}
 
 	for e, other := range from.events {
-		if other.ledger == unprocessed && other.row.seq < a.row.seq && !other.died {
+		if other.ledger == unprocessed && other.row.seq < a.row.seq && (m.strict || !other.died) {
 			return fmt.Sprintf("it was processed before e%d", e+1)
 		}
 	}
@@ -144,7 +144,7 @@ func (m model) order(s *state) string {
 		return "two rows of one ordering key are active"
 	case m.ordered && leased > 1:
 		return "two rows of one ordering key are leased"
-	case m.ordered && undead > 0 && active == 0:
+	case m.ordered && undead > 0 && active == 0 && !m.isBlocked(s):
 		return "an ordering key has rows and none is active"
 	default:
 		return ""

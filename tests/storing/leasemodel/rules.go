@@ -26,6 +26,10 @@ type rules struct {
 	discardOpen       bool // discarding does not mark the event as processed
 	stayAtComplete    bool // nobody is made due when the active row completes
 	stayAtDeath       bool // or dies
+	stayAtDiscard     bool // or a blocking dead letter is discarded
+	stayAtCancel      bool // or the active row is cancelled
+	blockIgnored      bool // a row is made due beside a blocking dead letter
+	cancelLocked      bool // cancelling does not heed row locks
 	makeNewestDue     bool // the wrong row is made due
 	requeueActive     bool // a requeued row does not look at its ordering key
 	boundPast         bool // a worker looks into the ordering key from behind the message that it had last
