@@ -1,0 +1,168 @@
+package stored_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestCancel(t *testing.T) {
+	t.Parallel()
+
+	forEachEngine(t, "gives up waiting and delayed events, keeps them deduplicated, and frees their keys", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), byLetters, retryNever)
+		p.store(t, "a1", "a2", "a3")
+		requireChanged(t, 0, p.Cancel, "unknown")
+
+		msg := p.next(t)
+		requireChanged(t, 0, p.Cancel, "a1") // a handler has it
+		msg.Nack()
+		awaitRelease(t, db, "a1")
+
+		delayed := delivery("b1")
+		delay.Message(delayed, delay.For(time.Hour))
+		p.broker.send(t, orders, delayed)
+		requireAcked(t, delayed)
+
+		requireChanged(t, 3, p.Cancel, "a1", "a2", "b1", "b1")
+		p.store(t, "a1", "a2", "b1")
+		p.requireDispatched(t, "a3")
+		awaitFinished(t, db, "a1", "a2", "a3", "b1")
+	})
+
+	forEachEngine(t, "leaves dead letters and unpublished outputs", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
+		p.store(t, "e1")
+		p.die(t, db, "e1")
+		p.store(t, "e2")
+
+		msg := p.next(t)
+		_, err := p.Middleware(message.PassthroughHandler)(msg)
+		require.OK(t, err)
+		msg.Nack()
+		awaitRelease(t, db, "e2")
+		requireChanged(t, 0, p.Cancel, "e1", "e2")
+	})
+
+	forEachEngine(t, "counts exactly the events that no handler commits", func(t *testing.T, db *testdb.DB) {
+		p, ids := start(t, db.New(t), byLetters), numbered("a", 40)
+		p.store(t, ids...)
+
+		go func() {
+			for msg := range p.messages {
+				if err := write(db, msg, nil); err != nil {
+					t.Error(err)
+				}
+
+				msg.Ack()
+			}
+		}()
+
+		var handled []string
+
+		for i, id := range ids {
+			var n int64
+
+			if i%4 > 0 {
+				var err error
+
+				n, err = p.Cancel(t.Context(), eventKey(id))
+				require.OK(t, err)
+			}
+
+			if n == 0 {
+				handled = append(handled, id)
+			}
+		}
+
+		awaitFinished(t, db, ids...)
+		db.RequireOnce(t, handled...)
+	})
+}
+
+func TestErase(t *testing.T) {
+	t.Parallel()
+
+	forEachEngine(t, "leaves only the record", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
+		p.store(t, "e1")
+		p.die(t, db, "e1")
+		require.OK(t, p.RequeueEdited(t.Context(), eventKey("e1"), p.details(t, "e1").Revision, []byte("edited")))
+
+		msg := p.next(t)
+		_, err := inbox.Once(msg.Context(), "charge", func(context.Context) ([]byte, error) { return []byte("receipt"), nil })
+		require.OK(t, err)
+		_, err = p.Middleware(message.PassthroughHandler)(msg)
+		require.OK(t, err)
+		msg.Nack()
+		p.store(t, "e2")
+		p.die(t, db, "e2")
+
+		rows := func() (counts []int) {
+			for _, table := range []string{"inbox", "inbox_payloads", "inbox_outputs", "inbox_steps"} {
+				counts = append(counts, db.Int(t, "SELECT count(*) FROM "+db.Table(table)))
+			}
+
+			return counts
+		}
+
+		require.Equal(t, "rows before", rows(), []int{2, 2, 1, 2})
+		requireChanged(t, 2, p.Erase, "e1", "e2", "unknown")
+		p.store(t, "e1", "e2")
+		require.Equal(t, "rows after a redelivery", rows(), []int{2, 0, 0, 0})
+	})
+
+	forSQLite(t, "names an event that a handler has, and erases the others", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), byLetters)
+		p.store(t, "a1", "a2")
+
+		msg := p.next(t)
+		n, err := p.Erase(t.Context(), eventKey("a1"), eventKey("a2"))
+		require.ErrorIs(t, err, inbox.ErrInFlight)
+		require.ErrorNames(t, err, eventKey("a1").String())
+		require.Equal(t, "erased", n, 1)
+		require.OK(t, write(db, msg, nil))
+	})
+}
+
+func TestRequeueEdited(t *testing.T) {
+	t.Parallel()
+
+	forEachEngine(t, "keeps the identity and the original, and refuses an outdated edit", func(t *testing.T, db *testdb.DB) {
+		byPayload := inbox.WithEventID(func(msg *message.Message) string { return strings.TrimPrefix(string(msg.Payload), "payload of ") })
+		p := start(t, db.New(t, byPayload), inbox.WithMaxAttempts(1))
+		p.store(t, "e1")
+		p.die(t, db, "e1")
+
+		first := p.details(t, "e1")
+		require.ErrorNames(t, p.RequeueEdited(t.Context(), first.Key, "", nil), "Filter.Keys")
+		require.OK(t, p.RequeueEdited(t.Context(), first.Key, first.Revision, []byte("still wrong")))
+		require.ErrorIs(t, p.RequeueEdited(t.Context(), first.Key, first.Revision, nil), inbox.ErrChanged)
+		p.die(t, db, "e1")
+		require.ErrorIs(t, p.RequeueEdited(t.Context(), first.Key, first.Revision, nil), inbox.ErrChanged)
+
+		second := p.details(t, "e1")
+		require.Equal(t, "history", outline(second.History), []string{"dead 1", "edited 0", "dead 1"})
+		require.OK(t, p.RequeueEdited(t.Context(), first.Key, second.Revision, []byte("right\x00\xff")))
+
+		msg := p.next(t)
+		require.Equal(t, "payload", string(msg.Payload), "right\x00\xff")
+		_, err := p.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })(msg)
+		require.OK(t, err)
+		msg.Ack()
+		awaitFinished(t, db, "e1")
+		requireRecorded(t, db, 1)
+
+		done := p.details(t, "e1")
+		require.Equal(t, "original", string(done.Original.Payload), "payload of e1")
+		require.Equal(t, "steps", done.Steps, nil)
+	})
+}
