@@ -7,8 +7,8 @@ import (
 	"gocloud.dev/blob"
 )
 
-// Archive writes rows of an inbox to a bucket, and finds them there. It is safe for concurrent use, also by several
-// processes.
+// Archive writes an inbox's records to a bucket and searches them. It is safe for concurrent use, and several processes
+// may share a bucket.
 type Archive struct {
 	*config
 
@@ -16,10 +16,10 @@ type Archive struct {
 	owned  bool
 }
 
-// New returns an archive in a bucket that the caller has opened and will close. A nil bucket and an invalid option are
-// errors. Most programs use [Open] instead.
+// New returns an archive in a bucket that the caller has opened and will close. It returns an error if the bucket is
+// nil or an option is invalid. Most programs use [Open] instead.
 //
-// Open a bucket of package fileblob with the option NoTempDir. Otherwise it moves files from the system's temporary
+// Open a fileblob bucket with the NoTempDir option. Otherwise the driver moves files from the system's temporary
 // directory, which fails if that is on another disk.
 func New(bucket *blob.Bucket, opts ...Option) (*Archive, error) {
 	if bucket == nil {

@@ -1,5 +1,5 @@
-// Package archive stores what is deleted from an inbox in a bucket (a folder, S3, Google Cloud Storage, Azure) and
-// finds it there, to answer questions like "did we handle this event two years ago?"
+// Package archive writes an inbox's expired records to a bucket (a local folder, S3, Google Cloud Storage or Azure) and
+// searches them, for example to find out whether an event was handled two years ago.
 //
 // [Archive.Write] is a function for inbox.WithArchive, which calls it with rows before they are deleted:
 //
@@ -17,9 +17,9 @@
 //
 // # Contents
 //
-// Each call of Write creates one object with gzipped JSON lines: rows of the ledger, and dead letters with their
-// messages. Text is stored as it is, so zgrep and jq work; other bytes are stored in base64. FORMAT.md describes the
-// lines. Each object states the version of its format.
+// Each call of Write creates one object with gzipped JSON lines: records of processed events, and dead letters with
+// their messages. Text is stored as it is, so zgrep and jq work; other bytes are stored in base64. FORMAT.md describes
+// the lines. Each object states the version of its format.
 //
 // Each row is in at least one object. If the process dies between archiving a row and deleting it, the row is archived
 // again, in another object. A search returns it once.
@@ -28,10 +28,11 @@
 //
 //	[prefix/]2026/12/09/20261209T101500.000Z-20261209T101512.345Z-<26 random characters>.jsonl.gz
 //
-// The two times are those of the first and the last row. The folder is the smallest of day, month, year and root that
-// contains both. Most objects are in the folder of a day; a batch around midnight is in 2026/12/.
+// The name contains the times of the earliest and the latest row. The folder is the narrowest day, month or year that
+// covers both, or the root. Most objects are in a day's folder; an object that spans midnight is in the month's folder,
+// such as 2026/12/.
 //
-// The time of a row is that of its event if the key contains it, and otherwise the time when the event was received, in
+// A row's time is the event's own time if the key contains it, and otherwise the time when the event was received, in
 // UTC. So an event whose id is a UUIDv7 or a ULID is found by listing one day and reading an object or two, however
 // large the archive is. For other ids, limit the time in the [Query], or the search reads the whole archive.
 //
@@ -40,8 +41,7 @@
 //
 // # Failures
 //
-// Write returns when its context ends. If the context has no deadline and the bucket hangs, so does Write. A failed
-// Write creates no object, but may leave parts of one behind. In S3 these are parts of an upload, for which buckets
-// have a lifecycle rule (AbortIncompleteMultipartUpload). In a folder, a killed process can leave a file that ends in
-// .tmp.
+// Write blocks until the bucket responds or its context is done. A failed Write creates no object, but may leave
+// partial data behind. On S3, the lifecycle rule AbortIncompleteMultipartUpload removes it. In a local folder, a killed
+// process can leave a file with the suffix .tmp.
 package archive

@@ -68,11 +68,11 @@ func (l *lineReader) next(wanted func(inbox.Key) bool) (inbox.Entry, error) {
 func (l *line) checkHeader() error {
 	switch {
 	case l.Format != formatName:
-		return errors.New("not an archive of an inbox")
+		return errors.New("not an inbox archive")
 	case l.Version < 1:
-		return fmt.Errorf("archive of version %d, which there never was", l.Version)
+		return fmt.Errorf("invalid archive version %d", l.Version)
 	case l.Version > formatVersion:
-		return fmt.Errorf("archive of version %d, and this library reads versions up to %d: it needs an update", l.Version, formatVersion)
+		return fmt.Errorf("the archive has version %d, but this library reads versions up to %d: update the library", l.Version, formatVersion)
 	default:
 		return nil
 	}

@@ -13,20 +13,23 @@ import (
 	"gocloud.dev/gcerrors"
 )
 
-// Open returns an archive in the bucket with a URL. Close it with [Archive.Close]. The program must import the driver:
+// Open returns an archive in the bucket at bucketURL. Close it with [Archive.Close]. The program must import the
+// driver:
 //
 //	file:///var/archive       gocloud.dev/blob/fileblob   the folder must exist, or add ?create_dir=true
-//	s3://bucket?region=...    gocloud.dev/blob/s3blob     for other servers than Amazon's add &endpoint=...&use_path_style=true
+//	s3://bucket?region=...    gocloud.dev/blob/s3blob     for S3-compatible servers, add &endpoint=...&use_path_style=true
 //	gs://bucket               gocloud.dev/blob/gcsblob
 //	azblob://container        gocloud.dev/blob/azureblob
 //	mem://                    gocloud.dev/blob/memblob    for tests
 //
-// Open checks that the bucket exists, so that a wrong URL is noticed before the first purge. On S3,
-// credentials that can write but not list are sufficient; Google Cloud Storage and Azure need the right to list. Errors contain the URL without user, password and parameters.
+// Open checks that the bucket exists, so that a wrong URL is noticed before the first purge. On S3, credentials that
+// can write but not list are sufficient; Google Cloud Storage and Azure also need permission to list. Errors omit the
+// URL's user, password and parameters.
 //
 // For a folder, it sets the parameters no_tmp_dir=true, so that files are not moved between disks, and metadata=skip,
-// which avoids a second file for each object. For an S3 server other than Amazon's, it sets request_checksum_calculation and
-// response_checksum_validation to when_required, since many refuse the checksums that Amazon's client adds to uploads.
+// which avoids a second file for each object. For an S3 server other than Amazon's, it sets
+// request_checksum_calculation and response_checksum_validation to when_required, because many servers reject the
+// checksums that Amazon's client adds to uploads.
 func Open(ctx context.Context, bucketURL string, opts ...Option) (*Archive, error) {
 	c, err := newConfig(opts)
 	if err != nil {
@@ -59,7 +62,7 @@ func checkExists(ctx context.Context, bucket *blob.Bucket) error {
 	case err != nil:
 		return err
 	case !exists:
-		return errors.New("there is no such bucket")
+		return errors.New("no such bucket")
 	default:
 		return nil
 	}

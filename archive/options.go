@@ -38,8 +38,8 @@ func newConfig(opts []Option) (*config, error) {
 	return c, nil
 }
 
-// WithPrefix stores the archive in a folder of the bucket, such as "inbox" or "prod/inbox". A slash at the end makes no
-// difference. By default it is in the root of the bucket.
+// WithPrefix stores the archive in a folder of the bucket, such as "inbox" or "prod/inbox". A trailing slash is
+// ignored. The default is the root of the bucket.
 //
 // Inboxes with the same prefix share an archive, and a search finds the rows of all of them. After a change, older rows
 // are only found with the old prefix.
@@ -49,7 +49,7 @@ func WithPrefix(prefix string) Option {
 
 		for part := range strings.SplitSeq(folder, "/") {
 			if part == "" || part == "." || part == ".." || !utf8.ValidString(part) {
-				return fmt.Errorf("WithPrefix(%q) must be names with a slash between them", prefix)
+				return fmt.Errorf("WithPrefix(%q) must be a relative path of slash-separated UTF-8 names", prefix)
 			}
 		}
 
@@ -59,7 +59,7 @@ func WithPrefix(prefix string) Option {
 	})
 }
 
-// WithCompression sets the level of gzip, from [gzip.BestSpeed] (1) to [gzip.BestCompression] (9). The default is
+// WithCompression sets the gzip level, from [gzip.BestSpeed] (1) to [gzip.BestCompression] (9). The default is
 // [gzip.DefaultCompression]. Reading works with any level.
 func WithCompression(level int) Option {
 	return optionFunc(func(c *config) error {

@@ -9,22 +9,22 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// Query selects rows by all fields that are set. The zero Query selects all rows.
+// Query selects the rows that match all of its non-zero fields. The zero Query selects all rows.
 //
-// To ask whether an event was handled, set Consumer, Source and ID, or Keys with the result of [inbox.KeyOf]. Both are
-// exact for any bytes. If the id is a UUIDv7 or a ULID, or the key contains a time, only objects of that time are read.
-// Otherwise set From and To, or the whole archive is read.
+// To ask whether an event was handled, set Consumer, Source and ID, or Keys with the result of [inbox.KeyOf]. Both
+// forms match arbitrary bytes exactly. If the id is a UUIDv7 or a ULID, or the key contains a time, only objects of
+// that time are read. Otherwise set From and To, or the whole archive is read.
 type Query struct {
 	// Keys selects the rows with any of these keys, in one pass.
 	Keys []inbox.Key
-	// Consumer, Source and ID select rows by these values; "" matches any. If only one or two are set, they are
-	// compared with the values in the row. For ledger rows these are printable forms of up to 255 bytes (see
-	// [inbox.Entry]), so longer or unprintable values are only found with all three, or with Keys. Also use Keys to
-	// find an event with an empty source.
+	// Consumer, Source and ID select rows by these values; an empty field matches every row. If only one or two are set,
+	// they are compared with the values in the row. Rows of processed events hold printable forms of up to 255 bytes (see
+	// [inbox.Entry]), so longer or unprintable values are only found with all three, or with Keys. Also use Keys to find
+	// an event with an empty source.
 	Consumer, Source, ID string
-	// From and To limit the time of the rows; To is exclusive, and the zero time is no limit. The time of a row is that
-	// of its event if the key contains it (UUIDv7, ULID, inbox.WithEventTime), otherwise when the event was received.
-	// To search by another time, use a wider range and filter the results.
+	// From and To limit the time of the rows; To is exclusive, and the zero time is no limit. A row's time is the event's
+	// own time if the key contains it (UUIDv7, ULID, inbox.WithEventTime), otherwise when the event was received. To
+	// search by another time, use a wider range and filter the results.
 	From, To time.Time
 }
 

@@ -19,16 +19,16 @@ import (
 
 // Search returns the rows that match a query, each once, roughly ordered by time (see [Query]).
 //
-// Rows are the same if they have the same key, and were processed, or died, at the same time. So a row that was
-// archived twice is returned once. But an event that was processed twice, because it was redelivered after the
-// retention, has two rows, and so does one that was archived as a dead letter before.
+// Two rows are identical if they have the same Key, ProcessedAt and DeadAt, so a row that was archived twice is
+// returned once. An event has two rows if it was processed again after its record expired, or if it was first archived
+// as a dead letter.
 //
-// An error is returned with an empty row and names the object or folder. If the caller continues, so does the search,
-// with the next object. Rows before a damaged part of an object are returned, as far as damage can be noticed: gzip's
-// checksum comes last. An object in a newer format is an error. When ctx ends, its error is the last one.
+// An error is yielded with a zero Entry, and names the object or folder. If the caller continues the loop, the search
+// resumes at the next object. A damaged object may yield rows before its error, because gzip's checksum comes last. An
+// object in a newer format is an error. When ctx is done, the search yields its error and stops.
 //
-// Memory is limited: it holds the names in one folder, the largest row returned, and about 40 bytes for each returned
-// row that might appear again. Those are the rows of the current hour, and of objects that span several days.
+// Memory use is bounded by the object names of one folder, the largest returned row, and about 40 bytes for each
+// returned row that could appear again: the rows of the hour being read, and of objects that span several days.
 //
 // Objects are read one after another. To search faster, run searches for different times in parallel.
 func (a *Archive) Search(ctx context.Context, q Query) iter.Seq2[inbox.Entry, error] {

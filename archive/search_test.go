@@ -191,10 +191,10 @@ func TestDamagedObjects(t *testing.T) {
 		lines []string
 		want  string
 	}{
-		"a newer version":       {[]string{`{"format":"inbox-archive","version":2}`, line + "}"}, "version 2, and this library reads versions up to 1"},
+		"a newer version":       {[]string{`{"format":"inbox-archive","version":2}`, line + "}"}, "version 2, but this library reads versions up to 1"},
 		"no version":            {[]string{`{"format":"inbox-archive"}`, line + "}"}, "version 0"},
-		"another format":        {[]string{`{"format":"something"}`}, "not an archive of an inbox"},
-		"no header":             {[]string{line + "}"}, "not an archive of an inbox"},
+		"another format":        {[]string{`{"format":"something"}`}, "not an inbox archive"},
+		"no header":             {[]string{line + "}"}, "not an inbox archive"},
 		"no JSON":               {[]string{header, "no JSON"}, "line 2: invalid character"},
 		"half a line":           {[]string{header, line}, "line 2: unexpected end of JSON input"},
 		"no key":                {[]string{header, `{"state":"processed"}`}, "line 2: inbox: not a key"},

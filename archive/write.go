@@ -22,10 +22,11 @@ const (
 )
 
 // Write writes rows to a new object, and returns nil when the object is stored durably. Pass it to inbox.WithArchive.
-// In a folder, the file and its directories are synced. Without rows it does nothing.
+// In a folder, the file and its directories are synced. Write does nothing if rows is empty.
 //
-// After an error, no object exists, unless only the bucket's answer was lost. In any case the same rows can be written
-// again, since a search returns each row once. Write returns when ctx ends. Large payloads are not copied in memory.
+// After an error, the object may still exist, for example if the bucket's response was lost. In either case, the same
+// rows can be written again, since a search returns each row once. Write returns when ctx ends. Large payloads are not
+// copied in memory.
 func (a *Archive) Write(ctx context.Context, rows []inbox.Entry) error {
 	if len(rows) == 0 {
 		return nil

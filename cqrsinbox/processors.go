@@ -3,9 +3,9 @@
 //
 //	processor, err := cqrsinbox.NewEventProcessor(ib, router, config)
 //
-// Each handler, or each group of handlers, then works like a handler of [inbox.Inbox.AddConsumerHandler] with the same name
-// and options. Unmarshaling and OnHandle run inside the transaction. A message of a type that the handler does not take
-// opens no transaction.
+// Each handler, or each group of handlers, then works like a handler of [inbox.Inbox.AddConsumerHandler] with the same
+// name and options. Unmarshaling and OnHandle run inside the transaction. A message of a type that the handler does not
+// accept opens no transaction.
 //
 // For commands whose senders wait for a result, see [NewRequestProcessor].
 package cqrsinbox
@@ -108,8 +108,8 @@ func NewCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 	return newCommandProcessor(ib, router, config, nil, opts)
 }
 
-// NewRequestProcessor is [NewCommandProcessor] for the handlers of Watermill's requestreply component, whose backends must
-// have replies as their Publisher. It also takes ordinary command handlers.
+// NewRequestProcessor is [NewCommandProcessor] for the handlers of Watermill's requestreply component, whose backends
+// must use the replies argument as their Publisher. It also accepts ordinary command handlers.
 func NewRequestProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, replies *Replies,
 	opts ...inbox.SubscriberOption,
 ) (*cqrs.CommandProcessor, error) {

@@ -1,10 +1,10 @@
-// Package inboxtest tests that a handler has its effect exactly once, even if its message is delivered many times and
-// things go wrong.
+// Package inboxtest tests that a handler has its effect exactly once, even if its message is redelivered and faults
+// occur.
 //
-// The inbox only protects what a handler writes with the transaction in its context. Typical mistakes are to use
-// another connection, to keep something in memory that is then rolled back, or to ignore the error of a statement. Such
-// a handler passes every test that calls it once, and in production its effect is doubled or lost. This package
-// provokes the situations in which that happens:
+// The inbox protects only the writes that a handler makes in the transaction in its context. Typical mistakes are to
+// use another connection, to keep in-memory state from an attempt that was rolled back, or to ignore the error of a
+// statement. Such a handler passes every test that calls it once, and in production its effect is doubled or lost. This
+// package provokes the situations in which that happens:
 //
 //	func TestCharge(t *testing.T) {
 //		env := inboxtest.New(t) // a temporary SQLite database with an inbox
@@ -15,9 +15,9 @@
 //	}
 //
 // [RequireOnce] runs the handler in a router, behind the inbox's middleware. It makes the handler fail and panic after
-// its work, makes each of its statements fail, ends its context, and makes the commit fail, collide with another
-// transaction, or succeed without an answer. Meanwhile copies of the message arrive, one after another and at the same
-// time. If the effect is not there exactly once, the test fails and explains the most likely mistake.
+// its work, makes each of its statements fail, cancels its context, and makes the commit fail, conflict with another
+// transaction, or succeed with its response lost. It also delivers duplicates, both sequentially and concurrently.
+// Unless the effect occurs exactly once, the test fails and explains the most likely mistake.
 //
 // # The effect
 //
@@ -27,21 +27,21 @@
 //
 // # Databases
 //
-// [New] needs nothing installed. Use [NewWith] with a connection pool of your own for handlers with SQL that only
-// PostgreSQL understands.
+// [New] uses an embedded SQLite database. If the handler's SQL needs another database, pass a connection pool to
+// [NewWith].
 //
 // # Limits
 //
-// Calls to other services, e-mails and files are not tested. They are repeated with each run of the handler, so make
-// them outside of it or pass an idempotency key. Neither is what a handler writes in a goroutine that it
-// does not wait for.
+// The package cannot observe calls to other services, emails or files. These effects repeat with each attempt, so move
+// them out of the handler or pass an idempotency key. It also cannot observe writes by goroutines that outlive the
+// handler.
 //
-// A handler behind [inbox.Inbox.Subscriber] without the middleware must call [inbox.InTx] as its last step, which is not
-// tested.
+// A handler behind [inbox.Inbox.Subscriber] without the middleware must call [inbox.InTx] as its last step. The package
+// does not check this.
 //
 // Build repositories and prepare statements on env.Inbox.DB(). The inbox of an [Env] has a pool of its own, so its
 // transactions refuse statements that were prepared on env.DB.
 //
-// On PostgreSQL, a handler can wait forever for a row that it has locked itself on another connection. Then only the
-// timeout of the test ends it.
+// On PostgreSQL, a handler can wait forever for a row that it has locked itself on another connection. The test then
+// hangs until its timeout.
 package inboxtest

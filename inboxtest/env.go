@@ -15,7 +15,7 @@ import (
 
 // Env is a database with an inbox, for one test at a time.
 type Env struct {
-	// DB is for the test, to create tables and read them. Handlers must use Inbox.DB(), or the transaction in their context.
+	// DB lets the test create and read tables. Handlers must use Inbox.DB(), or the transaction in their context.
 	DB *sql.DB
 	// Inbox is the inbox in front of the handler, on the same database as DB.
 	Inbox *inbox.Inbox
@@ -38,9 +38,9 @@ func New(t testing.TB, opts ...inbox.Option) *Env {
 	return newEnv(t, db, patient, inbox.SQLite, opts)
 }
 
-// NewWith returns an inbox on a database of yours, for example a PostgreSQL schema that only this test uses. It creates
-// the inbox's tables, which [inbox.WithTable] can name, and leaves them there. The pool must allow at least two
-// connections.
+// NewWith returns an inbox on an existing database, for example a PostgreSQL schema that only this test uses. It
+// creates the inbox's tables, which [inbox.WithTable] can name, and does not drop them. The pool must allow at least
+// two connections.
 func NewWith(t testing.TB, db *sql.DB, dialect inbox.Dialect, opts ...inbox.Option) *Env {
 	t.Helper()
 
@@ -109,7 +109,7 @@ func Count(t testing.TB, query string, args ...any) func(db *sql.DB) int {
 	}
 }
 
-// Handler is a handler as a router takes it, with or without returned messages.
+// Handler is the constraint for a router's handler functions, with or without returned messages.
 type Handler interface {
 	message.HandlerFunc | message.NoPublishHandlerFunc |
 		func(*message.Message) ([]*message.Message, error) | func(*message.Message) error

@@ -104,11 +104,11 @@ func TestUnusableInput(t *testing.T) {
 			count := inboxtest.Count(t, `SELECT count(*) FROM charges`)
 			inboxtest.RequireOnce(t, env, charge, msg, count)
 			inboxtest.RequireOnce(t, env, charge, msg, count)
-		}, "a message with an id of its own"},
+		}, "a message with a new id"},
 		"a message without an id": {func(t testing.TB, env *inboxtest.Env) {
 			t.Helper()
 			inboxtest.RequireOnce(t, env, charge, message.NewMessage("", nil), inboxtest.Count(t, `SELECT count(*) FROM charges`))
-		}, "did not get to the handler: inbox: message has no event id"},
+		}, "did not reach the handler: inbox: message has no event id"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -20,8 +20,8 @@ func (r *requirement) checkEffect(when string, d delivery) {
 
 	run := r.env.faults.latestRun()
 	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") { // the inbox rolls back if it cannot undo a savepoint
-		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. That is for the inbox to do, "+
-			"after the handler returned and together with the record of the event (%s).", when)
+		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. Leave that to the inbox, "+
+			"which commits the writes with the event's record after the handler returns (%s).", when)
 	}
 
 	r.checkHandler(d)
@@ -37,18 +37,18 @@ func (r *requirement) checkEffect(when string, d delivery) {
 
 	switch {
 	case !r.committed && effect != 0:
-		r.t.Fatalf("inboxtest: %s. The transaction was rolled back, and yet the effect is %+d instead of 0: the handler "+
+		r.t.Fatalf("inboxtest: %s. The transaction was rolled back, but the effect is %+d instead of 0: the handler "+
 			"writes outside of the transaction, through a *sql.DB or a connection of its own, and each redelivery "+
-			"does so again. %s", when, effect, useTx)
+			"repeats the write. %s", when, effect, useTx)
 	case fresh && effect == 0:
 		r.explainMissing(when, run)
 	case fresh && effect != 1:
-		r.t.Fatalf("inboxtest: %s. The handler ran to its end and was committed once, and the effect is %+d instead of +1: "+
-			"what it counts must be raised by one for each message (count orders, not their rows), and the handler must "+
-			"keep nothing from runs that were rolled back.", when, effect)
+		r.t.Fatalf("inboxtest: %s. The handler was committed once, but the effect is %+d instead of +1: "+
+			"the count must increase by one for each message (count orders, not their rows), and the handler must "+
+			"keep no state from runs that were rolled back.", when, effect)
 	case r.committed && effect != 1:
-		r.t.Fatalf("inboxtest: %s. The effect is %+d instead of the +1 that it had been: something writes outside of the "+
-			"transaction and later than the handler, such as a goroutine or a hook.", when, effect)
+		r.t.Fatalf("inboxtest: %s. The effect changed from +1 to %+d: something writes outside of the "+
+			"transaction after the handler returns, such as a goroutine or a hook.", when, effect)
 	}
 }
 
@@ -77,23 +77,23 @@ func (r *requirement) checkHandler(d delivery) {
 	switch {
 	case r.runs == 0 && d.err == nil:
 		r.t.Fatalf("inboxtest: the inbox knows this event already and did not run the handler: " +
-			"give RequireOnce a message with an id of its own.")
+			"give RequireOnce a message with a new id.")
 	case r.runs == 0:
-		r.t.Fatalf("inboxtest: the message did not get to the handler: %v", d.err)
+		r.t.Fatalf("inboxtest: the message did not reach the handler: %v", d.err)
 	case r.err == nil || r.endContext || errors.Is(r.err, errInjected) || r.env.faults.latestRun().failed != "":
 		return
 	case errors.Is(r.err, errPanicked):
-		r.t.Fatalf("inboxtest: the handler panicked in run %d, and nothing was made to fail in it: %v", r.runs, d.err)
+		r.t.Fatalf("inboxtest: the handler panicked in run %d without an injected fault: %v", r.runs, d.err)
 	case errors.Is(r.err, inbox.ErrSkip):
-		r.t.Fatalf("inboxtest: the handler skipped the message (%v): nothing is recorded then. Use one that it handles.", r.err)
+		r.t.Fatalf("inboxtest: the handler skipped the message (%v), so nothing was recorded. Use a message that it handles.", r.err)
 	case errors.As(r.err, &database) && slices.Contains([]int{5, 6}, database.Code()&0xff): // SQLITE_BUSY, SQLITE_LOCKED
 		r.t.Fatalf("inboxtest: the handler could not write, because the database is locked by the transaction that the inbox "+
 			"gave it. It writes through another connection, such as a *sql.DB. %s (%v)", useTx, r.err)
 	case r.runs == 1:
-		r.t.Fatalf("inboxtest: the handler failed, and nothing had been made to fail yet: %v", r.err)
+		r.t.Fatalf("inboxtest: the handler failed before any fault was injected: %v", r.err)
 	default:
-		r.t.Fatalf("inboxtest: the handler failed in run %d, although it works in the first and nothing was made to fail in this "+
-			"one. It may remember what it did in runs that were rolled back: %v", r.runs, r.err)
+		r.t.Fatalf("inboxtest: the handler failed in run %d without an injected fault, although its first run succeeded. "+
+			"It may keep state from runs that were rolled back: %v", r.runs, r.err)
 	}
 }
 
@@ -103,8 +103,8 @@ func (r *requirement) explainMissing(when string, run handlerRun) {
 	switch {
 	case r.firstRun.statements > run.statements:
 		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing. In the "+
-			"first run, which was rolled back, the handler sent %d statements and in this one %d: it remembers in memory (a map, a "+
-			"sync.Once, a cache) what the database has forgotten. The inbox remembers for you.",
+			"first run, which was rolled back, the handler sent %d statements and in this run %d: it keeps state in memory (a map, a "+
+			"sync.Once, a cache) that survives a rollback. Leave deduplication to the inbox.",
 			when, r.firstRun.statements, run.statements)
 	case run.statements == 0:
 		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing, and nothing "+
@@ -129,8 +129,8 @@ func (r *requirement) checkIDs() {
 			r.t.Fatalf("inboxtest: returned message %d of %d has no UUID: its receivers cannot tell its redelivery from another "+
 				"message. Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(r.outputs))
 		case ids[id]:
-			r.t.Fatalf("inboxtest: returned message %d of %d has the event id of another one, %q: an inbox takes it for a duplicate. Make a "+
-				"UUID for each, and do not copy metadata such as event_id or ce_id from the message that is being handled.",
+			r.t.Fatalf("inboxtest: returned message %d of %d has the event id of an earlier message, %q: an inbox skips it as a duplicate. "+
+				"Give each message a new UUID, and do not copy metadata such as event_id or ce_id from the message that is being handled.",
 				i+1, len(r.outputs), bridge.Printable(id))
 		}
 

@@ -25,7 +25,7 @@ func (conflict) SQLState() string { return "40001" }
 func (conflict) Code() int        { return 5 }
 func (conflict) Unwrap() error    { return errInjected }
 
-var errAnswerLost = errors.New("inboxtest: the commit succeeded but its answer was lost")
+var errAnswerLost = errors.New("inboxtest: the commit succeeded but its response was lost")
 
 // plan is what should go wrong.
 type plan struct {

@@ -20,16 +20,18 @@ const (
 	maxFaults     = 100 // statements of a handler that are made to fail
 )
 
-// RequireOnce requires that a message has its effect exactly once, whatever goes wrong. The effect is a number that the
-// handler must increase by one per message, see [Count]. The message must be new to the inbox; it can be reused with
-// another [Env].
+// RequireOnce fails the test unless a message has its effect exactly once under injected faults. The effect is a number
+// that the handler must increase by one per message, see [Count]. The message must be new to the inbox; it can be
+// reused with another [Env].
 //
-// First the handler fails after its work, panics after its work, fails in each of its first 100 statements, gets a context
-// that has ended, as when the router closes, and has its commit refused. Each time, nothing may remain. If it returns nil
-// although its context has ended or a statement has failed, it must have had its effect all the same. Then copies of the
-// message arrive at the same time, while the answer to the first commit is lost, followed by some more one by one. Now the
-// effect must be there once, and the returned messages must always have the same UUIDs. The first mistake ends the test
-// with an explanation.
+// First, RequireOnce injects these faults in turn: an error and a panic after the handler's work, a failure of each of
+// its first 100 statements, a cancelled context as during shutdown, and a failed commit. None of these attempts may
+// leave an effect. If the handler returns nil despite a cancelled context or a failed statement, its transaction must
+// contain the effect.
+//
+// Then RequireOnce delivers concurrent duplicates, loses the response to the first commit, and delivers more duplicates
+// sequentially. The effect must now exist once, and every delivery must return messages with the same UUIDs. The first
+// violation ends the test with an explanation.
 //
 // The test also fails if the handler writes through [inbox.Inbox.DB] without the message's context, or if it writes only in
 // [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
@@ -78,7 +80,7 @@ func (r *requirement) run(msg *message.Message) ([]*message.Message, error) {
 
 	tx, ok := inbox.TxFromContext(msg.Context())
 	if !ok {
-		return nil, errors.New("inboxtest: the inbox gave no transaction")
+		return nil, errors.New("inboxtest: the handler's context has no transaction")
 	}
 
 	if _, err := tx.ExecContext(context.Background(), startOfHandler); err != nil {
@@ -158,14 +160,14 @@ func (r *requirement) deliverFailing(statement int) (effect int, failed string) 
 
 	when := fmt.Sprintf("statement %d of the handler failed: %s", statement, failed)
 	if r.endContext {
-		when = "the context of the message had ended, as it does when the router closes"
+		when = "the message's context was cancelled, as it is when the router closes"
 	}
 
 	r.checkEffect(when, d)
 
 	if effect != 1 && (failed != "" || r.endContext) {
-		r.t.Fatalf("inboxtest: %s. The handler returned nil all the same, so the event would be recorded as handled, with an effect "+
-			"of %+d instead of +1, for good. Return errors of statements and of the context; work that may fail belongs into "+
+		r.t.Fatalf("inboxtest: %s. The handler still returned nil, so the event would be recorded as handled, with an effect "+
+			"of %+d instead of +1. Return statement and context errors, and put work that is allowed to fail in "+
 			"inbox.InTx.", when, effect)
 	}
 
@@ -176,7 +178,7 @@ func (r *requirement) deliverFailing(statement int) (effect int, failed string) 
 func (r *requirement) refuseCommit() {
 	r.t.Helper()
 	r.env.faults.arm(plan{commits: []error{conflict{deadlock}, errInjected}})
-	r.checkEffect("the commit collided with another transaction, and then was refused", r.consumer.deliver(r.msg))
+	r.checkEffect("the commit conflicted with another transaction, and its retry failed", r.consumer.deliver(r.msg))
 }
 
 func (r *requirement) deliverAtOnce() {
@@ -205,7 +207,7 @@ func (r *requirement) deliverAtOnce() {
 		}
 	}
 
-	when := fmt.Sprintf("%d copies of the message were delivered at the same time and the answer of a commit was lost",
+	when := fmt.Sprintf("%d copies of the message were delivered at the same time and the response to a commit was lost",
 		atTheSameTime)
 	r.checkEffect(when, outcome)
 
@@ -228,7 +230,7 @@ func (r *requirement) deliverAgain() {
 		r.checkEffect("the message was delivered again after it had been handled", d)
 
 		if d.err != nil {
-			r.t.Fatalf("inboxtest: the message was delivered again after it had been handled, and not acked: %v", d.err)
+			r.t.Fatalf("inboxtest: the message was delivered again after it had been handled, but was not acked: %v", d.err)
 		}
 
 		r.checkOutputs(d.outputs)

@@ -14,10 +14,11 @@
 //		return billing.New(tx).CreateCharge(msg.Context(), orderOf(msg))
 //	}
 //
-// The inbox needs a [database/sql.DB] of pgx. It can share the pool of the service, in which pgx prepares the statements:
+// The inbox needs a [database/sql.DB] that uses the pgx driver. It can share the service's pool, where pgx prepares the
+// statements:
 //
 //	pool, err := pgxpool.New(ctx, dsn)
 //	db := stdlib.OpenDBFromPool(pool)
-//	db.SetMaxOpenConns(int(pool.Config().MaxConns)) // or the inbox takes a pool that is in use for a database that is away
+//	db.SetMaxOpenConns(int(pool.Config().MaxConns)) // otherwise a busy pool looks like an outage
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithoutPreparedStatements())
 package pgxinbox

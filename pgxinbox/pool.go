@@ -15,12 +15,13 @@ import (
 )
 
 // Pool is [inbox.Inbox.DB] for code that is written against an interface of a pgx pool, such as sqlc's DBTX. With the
-// context of a handler, its statements run in the event's transaction and Begin sets a savepoint. With any other context
-// it is the pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is safe for concurrent use.
+// context of a handler, its statements run in the event's transaction and Begin sets a savepoint. With any other
+// context, it delegates to the underlying pool. The rules of [inbox.Inbox.DB] apply, and a handler may use both. It is
+// safe for concurrent use.
 //
-// Under a handler, the results of SendBatch are buffered, and these are errors: a batch with BeginTx, BeginQuery and
-// CommitQuery, large objects, and a [pgx.CopyFromSource] that uses the transaction. The method Conn of rows and
-// transactions returns nil there.
+// In a handler, the results of SendBatch are buffered, and the Conn method of rows and transactions returns nil. The
+// following return errors there: a batch with BeginTx, the options BeginQuery and CommitQuery, large objects, and a
+// [pgx.CopyFromSource] that uses the transaction.
 type Pool struct {
 	statements
 

@@ -17,18 +17,19 @@ import (
 // handled. Both are the same transaction on the same connection, and a handler may use them in turn. It also works within
 // [inbox.InTx] and [inbox.Batch].
 //
-// The inbox commits when the handler returns nil, and rolls back when it returns an error. So Commit and Rollback are errors
-// that say so, and change nothing. Begin sets a savepoint, which its own Commit and Rollback end, also when their context has
-// ended. If a statement fails outside of a savepoint, the event fails, even if the handler ignores the error.
+// The inbox commits when the handler returns nil, and rolls back when it returns an error. Commit and Rollback
+// therefore return an error and have no effect. Begin sets a savepoint, whose Commit and Rollback work even with a
+// cancelled context. If a statement fails outside of a savepoint, the event fails, even if the handler ignores the
+// error.
 //
-// As always with pgx, the transaction does one thing at a time: while rows or the results of a batch are open, other
-// statements fail, and if the handler returns without closing them, the event fails. A [pgx.CopyFromSource] must not use the
-// [sql.Tx], which would wait for the end of the copying. Large objects are not supported: their methods return
+// As always with pgx, the transaction runs one statement at a time: while rows or the results of a batch are open,
+// other statements fail, and if the handler returns without closing them, the event fails. A [pgx.CopyFromSource] must
+// not use the [sql.Tx], which would wait for the copy to finish. Large objects are not supported: their methods return
 // [pgx.ErrTxClosed].
 //
-// It returns false if no inbox is handling a message with this context, if the handler has returned, and if the inbox's
-// database is not opened with pgx. The transaction is never nil: its methods return an error that says which of these it is.
-// So do those of a transaction that is kept for longer than its handler runs.
+// TxFromContext returns false if ctx does not belong to a handler, if the handler has returned, or if the inbox does
+// not use the pgx driver. The returned transaction is never nil: in these cases, and after the handler returns, its
+// methods return an error that names the cause.
 func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
 	t := &tx{Tx: closedTx, scope: &scope{ctx: ctx}}
 

@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	errLost    = errors.New("amqp: the channel is closed, and the server delivers again what was not acked")
+	errLost    = errors.New("amqp: the channel is closed, and the server will redeliver unacked messages")
 	errClosing = errors.New("amqp: the subscriber is closing")
 	// errCancelled lists the server's reasons, since it does not tell which one it was.
 	errCancelled = errors.New("amqp: the queue was deleted or has moved, or a message was unacked for longer than consumer_timeout")
@@ -150,7 +150,7 @@ func (c *consumer) tellOfOthers(channel *amqp.Channel) {
 
 	if others := declared.Consumers - 1; others > 0 {
 		c.logger.Info("The queue has other consumers, and each message goes to only one of them. If they are not "+
-			"instances of the same service, give each service a queue of its own, with NewDurablePubSubConfig and a queue name for each",
+			"instances of the same service, give each service its own queue name with NewDurablePubSubConfig",
 			c.fields.Add(watermill.LogFields{"other_consumers": others}))
 	}
 }

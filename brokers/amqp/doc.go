@@ -1,5 +1,5 @@
-// Package amqp has a Watermill subscriber that keeps many messages of a RabbitMQ queue in flight, and finds ids for
-// messages whose producer does not use Watermill.
+// Package amqp provides a Watermill subscriber that keeps many messages of a RabbitMQ queue in flight, and finds ids
+// for messages whose producer does not use Watermill.
 //
 // # Presets
 //
@@ -18,62 +18,71 @@
 //	queue := wmamqp.GenerateQueueNameTopicNameWithSuffix("billing") // of this consumer
 //	sub, err := amqp.NewSubscriber(wmamqp.NewDurablePubSubConfig(uri, queue), logger)
 //
-// It works with any handler, with or without an inbox. Like Watermill's, it delivers at least once.
+// It works with any handler, with or without an inbox. Like Watermill's subscriber, it delivers at least once.
 //
-// Queues: each consumer of a topic needs a queue of its own. With NewDurableQueueConfig, all share one, and each gets
-// only some of the messages. Subscribe logs if its queue has other consumers, but it cannot know whether they are
-// instances of the same service. RabbitMQ confirms and drops what is published before there is a queue, so use
-// SubscribeInitialize if that can happen.
+// # Queues
 //
-// Order: there is none by default. With [WithOrderingKey], messages with the same key are handled one after another.
+// Each consumer of a topic needs its own queue. With NewDurableQueueConfig, all consumers share one queue, and each
+// receives only some of the messages. Subscribe logs a message if its queue has other consumers, but it cannot tell
+// whether they are instances of the same service. RabbitMQ confirms and drops messages that are published before a
+// queue exists; call SubscribeInitialize to create the queue in advance.
+//
+// # Ordering
+//
+// Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
 // WithPrefetch(1) preserves the order of the queue.
 //
-// Acks: each message is acked by itself, on the channel that delivered it. If the channel or the connection is lost,
-// the contexts of its messages end, later acks do nothing, and the server delivers the unacked messages again.
+// # Acks and nacks
 //
-// Nack: the message is requeued after 100 ms, which counts for the queue's delivery limit. With NoRequeueOnNack it is
-// dead-lettered at once. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
-// requeues behind all other messages.
+// Each message is acked individually, on the channel that delivered it. If the channel or the connection is lost, the
+// contexts of its messages are cancelled, later acks have no effect, and the server redelivers the unacked messages.
+//
+// A nacked message is requeued after 100 ms, which counts towards the queue's delivery limit. With NoRequeueOnNack it
+// is dead-lettered at once. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
+// requeues a message behind all other messages.
 //
 // A nacked message with an ordering key is retried in this process instead, so that it stays first when another consumer
 // takes over. The same holds with WithPrefetch(1) and x-single-active-consumer. The subscriber counts these retries against
 // the x-delivery-limit in Config.Queue.Arguments, and then rejects the message. If that argument is missing, it starts to
 // requeue after 25 minutes, so that a limit from a policy takes effect. The key then waits up to 5 s for each redelivery.
 //
-// Close, or the end of the context of Subscribe, cancels the consumer and requeues messages that no handler has.
-// Running handlers have 30 s to finish; their contexts end after 10 s. With [WithOrderingKey] or WithPrefetch(1), the
-// consumer stays, and keeps its messages, until the handlers have finished, and then all are requeued in their order, so
-// that the next active consumer goes on with them. Before RabbitMQ 4.3, requeuing at the end counts
-// for the delivery limit of a quorum queue, so set the limit higher than the number of restarts that a message may see.
+// # Shutdown
 //
-// If a message stays unacked for longer than the server's consumer_timeout, 30 minutes by default, the server closes the
-// channel or, since RabbitMQ 4.3, cancels the consumer. The subscriber then consumes on a new channel.
+// Calling Close or cancelling the context of Subscribe cancels the consumer and requeues undispatched messages. Running
+// handlers have 30 s to finish, and their contexts are cancelled after 10 s. With [WithOrderingKey] or WithPrefetch(1),
+// the consumer keeps its messages until the handlers have finished, and then requeues them in order for the next active
+// consumer. Before RabbitMQ 4.3, this requeuing counts towards the delivery limit of a quorum queue, so set the limit
+// above the number of restarts that a message may have to survive.
+//
+// # Consumer timeout
+//
+// If a message stays unacked for longer than the server's consumer_timeout, 30 minutes by default, the server closes
+// the channel or, since RabbitMQ 4.3, cancels the consumer. The subscriber then consumes on a new channel.
 //
 // # Producers that do not use Watermill
 //
 // Watermill's marshaler takes a message's UUID from a header that its own publisher sets, so messages of other
-// producers have none. It also refuses messages with a header that is not a string, such as those that went through a
-// dead-letter exchange or were redelivered by a quorum queue. They are requeued and refused forever. Use [Marshaler]
-// instead:
+// producers have none. It also rejects messages with a non-string header, which RabbitMQ adds when it dead-letters a
+// message or a quorum queue redelivers it. Such messages are requeued forever. Use [Marshaler] instead:
 //
 //	config := wmamqp.NewDurablePubSubConfig(uri, queue)
 //	config.Marshaler = amqp.Marshaler{}
 //	sub, err := amqp.NewSubscriber(config, logger) // or Watermill's
 //
-// It uses the message-id property as UUID, which the inbox takes as the event's id by default, unless there is a header
-// "event_id" or a CloudEvents id; see [MessageID]. For a message without any id, the inbox returns inbox.ErrNoEventID.
-// AMQP has no coordinates that could serve as an id: a delivery tag identifies only one delivery. Messages of
-// Watermill's own publisher are unmarshaled as usual.
+// Marshaler uses the message-id property as the UUID, which the inbox takes as the event's id by default, unless there
+// is a header "event_id" or a CloudEvents id; see [MessageID]. For a message without any id, the inbox returns
+// inbox.ErrNoEventID. AMQP has no coordinates that could serve as an id: a delivery tag identifies only one delivery.
+// Messages of Watermill's own publisher are unmarshaled as usual.
 //
 // # Message ids
 //
-// A message-id must be the same each time the producer publishes the event, and different from those of all other
-// events of that source. By default the source is the topic. If several producers that number their messages share a
-// queue, tell them apart with inbox.WithSource, for example by [MetadataAppID].
+// A message-id must be the same each time the producer publishes the event, and unique among the events of its source.
+// By default the source is the topic. If several producers that number their messages share a queue, tell them apart
+// with inbox.WithSource, for example by [MetadataAppID].
 //
 // # Dead letters
 //
-// RabbitMQ keeps the message-id and the headers of a dead-lettered message, but the topic behind a dead-letter exchange
-// is another one. So the inbox takes it for a different event, unless the event names its source. Set inbox.WithSource
-// if dead letters that were handled before must be recognised as duplicates.
+// RabbitMQ keeps the message-id and the headers of a dead-lettered message, but the message arrives under a different
+// topic. The inbox therefore treats it as a new event, unless the event names its source. Set inbox.WithSource if dead
+// letters that were handled before must be recognised as duplicates.
 package amqp

@@ -9,9 +9,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Metadata keys for properties of an AMQP message that are not headers. [Marshaler] sets those that the message has,
-// unless there is a header of the same name, and only the user id for messages of Watermill's publisher. Whether a message was
-// redelivered is told by wmamqp.IsMessageRedelivered.
+// These metadata keys hold the properties of an AMQP message. [Marshaler] sets a key if the message has the property
+// and no header of the same name. For messages from Watermill's publisher, it sets only the user id. Use
+// wmamqp.IsMessageRedelivered to detect a redelivery.
 const (
 	MetadataMessageID       = "amqp_message_id"
 	MetadataExchange        = "amqp_exchange"
@@ -24,8 +24,8 @@ const (
 	MetadataCorrelationID   = "amqp_correlation_id"
 	MetadataReplyTo         = "amqp_reply_to"
 	MetadataTimestamp       = "amqp_timestamp" // RFC 3339, UTC
-	// MetadataCC is the header CC, in which a producer names further queues. As metadata named "CC" it would be sent as
-	// text, and RabbitMQ refuses that: a handler or a poison queue could not publish the message.
+	// MetadataCC holds the CC header, in which a producer lists additional routing keys. The header is renamed because
+	// RabbitMQ rejects a CC header of type string, so a handler or a poison queue could not republish the message.
 	MetadataCC = "amqp_cc"
 )
 
@@ -34,15 +34,15 @@ const (
 var ErrNoDelivery = errors.New("amqp: no delivery, the channel is closed")
 
 // Marshaler is a Marshaler for Watermill's amqp.Config. The zero value is ready to use. The fields of the embedded
-// marshaler have the same meaning as there. It is safe for concurrent use.
+// marshaler keep their meaning. Marshaler is safe for concurrent use.
 type Marshaler struct {
 	wmamqp.DefaultMarshaler
 }
 
 var _ wmamqp.Marshaler = Marshaler{}
 
-// Unmarshal turns a delivery into a Watermill message. The UUID is the header that Watermill's publisher sets, else the
-// message-id property, else empty.
+// Unmarshal turns a delivery into a Watermill message. The UUID comes from Watermill's UUID header or, if that is
+// missing, from the message-id property. It may be empty.
 //
 // Headers become metadata: strings and byte arrays byte for byte, numbers in decimal, booleans as true and false,
 // timestamps in RFC 3339 and UTC, void as an empty string, arrays and tables (such as x-death) as JSON with sorted

@@ -26,24 +26,23 @@ type option func(*settings) error
 
 func (o option) apply(s *settings) error { return o(s) }
 
-// WithPrefetch sets the largest number of unfinished messages of one Subscribe: those that handlers are working on,
-// those waiting for their turn, and those pausing after a nack. It is the channel's Qos, so the server sends no more.
-// From 1, like Watermill's subscriber, to 65535, the limit of AMQP. The default is Consume.Qos.PrefetchCount from the
-// configuration if that is more than 1, else 256.
+// WithPrefetch sets the maximum number of unacked messages per subscription. The limit includes messages that wait for
+// their ordering key or for a retry. The server enforces it as the channel's Qos. n must be between 1, which behaves
+// like Watermill's subscriber, and AMQP's limit of 65535.
 //
-// With [NewDurableSubscriber], the default is 16.
+// The default is 16 for [NewDurableSubscriber]. For [NewSubscriber], it is Consume.Qos.PrefetchCount if that is greater
+// than 1, and 256 otherwise.
 //
-// Set the size of the database's connection pool to the number of handlers that run at once, or use a prefetch no
-// larger than the pool.
+// Each running handler needs a database connection, so size the connection pool and the prefetch together.
 func WithPrefetch(n int) SubscriberOption {
 	return option(func(s *settings) error { return s.SetPrefetch(n, math.MaxUint16) })
 }
 
-// WithOrderingKey sets a function that returns a message's ordering key. Messages of a Subscribe with the same key are
-// handled one after another, in the order of delivery; messages with the key "" have no order. By default there is no
-// order. A nil fn is an error. fn is called once for each delivery, by one goroutine at a time.
+// WithOrderingKey sets a function that returns a message's ordering key. Within a subscription, messages with the same
+// key are handled sequentially, in the order of delivery; messages with an empty key are unordered. By default, all
+// messages are unordered. A nil fn is an error. fn is called once for each delivery, by one goroutine at a time.
 //
-// The order only holds within one Subscribe. If a queue has several consumers, declare it with
+// The order holds only within one subscription. If a queue has several consumers, declare it with
 // x-single-active-consumer, or distribute the keys to several queues with an exchange of type x-consistent-hash.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return option(func(s *settings) error { return s.SetOrderingKey(fn) })

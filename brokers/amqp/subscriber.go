@@ -34,12 +34,12 @@ var (
 	_ message.SubscribeInitializer = (*Subscriber)(nil)
 )
 
-// NewSubscriber connects to the server and returns a subscriber for a configuration of Watermill's own. All fields have
-// the same meaning as there, except Consume.Qos.PrefetchCount, see [WithPrefetch], and Connection.AmqpConfig.Recovery, which
-// is not used: the subscriber reconnects by itself. Without a logger, nothing is logged.
+// NewSubscriber connects to the server and returns a subscriber that takes Watermill's configuration. All fields keep
+// their meaning, except Consume.Qos.PrefetchCount (see [WithPrefetch]) and Connection.AmqpConfig.Recovery, which is not
+// used: the subscriber reconnects by itself. A nil logger disables logging.
 //
 // It returns an error if it cannot connect, if an option is invalid, or if a field that Subscribe needs is missing; the
-// error names it.
+// error names the option or field.
 func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption) (*Subscriber, error) {
 	set, err := prefetch.Configure(settings{}, opts, SubscriberOption.apply)
 	if err != nil {
@@ -107,7 +107,7 @@ func validate(config wmamqp.Config) error {
 	}
 
 	if config.Queue.Arguments[amqp.QueueTypeArg] == amqp.QueueTypeStream {
-		return errors.New("Config.Queue.Arguments: the x-queue-type is stream, which delivers nothing again that was nacked")
+		return errors.New("Config.Queue.Arguments: the x-queue-type is stream, which does not redeliver nacked messages")
 	}
 
 	if n := config.Consume.Qos.PrefetchCount; n < 0 || n > math.MaxUint16 {
@@ -121,12 +121,11 @@ func validate(config wmamqp.Config) error {
 // When ctx ends or the subscriber is closed, it waits for running handlers, for a limited time, and then closes the
 // channel.
 //
-// It returns the server's error if that fails, for example because the queue exists with other properties, or for lack
-// of permission. Later errors are logged, and the subscription reconnects with the pauses of
-// Config.Connection.Reconnect.
+// It returns the server's error if, for example, the queue exists with different properties or access is denied. Later
+// errors are logged, and the subscription reconnects with the backoff in Config.Connection.Reconnect.
 //
-// If the queue has other consumers, it logs that with level info, and what to do if they are not instances of the same
-// service: each message goes to only one of them.
+// If the queue has other consumers, Subscribe logs a message at info level, because each message goes to only one
+// consumer.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	if s.lifetime.Closed() {
 		return nil, errClosed

@@ -124,8 +124,8 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 	for ctx.Err() == nil {
 		if err := c.runSession(ctx, client, group, &background); err != nil {
 			if errors.Is(err, sarama.ErrInconsistentGroupProtocol) {
-				err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has none that "+
-					"the other members of the group have: %w", err)
+				err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has no strategy that "+
+					"the other members of the group support: %w", err)
 			}
 
 			if !errors.Is(err, context.Canceled) && !errors.Is(err, errRecreated) {

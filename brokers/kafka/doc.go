@@ -1,5 +1,5 @@
-// Package kafka has a Watermill subscriber that keeps many records of a partition in flight, and finds event ids for
-// records whose producer does not use Watermill.
+// Package kafka provides a Watermill subscriber that keeps many records of a partition in flight, and finds event ids
+// for records whose producer does not use Watermill.
 //
 // # Presets
 //
@@ -21,47 +21,59 @@
 //		ConsumerGroup: "billing",
 //	}, logger)
 //
-// It works with any handler, with or without an inbox. Like Watermill's, it delivers at least once, but a crash
-// redelivers more messages at a time. It needs a consumer group.
+// It works with any handler, with or without an inbox. Like Watermill's subscriber, it delivers at least once, but a
+// crash redelivers more messages at a time. It needs a consumer group.
 //
-// Order: records with the same key are handled one after another, in the order of their partition. Records without a
-// key have no order. [WithOrderingKey] sets another key, and WithPrefetch(1) preserves the order of each partition.
+// # Ordering
 //
-// Offsets: an offset is committed when all records before it are acked, so no unfinished record is ever skipped. A
-// partition is paused while its newest record is too far ahead of its oldest unfinished one: 16,384 records, or four
-// times the prefetch if that is more. Other partitions go on. This is also the most that is redelivered after a crash.
-// Offsets are committed as the sarama configuration says (Offsets.AutoCommit); with AutoCommit off, immediately.
+// Records with the same key are handled sequentially, in the order of their partition. Records without a key have no
+// order. [WithOrderingKey] sets another key, and WithPrefetch(1) preserves the order of each partition.
 //
-// A new group starts with the newest record, as in Watermill's subscriber, and skips what was published before. So does
-// one that was away until the topic had deleted records that it has not seen. Set Consumer.Offsets.Initial of the sarama
-// configuration to OffsetOldest to prevent that. The subscriber commits this start immediately, so that a crash before
-// the first ack loses nothing.
+// # Offsets
 //
-// Transactions: only committed records are delivered, whatever the sarama configuration says, unless there is
+// An offset is committed once all earlier records are acked, so an unfinished record is never skipped. A partition is
+// paused while its newest record is too far ahead of its oldest unacked record: 16,384 records, or four times the
+// prefetch if that is more. Other partitions continue. After a crash, at most that many records are redelivered, plus
+// the records acked since the last commit. Commits follow Offsets.AutoCommit in the sarama configuration; if it is
+// disabled, offsets are committed immediately.
+//
+// As with Watermill's subscriber, a new group starts at the newest offset and skips earlier records. The same happens
+// if the topic has already deleted the record at a group's offset. To prevent this, set Consumer.Offsets.Initial to
+// OffsetOldest in the sarama configuration. The subscriber commits the starting offset immediately, so a crash before
+// the first ack loses no records.
+//
+// Records of open or aborted transactions are not delivered, regardless of the sarama configuration, unless you pass
 // [WithReadUncommitted]. Watermill's subscriber needs Consumer.IsolationLevel = ReadCommitted for that.
 //
 // A group can take over offsets that were committed by hand, or by consumers that assign partitions to themselves.
 // Kafka refuses such commits while the group is active.
 //
-// Nack: the record is delivered again after NackResendSleep. Its partition goes on; only records with the same key
-// wait. A record that cannot be unmarshaled, or makes the unmarshaler panic, is tried again after ReconnectRetrySleep.
-// Since a record that always fails stops its partition in the end, as described above, use PoisonQueue or
-// inbox.WithMaxAttempts.
+// # Nacks
 //
-// Rebalance: when a partition is revoked, its records are not delivered any more, and the contexts of its messages end.
-// Running handlers have half of Net.ReadTimeout or of Consumer.Group.Rebalance.Timeout, whichever is shorter: 15 s by
-// default. What they ack in that time is committed. Later acks do nothing. A handler that takes longer
-// runs at the same time as the partition's next owner, and an inbox makes that harmless.
+// A nacked record is redelivered after NackResendSleep, and blocks only records with the same key. If the unmarshaler
+// fails or panics, the record is retried after ReconnectRetrySleep. A record that always fails eventually pauses its
+// partition, so use PoisonQueue or the inbox's dead letters (inbox.WithMaxAttempts).
+//
+// # Rebalancing
+//
+// When a partition is revoked, the subscriber stops dispatching its records and cancels the contexts of its messages.
+// Running handlers have half of Net.ReadTimeout or Consumer.Group.Rebalance.Timeout, whichever is shorter, to finish:
+// 15 s by default. Acks within that time are committed, and later acks have no effect. A slower handler runs
+// concurrently with the partition's next owner, which an inbox treats as a concurrent duplicate.
 //
 // With the cooperative-sticky strategy and sarama 1.61 or later, partitions that stay with this member are not interrupted.
 //
-// Recreated topics: commits carry the topic's id as metadata (Kafka 2.8 or later). If the topic is deleted and created
-// again, the subscriber notices within seconds, logs an error, and reads the new topic from its start.
+// # Recreated topics
 //
-// Close, or the end of the context of Subscribe, stops fetching. Running handlers have the same time as after a
-// rebalance, and their contexts end after a third of it.
+// Commits carry the topic's id as metadata (Kafka 2.8 or later). If the topic is deleted and created again, the
+// subscriber notices within seconds, logs an error, and reads the new topic from its start.
 //
-// Do not replace sarama by a version before 1.50.3: it could panic when a paused partition is revoked.
+// # Shutdown
+//
+// Calling Close or cancelling the context of Subscribe stops fetching. Running handlers have as long to finish as in a
+// rebalance, and their contexts are cancelled after a third of that time.
+//
+// Do not downgrade sarama below 1.50.3: earlier versions can panic when a paused partition is revoked.
 //
 // # Event ids
 //
@@ -69,8 +81,8 @@
 // and the inbox returns inbox.ErrNoEventID for them, unless they have a header "event_id" or a CloudEvents id
 // ("ce_id").
 //
-// For records without any id, their coordinates in Kafka can serve as one: topic, partition and offset. [Unmarshaler]
-// stores them with the message, and [EventID] uses them if there is no other id:
+// A record without an id can be identified by its coordinates: topic, partition and offset. [Unmarshaler] stores them
+// with the message, and [EventID] uses them if there is no other id:
 //
 //	sub, err := kafka.NewSubscriber(wmkafka.SubscriberConfig{ // or Watermill's
 //		Unmarshaler: kafka.Unmarshaler{},
@@ -82,7 +94,7 @@
 // Records of Watermill's own publisher are unmarshaled as usual, and their UUID is the id.
 //
 // Debezium's outbox event router sends the event's id in the header "id". Use [DebeziumEventID] for its topics. With
-// EventID, an event that the connector publishes again would be another one.
+// EventID, an event that the connector republishes would count as a new event.
 //
 // # Limits of coordinates
 //
@@ -93,8 +105,8 @@
 //     retries within one session);
 //   - the record is copied: to a retry or dead-letter topic and back, by MirrorMaker, or to another cluster.
 //
-// Conversely, a new event can get the coordinates of an old one, and is then skipped as a duplicate, when a topic is
-// deleted and created again, or when one inbox reads topics of the same name from two clusters. In these cases, use
+// Conversely, a new event is skipped as a duplicate if it gets the coordinates of an old event. This happens when a
+// topic is recreated, or when one inbox reads topics of the same name from two clusters. In these cases, use
 // inbox.WithSource to return a different source for each cluster or generation of the topic. Ids from the producer have
 // none of these limits.
 package kafka

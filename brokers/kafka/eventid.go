@@ -36,8 +36,9 @@ func DebeziumEventID(msg *message.Message) string {
 // "topic/partition/offset", even if it has an id, for producers whose ids cannot be trusted. See the package
 // documentation for the limits of coordinates.
 //
-// It returns "" for messages that did not come through [Unmarshaler] and Watermill's Kafka subscriber or the one of
-// this package, and, outside of a router, for messages of Watermill's publisher.
+// In a router, Coordinates reads the position from the context that this package's or Watermill's Kafka subscriber
+// sets. Otherwise it returns [MetadataCoordinates], which is empty unless [Unmarshaler] has read a record without
+// Watermill's UUID.
 func Coordinates(msg *message.Message) string {
 	ctx := msg.Context()
 	topic := message.SubscribeTopicFromCtx(ctx)

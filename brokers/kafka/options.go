@@ -27,34 +27,33 @@ type option func(*settings) error
 
 func (o option) apply(s *settings) error { return o(s) }
 
-// WithPrefetch sets the largest number of unfinished messages of one Subscribe: those that handlers are working on, and
-// those waiting for their turn. At least 1, default 256.
+// WithPrefetch sets the maximum number of unacked messages per subscription, including messages that wait for their
+// ordering key. n must be at least 1. The default is 16 for [NewDurableSubscriber] and 256 for [NewSubscriber].
 //
-// Half of it is divided among the assigned partitions, at least one for each, and the other half goes to whichever has
-// records. So with WithPrefetch(1) each partition has one message in flight, like with Watermill's subscriber.
+// Half of the limit is reserved for the assigned partitions in equal shares, with at least one message each. The other
+// half is shared. With WithPrefetch(1), each partition therefore has one message in flight, as with Watermill's
+// subscriber.
 //
-// With [NewDurableSubscriber], the default is 16.
-//
-// Set the size of the database's connection pool to the number of handlers that run at once, or use a prefetch no
-// larger than the pool.
+// Each running handler needs a database connection, so size the connection pool and the prefetch together.
 func WithPrefetch(n int) SubscriberOption {
 	return option(func(s *settings) error { return s.SetPrefetch(n, math.MaxInt32) })
 }
 
-// WithOrderingKey sets a function that returns a message's ordering key. Messages of a Subscribe with the same key are
-// handled one after another, in the order of their partition; messages with the key "" have no order. The default is
-// the record's key, which handlers get from kafka.MessageKeyFromCtx of Watermill's package. A nil fn is an error. fn is
-// called once for each record, by several goroutines. A record that cannot be unmarshaled has no key until it can be.
+// WithOrderingKey sets a function that returns a message's ordering key. Within a subscription, messages with the same
+// key are handled sequentially, in the order of their partition; messages with an empty key are unordered. The default
+// is the record's key, which handlers get from kafka.MessageKeyFromCtx of Watermill's package. A nil fn is an error. fn
+// is called once for each record, and must be safe for concurrent use. A record has no key until it is unmarshaled
+// successfully.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
-// WithReadUncommitted also delivers records of transactions that are not committed, or were aborted. By default, and
-// whatever Consumer.IsolationLevel says, aborted records are skipped, and those after an open transaction wait for its
-// end. The configuration cannot choose, because ReadUncommitted is its zero value.
+// WithReadUncommitted also delivers records of transactions that are not committed, or were aborted. By default,
+// aborted records are skipped, and records behind an open transaction wait until it ends. Consumer.IsolationLevel is
+// ignored, because its zero value is ReadUncommitted.
 //
-// Do not use it with an inbox: when a producer sends the events of an aborted transaction again, those that were
-// committed would be taken for duplicates of the aborted ones.
+// Do not use this option with an inbox: if a producer resends the events of an aborted transaction, the committed
+// copies are skipped as duplicates.
 func WithReadUncommitted() SubscriberOption {
 	return option(func(s *settings) error {
 		s.isolation = sarama.ReadUncommitted

@@ -36,9 +36,9 @@ var (
 	_ message.SubscribeInitializer = (*Subscriber)(nil)
 )
 
-// NewSubscriber returns a subscriber for a configuration of Watermill's own. All fields have the same meaning and
-// defaults as there, except that it only delivers committed records, see [WithReadUncommitted]. It connects in
-// Subscribe. Without a logger, nothing is logged.
+// NewSubscriber returns a subscriber that takes Watermill's configuration. All fields keep their meaning and defaults,
+// except that only committed records are delivered (see [WithReadUncommitted]). It connects in Subscribe. A nil logger
+// disables logging.
 //
 // It returns an error if Brokers or ConsumerGroup are missing, if sarama refuses OverwriteSaramaConfig, or if an option
 // is invalid.
@@ -115,8 +115,7 @@ func validate(config wmkafka.SubscriberConfig) error {
 	}
 
 	if config.ConsumerGroup == "" {
-		return errors.New("SubscriberConfig.ConsumerGroup is empty: a prefetching subscriber needs a group, whose offsets " +
-			"remember what is done")
+		return errors.New("SubscriberConfig.ConsumerGroup is empty: a prefetching subscriber needs a group to commit its offsets")
 	}
 
 	if err := config.OverwriteSaramaConfig.Validate(); err != nil {
@@ -134,12 +133,12 @@ func validate(config wmkafka.SubscriberConfig) error {
 // Subscribe joins the consumer group for the topic, and returns the channel of its messages. When ctx ends or the
 // subscriber is closed, it waits for running handlers, for a limited time, and then closes the channel.
 //
-// It returns an error if it cannot connect, and for problems that would not go away: no permission for the topic or the
-// group, or a group that is not one of consumers. Later errors are logged, and retried after ReconnectRetrySleep. One
-// of them is that the other members of the group support none of the configured GroupStrategies.
+// It returns an error if it cannot connect, if the topic or the group is invalid or access to it is denied, or if the
+// group is not a consumer group. Later errors, such as GroupStrategies that the other members do not support, are
+// logged and retried after ReconnectRetrySleep.
 //
-// Each Subscribe is a member of the group. So with a Consumer.Group.InstanceId, which identifies one member, a
-// Subscriber can have one Subscribe at a time, and another one is an error.
+// Each subscription is a member of the group. A Consumer.Group.InstanceId identifies a single member, so with that
+// setting a second concurrent subscription is an error.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	if s.lifetime.Closed() {
 		return nil, errClosed
@@ -179,7 +178,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	static := s.config.OverwriteSaramaConfig.Consumer.Group.InstanceId
 	if static != "" && !s.member.TryLock() {
 		return nil, errors.Join(fmt.Errorf("kafka: SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId is %q, which "+
-			"another Subscribe uses: create a Subscriber with an InstanceId of its own for each", static), client.Close())
+			"another Subscribe uses: give each subscription its own Subscriber and InstanceId", static), client.Close())
 	}
 
 	c := s.newConsumer(ctx, topic, fields)

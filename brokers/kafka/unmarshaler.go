@@ -10,8 +10,8 @@ import (
 )
 
 // MetadataCoordinates is the metadata key under which [Unmarshaler] stores a record's coordinates,
-// "topic/partition/offset". A header of that name is dropped, because it would be wrong: it comes from the topic from
-// which the record was copied.
+// "topic/partition/offset". An incoming header of that name is dropped, because it refers to the topic from which the
+// record was copied.
 const MetadataCoordinates = "kafka_coordinates"
 
 // MetadataRecordKey is the metadata key under which [Unmarshaler] stores a record's key. Unlike kafka.MessageKeyFromCtx, it is still
@@ -31,8 +31,8 @@ var _ wmkafka.Unmarshaler = Unmarshaler{}
 // and may be empty. Headers become metadata, byte for byte; if a name occurs several times, the last one counts. A
 // record without a UUID also gets [MetadataCoordinates] and, if it has a key, [MetadataRecordKey].
 //
-// The only error is [ErrNoRecord], because Watermill's subscriber would read a record that it cannot unmarshal again
-// and again, and nothing after it.
+// The only error is [ErrNoRecord], because Watermill's subscriber retries a record that it cannot unmarshal forever,
+// which blocks the partition.
 func (Unmarshaler) Unmarshal(record *sarama.ConsumerMessage) (*message.Message, error) {
 	if record == nil {
 		return nil, ErrNoRecord

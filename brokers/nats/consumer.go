@@ -126,7 +126,7 @@ func (c *consumer) subscribe() error {
 
 	info, err := sub.ConsumerInfo()
 	if err != nil {
-		return fmt.Errorf("cannot learn about the consumer of %q: %w", subject.Primary, c.withRefusal(err))
+		return fmt.Errorf("cannot look up the consumer of %q: %w", subject.Primary, c.withRefusal(err))
 	}
 
 	if err := c.accept(info); err != nil {
@@ -177,7 +177,7 @@ func (c *consumer) accept(info *nats.ConsumerInfo) error {
 	}
 
 	if most := config.MaxAckPending; most < c.settings.Prefetch { // -1 is no limit: more could arrive than fits into memory
-		return fmt.Errorf("consumer %q has MaxAckPending %d: it must be a limit, and at least WithPrefetch(%d)",
+		return fmt.Errorf("consumer %q has MaxAckPending %d: it must be finite and at least WithPrefetch(%d)",
 			info.Name, most, c.settings.Prefetch)
 	}
 

@@ -80,7 +80,7 @@ func (d delivery) delayAfterNack() (delay time.Duration) {
 
 	defer func() {
 		if reason := recover(); reason != nil {
-			d.logger.Error("NakDelay panics, and the default is used; fix it", fmt.Errorf("panic: %v", reason), d.fields.Add(d.Fields()))
+			d.logger.Error("NakDelay panicked, so the default delay is used; fix the NakDelay implementation", fmt.Errorf("panic: %v", reason), d.fields.Add(d.Fields()))
 
 			delay = defaultNakDelay
 		}

@@ -1,5 +1,5 @@
-// Package nats has a Watermill subscriber that keeps many messages of a JetStream consumer in flight, and finds event
-// ids for messages whose producer does not use Watermill.
+// Package nats provides a Watermill subscriber that keeps many messages of a JetStream consumer in flight, and finds
+// event ids for messages whose producer does not use Watermill.
 //
 // # Presets
 //
@@ -22,40 +22,52 @@
 //		JetStream:        wmnats.JetStreamConfig{DurablePrefix: "billing"},
 //	}, logger)
 //
-// It works with any handler, with or without an inbox. Like Watermill's, it delivers at least once. It does not take
-// the configuration of Watermill's package pkg/jetstream, which is a different one.
+// It works with any handler, with or without an inbox. Like Watermill's subscriber, it delivers at least once. It does
+// not accept the configuration of Watermill's pkg/jetstream.
 //
-// Order: there is none by default. With [WithOrderingKey], messages with the same key are handled one after another.
+// # Ordering
+//
+// Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
 // WithPrefetch(1) preserves the order of the consumer.
 //
-// Ack deadline: handlers may take longer than AckWait, which only determines how long the messages of a dead process
-// wait. All unfinished messages are reported as in progress, each time a third of the consumer's AckWait has passed (or
-// of AckWaitTimeout or the shortest BackOff, if that is less). That somebody has changed these at the server is noticed
-// when no message arrives for some seconds. If the server delivers a message again although it is
-// still in progress, for example after a lost connection, it is not dispatched a second time.
+// # Ack deadline
 //
-// Lost connections: what the server had sent, and what did not arrive, is delivered again after AckWait, behind later
-// messages with the same ordering key. The server itself ends a connection on which more than its max_pending is on its
-// way, 64 MB by default, so MaxAckPending times the size of a message should be less.
+// Handlers may run for longer than AckWait, which only determines how soon the messages of a crashed process are
+// redelivered. The subscriber reports all unacked messages as in progress three times per AckWait, AckWaitTimeout or
+// shortest BackOff, whichever is least. It picks up changes to the server's settings after 5 s without messages. If the
+// server redelivers a message that is still in progress, for example after a lost connection, the subscriber does not
+// dispatch it again.
 //
-// Nack: the server delivers the message again after NakDelay, or after 100 ms if that is not set. If the consumer has a
-// BackOff, the server adds its difference to the first one. Only messages with the same ordering key wait, or all with
-// WithPrefetch(1), for up to 5 s longer than that, since another member of the queue group may get the message. A
-// message that cannot be unmarshaled is nacked.
+// # Lost connections
 //
-// Close, or the end of the context of Subscribe, ends the subscription and returns messages that no handler has.
-// Running handlers have CloseTimeout to finish; their contexts end after a third of it. With [WithOrderingKey] or
-// WithPrefetch(1), the subscription stays, and keeps its messages, until the handlers have finished. A durable
-// consumer is not deleted. Returned messages have been delivered once more, so set MaxDeliver higher than the number of
-// restarts that a message may see.
+// Messages that were lost in transit are redelivered after AckWait, behind later messages with the same ordering key.
+// The server closes a connection whose pending data exceeds max_pending (64 MB by default), so keep MaxAckPending times
+// the message size below that limit.
 //
-// Lost consumers: the server deletes a consumer that is not durable when nobody has been connected for some seconds,
-// and any consumer together with its stream. If no message arrives for 5 s, the subscriber checks this and creates the
-// consumer again, with the same settings. It then starts where its DeliverPolicy says, and does not hear of acks and
-// nacks for earlier messages.
+// # Nacks
+//
+// The server redelivers a nacked message after NakDelay, which defaults to 100 ms. If the consumer has a BackOff, the
+// server adds the difference between the current and the first BackOff value. The message blocks only its ordering key,
+// or all messages with WithPrefetch(1). The key is released when the redelivery is 5 s overdue, because another member
+// of the queue group may have received it. A message that cannot be unmarshaled is nacked.
+//
+// # Shutdown
+//
+// Calling Close or cancelling the context of Subscribe ends the subscription and nacks undispatched messages. Running
+// handlers have CloseTimeout to finish, and their contexts are cancelled after a third of that time. With
+// [WithOrderingKey] or WithPrefetch(1), the subscription keeps its messages until the handlers have finished. A durable
+// consumer is not deleted. Each nacked message uses up a delivery, so set MaxDeliver above the number of restarts that
+// a message may have to survive.
+//
+// # Consumers
+//
+// The server deletes an ephemeral consumer after a few seconds without subscribers, and deletes any consumer together
+// with its stream. After 5 s without messages, the subscriber checks whether its consumer exists, and recreates it with
+// the same settings. The new consumer starts according to its DeliverPolicy. Acks and nacks for the old consumer's
+// messages are discarded.
 //
 // MaxAckPending limits the messages that the server sends to all subscribers of a consumer. It must be at least the
-// prefetch, and not -1, which is no limit; with several processes, it should be the sum of theirs.
+// prefetch, and must not be -1 (unlimited). With several processes, it should be the sum of their prefetch limits.
 //
 // # Event ids
 //
@@ -73,8 +85,8 @@
 //		...
 //	})
 //
-// They use Nats-Msg-Id as UUID, which the inbox takes as the event's id by default. If your producers do not set it,
-// use the position of a message in its stream as id:
+// They use Nats-Msg-Id as the UUID, which the inbox takes as the event's id by default. If your producers do not set
+// it, use the position of a message in its stream as the id:
 //
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithEventID(nats.EventID))
 //
@@ -83,10 +95,9 @@
 //
 // # Message ids
 //
-// A Nats-Msg-Id must be the same each time the producer publishes the event, and different from those of all other
-// events of that source. The server also drops messages with a known Nats-Msg-Id, but only when they are published, and
-// only within the stream's duplicate window, 2 minutes by default. The inbox has no such window, and also recognises
-// redeliveries.
+// A Nats-Msg-Id must be the same each time the producer publishes the event, and unique among the events of its source.
+// The server also drops messages with a known Nats-Msg-Id, but only when they are published, and only within the
+// stream's duplicate window, 2 minutes by default. The inbox has no such window, and also recognises redeliveries.
 //
 // # Limits of coordinates
 //
@@ -97,10 +108,10 @@
 //   - the producer publishes it again;
 //   - the message is copied: sourced into another stream, republished, or restored with new sequences.
 //
-// Conversely, a new event can get the coordinates of an old one, and is then skipped as a duplicate, when a stream is
-// deleted and created again, or when one inbox reads streams of the same name from two accounts or JetStream domains.
-// In these cases, use inbox.WithSource to return a different source for each of them. Ids from the producer have none
-// of these limits.
+// Conversely, a new event is skipped as a duplicate if it gets the coordinates of an old event. This happens when a
+// stream is recreated, or when one inbox reads streams of the same name from two accounts or JetStream domains. In
+// these cases, use inbox.WithSource to return a different source for each of them. Ids from the producer have none of
+// these limits.
 //
 // Core NATS, without JetStream, delivers at most once. There are no duplicates, and no coordinates.
 package nats

@@ -25,6 +25,6 @@ func MessageID(msg *message.Message) string { return msg.UUID }
 // even if it has an id, for producers whose ids cannot be trusted. See the package documentation for the limits of
 // coordinates.
 //
-// It returns "" for messages of Watermill's publisher, and for those that did not come from JetStream through an
+// It returns "" for messages of Watermill's publisher, and for messages that did not come from JetStream through an
 // unmarshaler of this package.
 func Coordinates(msg *message.Message) string { return msg.Metadata[MetadataCoordinates] }

@@ -127,7 +127,7 @@ func (c *consumer) feed(ctx context.Context) {
 	}
 
 	if ctx.Err() == nil {
-		c.logger.Error("The client has given up reconnecting, the subscription ends", c.conn.LastError(), c.fields)
+		c.logger.Error("The client has given up reconnecting, so the subscription ends", c.conn.LastError(), c.fields)
 	}
 }
 

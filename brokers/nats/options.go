@@ -26,27 +26,24 @@ type option func(*settings) error
 
 func (o option) apply(s *settings) error { return o(s) }
 
-// WithPrefetch sets the largest number of unfinished messages of one Subscribe: those that handlers are working on,
-// those waiting for their turn, and those pausing after a nack. At least 1, which is like Watermill's subscriber; default
-// 256.
+// WithPrefetch sets the maximum number of unacked messages per subscription. The limit includes messages that wait for
+// their ordering key or for a retry. n must be at least 1, which behaves like Watermill's subscriber. The default is 16
+// for [NewDurableSubscriber] and 256 for [NewSubscriber].
 //
-// The consumer's MaxAckPending must be a limit, and not be lower, or Subscribe returns an error. It limits the messages
-// that the server sends to all subscribers of the consumer, 1000 by default. If the server sends more than the prefetch,
-// the rest waits in this process, and the server is told that it is in progress.
+// Subscribe returns an error if the consumer's MaxAckPending is unlimited or less than n. MaxAckPending, 1000 by
+// default, limits the messages that the server sends to all subscribers of the consumer. Messages beyond the prefetch
+// are buffered in this process and reported to the server as in progress.
 //
-// With [NewDurableSubscriber], the default is 16.
-//
-// Set the size of the database's connection pool to the number of handlers that run at once, or use a prefetch no
-// larger than the pool.
+// Each running handler needs a database connection, so size the connection pool and the prefetch together.
 func WithPrefetch(n int) SubscriberOption {
 	return option(func(s *settings) error { return s.SetPrefetch(n, math.MaxInt32) })
 }
 
-// WithOrderingKey sets a function that returns a message's ordering key. Messages of a Subscribe with the same key are
-// handled one after another, in the order of delivery; messages with the key "" have no order. By default there is no
-// order. A nil fn is an error. fn is called once for each delivery, by one goroutine.
+// WithOrderingKey sets a function that returns a message's ordering key. Within a subscription, messages with the same
+// key are handled sequentially, in the order of delivery; messages with an empty key are unordered. By default, all
+// messages are unordered. A nil fn is an error. fn is called once for each delivery, by one goroutine.
 //
-// The order only holds within one Subscribe: other members of a queue group may handle messages with the same key at
+// The order holds only within one subscription: other members of a queue group may handle messages with the same key at
 // the same time.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return option(func(s *settings) error { return s.SetOrderingKey(fn) })

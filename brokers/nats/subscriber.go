@@ -37,19 +37,19 @@ var (
 	_ message.SubscribeInitializer = (*Subscriber)(nil)
 )
 
-// NewSubscriber connects to the server and returns a subscriber for a configuration of Watermill's package pkg/nats.
-// All fields have the same meaning and defaults as there, with five exceptions:
+// NewSubscriber connects to the server and returns a subscriber that takes the configuration of Watermill's pkg/nats.
+// All fields keep their meaning and defaults, with five exceptions:
 //
-//   - SubscribersCount changes nothing: one subscription is as fast as several, and preserves the order.
-//   - AckWaitTimeout does not limit handlers. While they run, the server is told so, before this time or the consumer's
-//     AckWait has passed.
+//   - SubscribersCount is ignored: one subscription is as fast as several, and preserves the order.
+//   - AckWaitTimeout does not limit handlers. Their messages are reported as in progress before this timeout or the
+//     consumer's AckWait expires.
 //   - Without a NakDelay, a nacked message is delivered again after 100 ms instead of immediately.
-//   - A durable consumer remains when the Subscribe that created it ends, so that the next start loses nothing and
-//     repeats nothing. Watermill's subscriber deletes it.
+//   - A durable consumer remains when the subscription that created it ends, so a restart neither skips nor repeats
+//     messages. Watermill's subscriber deletes it.
 //   - A lost connection is re-established however long that takes, unless NatsOptions contain a MaxReconnects. Watermill's
 //     subscriber gives up after about two minutes. When the client has given up, subscriptions end.
 //
-// Without a logger, nothing is logged. It returns an error if it cannot connect, if an option is invalid, or if
+// A nil logger disables logging. It returns an error if it cannot connect, if an option is invalid, or if
 // JetStream.Disabled is set: core NATS has no acks, so messages in flight would be lost with the process.
 func NewSubscriber(
 	config wmnats.SubscriberConfig, logger watermill.LoggerAdapter, opts ...SubscriberOption,
@@ -143,7 +143,7 @@ func setDefaults(config *wmnats.SubscriberConfig) {
 // channel.
 //
 // It returns the server's errors, and an error for a consumer whose AckPolicy is not explicit, or whose MaxAckPending
-// is lower than the prefetch or no limit (-1).
+// is lower than the prefetch or unlimited (-1).
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	if s.lifetime.Closed() {
 		return nil, errClosed
@@ -196,7 +196,7 @@ func (s *Subscriber) Close() error {
 
 	// Make sure that the server has the last acks. Without a connection, it delivers those messages again.
 	if err := s.conn.FlushTimeout(flushTimeout); err != nil {
-		s.logger.Info("Cannot flush", watermill.LogFields{"err": err.Error()})
+		s.logger.Info("Cannot flush the last acks, so their messages may be redelivered", watermill.LogFields{"err": err.Error()})
 	}
 
 	s.conn.Close()

@@ -14,12 +14,12 @@ import (
 )
 
 // MetadataCoordinates is the metadata key under which the unmarshalers store a message's coordinates,
-// "stream/sequence". A header of that name is dropped, because it would be wrong: it comes from the stream from which
-// the message was copied.
+// "stream/sequence". An incoming header of that name is dropped, because it refers to the stream from which the message
+// was copied.
 const MetadataCoordinates = "nats_coordinates"
 
-// MetadataSubject is the metadata key under which the unmarshalers store a message's subject, which is more than the topic if that
-// has a wildcard.
+// MetadataSubject is the metadata key under which the unmarshalers store a message's subject, which differs from the
+// topic if the topic contains a wildcard.
 const MetadataSubject = "nats_subject"
 
 // MetadataRedelivered is the metadata key that is "true" if JetStream has delivered the message before. [Subscriber] and
@@ -46,13 +46,13 @@ var (
 	_ wmjetstream.Unmarshaler = JetStreamUnmarshaler{}
 )
 
-// Unmarshal turns a NATS message into a Watermill message. The UUID is the header that Watermill's publisher sets, else
-// Nats-Msg-Id, else empty. A JetStream message without Watermill's header also gets [MetadataCoordinates]
-// and [MetadataSubject]. The only error is [ErrNoMessage].
+// Unmarshal turns a NATS message into a Watermill message. The UUID comes from Watermill's UUID header or, if that is
+// missing, from Nats-Msg-Id. It may be empty. A JetStream message without Watermill's header also gets
+// [MetadataCoordinates] and [MetadataSubject]. The only error is [ErrNoMessage].
 //
-// The other headers become metadata; the values of a repeated header are joined by ", ". Headers with which a publisher
-// instructs the stream, such as Nats-Msg-Id, Nats-Expected-* and Nats-TTL, are left out: if a handler copied them to its
-// output, the stream would drop or refuse that message.
+// The other headers become metadata; the values of a repeated header are joined by ", ". JetStream's control headers,
+// such as Nats-Msg-Id, Nats-Expected-* and Nats-TTL, are left out: if a handler copied them to its output, the stream
+// would drop or refuse that message.
 func (Unmarshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
 	if msg == nil {
 		return nil, ErrNoMessage

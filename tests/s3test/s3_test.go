@@ -349,7 +349,7 @@ func TestBucketsThatCannotBeOpened(t *testing.T) {
 		t.Parallel()
 
 		_, err := archive.Open(t.Context(), bucketURL(p.url, "nowhere"))
-		requireNames(t, err, `archive: opening bucket "s3://nowhere"`, "there is no such bucket")
+		requireNames(t, err, `archive: opening bucket "s3://nowhere"`, "no such bucket")
 	})
 
 	t.Run("one that nobody answers for", func(t *testing.T) {
