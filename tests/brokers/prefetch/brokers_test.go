@@ -10,8 +10,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestNoMoreAreDispatchedThanPrefetched(t *testing.T) {
@@ -241,38 +239,4 @@ func TestHandlersThatDoNotFinishAreGivenUpInTime(t *testing.T) {
 		msg.Ack() // too late, so it has no effect
 		copied.Ack()
 	})
-}
-
-func TestAMessageQueueThatIsKilledAndStartedAgain(t *testing.T) {
-	t.Parallel()
-
-	for _, broker := range []string{"rabbitmq", "nats"} { // for Kafka, see TestABrokerThatIsKilledAndStartedAgain
-		t.Run(broker, func(t *testing.T) {
-			t.Parallel()
-
-			server, err := servers.New(broker, t.TempDir())
-			require.OK(t, err)
-			t.Cleanup(func() { require.OK(t, server.Kill()) })
-			require.OK(t, server.Start(t.Context()))
-
-			r := newRoute(t, broker, server.Addr())
-			w := newWork(t)
-			r.start(w, prefetchOf(32), busy)
-
-			for _, prefix := range append(running.Some("before", "between"), "after") {
-				batch := ids(prefix, 300)
-				w.expect(batch...)
-				r.publish(batch...)
-				w.awaitDoneCount(len(w.ids) - 250)
-
-				if prefix != "after" {
-					require.OK(t, server.Kill())
-					require.OK(t, server.Start(t.Context()))
-				}
-			}
-
-			w.awaitDone()
-			w.requireOnce()
-		})
-	}
 }

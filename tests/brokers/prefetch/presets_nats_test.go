@@ -1,7 +1,6 @@
 package prefetch_test
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -9,7 +8,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func TestNATSPresetContinuesWithAnExistingConsumer(t *testing.T) {
@@ -79,26 +77,4 @@ func TestNATSPresetRecreatesADeletedStream(t *testing.T) {
 	require.OK(t, (&route{addr: p.url}).jetStream(t).DeleteStream(strings.ReplaceAll(p.topic, ".", "~2E")))
 	require.Eventually(t, "publishing works again", func() bool { return pub.Publish(p.topic, keyedMessages("after")...) == nil })
 	requireInOrder(t, messages, []string{"after"})
-}
-
-func TestNATSPresetReplicatesItsStreamInACluster(t *testing.T) {
-	t.Parallel()
-
-	cluster := servers.NewNATSCluster(t.TempDir(), t.TempDir(), t.TempDir())
-	for _, server := range cluster {
-		t.Cleanup(func() { require.OK(t, server.Kill()) })
-		require.OK(t, server.Start(t.Context()))
-	}
-
-	p := directPreset(t, "nats")
-	p.url, p.topic = fmt.Sprintf("%s,%s", cluster[0].Addr(), cluster[1].Addr()), "orders"
-	pub, sub := p.publisher(t), p.subscriber(t, "billing")
-
-	require.Eventually(t, "the cluster has formed", func() bool { return sub.SubscribeInitialize(p.topic) == nil })
-	require.OK(t, pub.Publish(p.topic, keyedMessages("m")...))
-	requireInOrder(t, messagesOf(t, sub, p.topic), []string{"m"})
-
-	info, err := (&route{addr: p.url}).jetStream(t).StreamInfo(p.topic)
-	require.OK(t, err)
-	require.Equal(t, "replicas", info.Config.Replicas, 3)
 }

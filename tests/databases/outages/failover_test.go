@@ -1,3 +1,5 @@
+//go:build linux && !sharedservers
+
 package outages_test
 
 import (

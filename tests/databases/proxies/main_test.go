@@ -13,8 +13,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if err := servers.Ensure(context.Background(), os.Stderr, "pgbouncer"); err != nil {
-		panic(err)
+	if servers.CanStart {
+		if err := servers.Ensure(context.Background(), os.Stderr, "pgbouncer"); err != nil {
+			panic(err)
+		}
 	}
 
 	leaks.Verify(m)

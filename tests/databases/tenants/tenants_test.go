@@ -1,3 +1,5 @@
+//go:build linux && !sharedservers
+
 // Package tenants_test runs one handler for several databases, each with its own inbox, on separate PostgreSQL servers.
 package tenants_test
 
