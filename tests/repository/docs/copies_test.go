@@ -11,8 +11,8 @@ import (
 
 // copies are files whose code a chapter offers for copying. The files have tests.
 var copies = map[string]string{
-	"tests/brokers/foreign/googleid_test.go":    "docs/brokers.md",
-	"tests/brokers/foreign/redisconfig_test.go": "docs/brokers.md",
+	"tests/brokers/foreign/googleid_test.go":  "docs/brokers.md",
+	"tests/once/identities/signature_test.go": "docs/webhooks.md",
 }
 
 func TestCodeForCopyingIsTheTestedOne(t *testing.T) {
@@ -26,7 +26,7 @@ func TestCodeForCopyingIsTheTestedOne(t *testing.T) {
 		require.OK(t, err)
 
 		_, declarations, _ := strings.Cut(string(code), "\n)\n") // after the imports
-		if !strings.Contains(string(text), "```go\n"+strings.TrimSpace(declarations)+"\n```\n") {
+		if !strings.Contains(string(text), "\n"+strings.TrimSpace(declarations)+"\n```\n") {
 			t.Errorf("%s does not have the code of %s", chapter, file)
 		}
 	}

@@ -1,0 +1,57 @@
+package identities_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	wmhttp "github.com/ThreeDotsLabs/watermill-http/v2/pkg/http"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/go-chi/chi"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+// UnmarshalGitHub is the example in docs/webhooks.md; tests/repository/docs keeps both copies equal.
+func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
+	t.Parallel()
+
+	const ( // GitHub's published test vector
+		secret    = "It's a Secret to Everybody"
+		body      = "Hello, World!"
+		signature = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
+	)
+
+	s := newService(t, openDB(t), inbox.WithKnownProducers())
+	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
+
+	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: UnmarshalGitHub([]byte(secret))}, nil)
+	require.OK(t, err)
+
+	_, err = s.ib.AddConsumerHandler(router, "billing", "/github", sub, s.write)
+	require.OK(t, err)
+	running.Run(t, router)
+
+	post := func(body, signature string) int {
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/github", strings.NewReader(body))
+		r.Header.Set("X-GitHub-Delivery", "delivery-1")
+		r.Header.Set("X-Hub-Signature-256", signature)
+		r.Header.Set("Event-Id", "must not replace the id")
+
+		response := httptest.NewRecorder()
+		mux.ServeHTTP(response, r)
+
+		return response.Code
+	}
+
+	require.Equal(t, "status without a signature", post(body, ""), http.StatusBadRequest)
+	require.Equal(t, "status with a changed body", post(body+"!", signature), http.StatusBadRequest)
+	require.Equal(t, "recorded events", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("inbox")), 0)
+
+	require.Equal(t, "status of the delivery", post(body, signature), http.StatusOK)
+	require.Equal(t, "status of the redelivery", post(body, signature), http.StatusOK)
+	s.awaitOnce(t, "delivery-1")
+}
