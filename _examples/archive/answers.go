@@ -33,7 +33,7 @@ func answer(ctx context.Context, w io.Writer, store *archive.Archive, past histo
 		return err
 	}
 
-	fmt.Fprintln(w, "\nThe same without saying when?")
+	fmt.Fprintln(w, "\nWhat does the same search cost without a time range?")
 
 	err = ask(ctx, w, store, archive.Query{Consumer: old.Event.Consumer, Source: old.Event.Source, ID: old.Event.ID}, 1)
 	if err != nil {
@@ -70,7 +70,7 @@ func ask(ctx context.Context, w io.Writer, store *archive.Archive, q archive.Que
 func count(ctx context.Context, w io.Writer, store *archive.Archive, past history) error {
 	start, rows, letters := time.Now(), 0, 0
 
-	fmt.Fprintln(w, "\nWhich dead letters were there, and how many rows in all?")
+	fmt.Fprintln(w, "\nWhich dead letters were there, and how many rows are there in total?")
 
 	for row, err := range store.Search(ctx, archive.Query{}) {
 		if err != nil {

@@ -46,7 +46,7 @@ func describe(w io.Writer, dir string, nights int) error {
 		return err
 	}
 
-	fmt.Fprintf(w, "%d nights: %d objects, %d kB, the first of them\n  %s\n", nights, objects, bytes/1000, name)
+	fmt.Fprintf(w, "%d nights: %d objects, %d kB; the first object is\n  %s\n", nights, objects, bytes/1000, name)
 
 	return head(w, first, 2)
 }

@@ -1,5 +1,4 @@
-// Command archive shows where the rows of an inbox go when their retention is over, and how to find one of them two
-// years later. Nothing has to be installed:
+// Command archive archives an inbox's expired records, and finds an event two years later. It needs only Go:
 //
 //	go run . [-dir FOLDER] [-nights N]
 //
@@ -9,16 +8,15 @@
 //
 //   - Did we handle this event? Its id is a UUIDv7, which contains the time, so the search lists one small folder and
 //     reads one object.
-//   - And that one? Its id contains no time, so the question must name a range of time, or the search reads everything.
+//   - Did we handle an event whose id contains no time? The query needs a time range, or the search reads everything.
 //   - Which dead letters were there? They are archived with their payload and last error.
 //   - How many rows are there? Each is counted once, although some are in two objects.
 //
 // With -dir the folder is kept, so that you can read it with zcat and jq. It must not exist yet.
 //
-// The exit code is 0, or 1 if an answer is wrong, or 2 if the program could not run.
+// The exit code is 0 on success, 1 if an answer is wrong, or 2 if the program could not run.
 //
-// Start reading in answers.go, which is what a service or a tool for operators looks like. history.go makes up the
-// rows.
+// Start reading in answers.go, which shows the searches. history.go generates the rows.
 package main
 
 import (

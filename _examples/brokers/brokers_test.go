@@ -196,8 +196,8 @@ func TestUnusableInput(t *testing.T) {
 	}{
 		"no broker":       {"", `-broker "": must be one of gochannel, kafka, nats, rabbitmq, sql`},
 		"unknown broker":  {"-broker redis", `-broker "redis": must be one of gochannel`},
-		"needless addr":   {"-broker gochannel -broker-addr localhost:1", "gochannel is inside of this program"},
-		"no prefetching":  {"-broker sql -prefetch", "-prefetch: not for sql"},
+		"needless addr":   {"-broker gochannel -broker-addr localhost:1", "gochannel runs in this process"},
+		"no prefetching":  {"-broker sql -prefetch", "-prefetch: not supported for sql"},
 		"no events":       {"-broker gochannel -events 0", "-events 0: must be positive"},
 		"bad run":         {"-broker gochannel -run a.b", `-run "a.b": must be`},
 		"an argument":     {"-broker gochannel monday", `unexpected argument "monday"`},

@@ -3,7 +3,7 @@
 //	go run . -broker gochannel|rabbitmq|kafka|nats|sql [-prefetch] [-broker-addr ADDR] [-db DSN] [-run ID] [-events N]
 //
 // It publishes N events, each twice, handles them, and prints what is in the database: each event has one charge. The
-// exit code is 0, or 1 if an event has no charge or several, or 2 if the program could not run.
+// exit code is 0 on success, 1 if an event has no charge or several, or 2 if the program could not run.
 //
 // While a service moves from one broker to another, it gets some events from both. To see that, give two runs the same
 // ID: both publish the same events, so the second broker only delivers duplicates.
@@ -99,10 +99,10 @@ func parse(args []string, stderr io.Writer) (config, error) {
 
 	flags := flag.NewFlagSet("brokers", flag.ContinueOnError)
 	flags.StringVar(&cfg.broker, "broker", "", "`name` of the broker: "+brokerNames())
-	flags.StringVar(&cfg.addr, "broker-addr", "", "its `address` (default: that of one on this machine; for sql the value of -db)")
+	flags.StringVar(&cfg.addr, "broker-addr", "", "`address` of the broker (default: localhost; for sql, the value of -db)")
 	flags.BoolVar(&cfg.prefetch, "prefetch", false, "keep many messages in flight (rabbitmq, kafka, nats)")
 	flags.StringVar(&cfg.dsn, "db", defaultDSN, "`DSN` of the PostgreSQL database")
-	flags.StringVar(&cfg.run, "run", "", "`ID` of the batch of events: letters, digits, _ and - (default: a new one)")
+	flags.StringVar(&cfg.run, "run", "", "`ID` of the batch of events: letters, digits, _ and - (default: generated)")
 	flags.IntVar(&cfg.events, "events", 100, "`number` of events")
 
 	flags.SetOutput(io.Discard)
@@ -125,9 +125,9 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	case !ok:
 		return cfg, fmt.Errorf("-broker %q: must be one of %s", cfg.broker, brokerNames())
 	case cfg.broker == "gochannel" && cfg.addr != "":
-		return cfg, errors.New("-broker-addr: gochannel is inside of this program and has no address")
+		return cfg, errors.New("-broker-addr: gochannel runs in this process and has no address")
 	case cfg.prefetch && !known.prefetches:
-		return cfg, fmt.Errorf("-prefetch: not for %s", cfg.broker)
+		return cfg, fmt.Errorf("-prefetch: not supported for %s", cfg.broker)
 	case cfg.events < 1:
 		return cfg, fmt.Errorf("-events %d: must be positive", cfg.events)
 	case cfg.run == "":

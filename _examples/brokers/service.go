@@ -120,7 +120,7 @@ func awaitHandled(ctx context.Context, cfg config, db *sql.DB, messageUUIDs []st
 		}
 
 		if time.Since(since) > cfg.patience {
-			return fmt.Errorf("%d of %d messages were handled, and none more for %s", handled, len(messageUUIDs), cfg.patience)
+			return fmt.Errorf("%d of %d messages were handled, with no progress for %s", handled, len(messageUUIDs), cfg.patience)
 		}
 
 		select {

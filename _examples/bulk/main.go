@@ -3,8 +3,8 @@
 //	go run . -db DSN [-kafka HOST:PORT] [-events N] [-partitions N]
 //
 // It publishes N readings of electricity meters, each twice, then starts the service, and prints how fast the readings
-// arrive. At the end it compares the table with what was published. The exit code is 0, or 1 if readings are missing or
-// doubled, or 2 if the program could not run.
+// arrive. At the end it compares the table with what was published. The exit code is 0 on success, 1 if readings are
+// missing or doubled, or 2 if the program could not run.
 //
 // Without -kafka it starts a broker of its own, in memory (kfake of franz-go, made for tests). Each run has a new topic
 // and its own rows, so it can be stopped and started at any time. The tables are kept, in the schema bulk_example.
@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("bulk", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&cfg.dsn, "db", "postgres://postgres@localhost:5432/postgres?sslmode=disable", "`DSN` of the PostgreSQL database")
-	flags.StringVar(&cfg.kafka, "kafka", "", "`address` of a Kafka broker (default: one in memory)")
+	flags.StringVar(&cfg.kafka, "kafka", "", "`address` of a Kafka broker (default: an in-memory broker)")
 	flags.IntVar(&cfg.events, "events", 100_000, "`number` of events")
 	flags.IntVar(&cfg.partitions, "partitions", 4, "`number` of partitions")
 
@@ -85,7 +85,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitBroken
 	}
 
-	fmt.Fprintln(stdout, "Kept: every reading is there once.")
+	fmt.Fprintln(stdout, "Kept: every reading was stored once.")
 
 	return exitOK
 }

@@ -1,5 +1,5 @@
-// Command cqrs shows the inbox with Watermill's CQRS component. Nothing has to be installed: the broker is the
-// in-memory Pub/Sub, and the database is a SQLite file.
+// Command cqrs shows the inbox with Watermill's CQRS component. It needs only Go: the broker is the in-memory Pub/Sub,
+// and the database is a SQLite file.
 //
 //	go run . [-orders N] [-db FILE]
 //
@@ -7,7 +7,7 @@
 // stock, both or neither. Every command and every event is delivered twice, and the second handler of the group fails
 // the first time. At the end, the program prints what is in the database.
 //
-// The exit code is 0, or 1 if something is missing or there twice, or 2 if the program could not run.
+// The exit code is 0 on success, 1 if something is missing or duplicated, or 2 if the program could not run.
 //
 // Start reading in handlers.go, and then service.go, which adds the inbox.
 package main
@@ -44,7 +44,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags.SetOutput(stderr)
 
 	n := flags.Int("orders", 50, "`number` of orders")
-	file := flags.String("db", "", "keep the SQLite database in this `file` (default: a temporary one)")
+	file := flags.String("db", "", "keep the SQLite database in this `file` (default: a temporary file)")
 
 	if err := flags.Parse(args); err != nil {
 		return 2

@@ -6,8 +6,8 @@
 // from the packages of its Go module, scrapes them and evaluates the rules. The rules wait for minutes or hours. So
 // here, one second counts as two minutes, and the program changes times in the tables to make rows older.
 //
-// The exit code is 0, or 1 if an alert did not fire, did not stop, or fired for the healthy service, or 2 if the
-// program could not run.
+// The exit code is 0 on success, 1 if an alert did not fire, did not stop, or fired for the healthy service, or 2 if
+// the program could not run.
 //
 // Start reading in problems.go.
 package main

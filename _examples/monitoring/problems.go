@@ -67,7 +67,7 @@ var problems = []problem{
 
 			return s.backdate(ctx, "", "received_at", time.Hour)
 		},
-		remedy: "what the handler calls answers again",
+		remedy: "the handler's dependency responds again",
 	},
 	{
 		alert:  "InboxConsumerPaused",
@@ -106,7 +106,7 @@ var problems = []problem{
 					return nil
 				}
 
-				return errors.New("the bucket refuses")
+				return errors.New("the bucket rejected the write")
 			})}
 		},
 		cause: func(ctx context.Context, s *service) error {
@@ -120,7 +120,7 @@ var problems = []problem{
 
 			return redeploy(ctx, s) // the first pass of the upkeep is immediate
 		},
-		remedy: "the archive takes rows again",
+		remedy: "the archive accepts rows again",
 		fix:    redeploy,
 	},
 	{
@@ -129,7 +129,7 @@ var problems = []problem{
 		cause: func(ctx context.Context, s *service) error {
 			return s.backdate(ctx, "_upkeep", "succeeded_at", 24*time.Hour)
 		},
-		remedy: "another process does the upkeep",
+		remedy: "another process runs the upkeep",
 		fix:    redeploy,
 	},
 	{

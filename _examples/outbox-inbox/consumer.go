@@ -92,7 +92,7 @@ func (s *setting) chargeOrder(msg *message.Message) ([]*message.Message, error) 
 type noPublisher struct{}
 
 func (noPublisher) Publish(string, ...*message.Message) error {
-	return errors.New("a message went around the outbox")
+	return errors.New("a message bypassed the outbox")
 }
 
 func (noPublisher) Close() error { return nil }

@@ -187,7 +187,7 @@ func (d *demonstration) awaitDeliveries(ctx context.Context) error {
 		}
 	}
 
-	d.say("nothing was delivered any more for %s", d.patience)
+	d.say("no message was delivered for %s", d.patience)
 
 	return nil
 }

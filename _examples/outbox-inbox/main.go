@@ -13,7 +13,8 @@
 // again. A consumer is killed between commit and ack, so the broker delivers that event again. At the end, the program
 // prints a table, read from the database, that shows how often each order was charged.
 //
-// The exit code is 0, or 1 if an order was not charged and invoiced exactly once, or 2 if the program could not run.
+// The exit code is 0 on success, 1 if an order was not charged and invoiced exactly once, or 2 if the program could not
+// run.
 //
 // Each run creates a schema, outbox_inbox_ID, which is dropped at the end unless -keep is set, and a topic, orders-ID.
 //

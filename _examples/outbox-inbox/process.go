@@ -81,7 +81,7 @@ func (p *process) expect(ctx context.Context, want string) error {
 		}
 
 		if line != want {
-			return fmt.Errorf("the %s said %q instead of %q", p.role, line, want)
+			return fmt.Errorf("the %s printed %q instead of %q", p.role, line, want)
 		}
 
 		return nil

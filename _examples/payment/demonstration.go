@@ -68,7 +68,7 @@ func (d *demonstration) run(ctx context.Context) error {
 		return errors.Join(err, worker.stop())
 	}
 
-	d.say("a worker has stored %d messages; its broker has forgotten them", d.result.messages)
+	d.say("a worker has stored %d messages; the broker no longer has them", d.result.messages)
 
 	if d.kill {
 		if worker, err = d.replace(ctx, worker); err != nil {
@@ -124,8 +124,8 @@ func (d *demonstration) replace(ctx context.Context, worker *process) (*process,
 		return nil, err
 	}
 
-	d.say("SIGKILL, with a charge made and its answer on the way")
-	d.say("another worker goes on with the %d stored messages that are unfinished", left)
+	d.say("SIGKILL after a charge, before the provider's response arrives")
+	d.say("another worker continues with the %d unfinished messages", left)
 
 	return d.startWorker(ctx)
 }

@@ -1,21 +1,22 @@
 // Command payment shows a handler that charges cards through a payment provider. The provider misbehaves, the worker is
-// killed, and still each customer pays once. Nothing has to be installed:
+// killed, and still each customer pays once. It needs only Go:
 //
 //	go run . [-orders N] [-kill=false] [-idempotency=false]
 //
-// The provider answers some calls with status 429, 503, or 402 for expired cards, and others never, although it has
-// charged the card. The broker is Watermill's in-memory Pub/Sub, which loses its messages when the process ends; by
+// The provider answers some calls with status 429 or 503, and expired cards with 402. It sometimes charges a card
+// without responding. The broker is Watermill's in-memory Pub/Sub, which loses its messages when the process ends; by
 // then, the inbox has stored them in a SQLite file. After a third of the charges, the worker is killed with SIGKILL,
-// while it waits for an answer. A second worker receives nothing from its broker, and goes on with the stored messages.
+// while it waits for an answer. A second worker receives nothing from its broker, and continues with the stored
+// messages.
 //
 // The table at the end adds up: orders are charged or refused, and each call has one outcome. With -idempotency=false,
 // calls have no idempotency key, and some customers pay twice. Lines with level=ERROR are the inbox's logs of dead
 // letters.
 //
-// The exit code is 0, or 1 if something was lost, or done twice that should not be, or 2 if the program could not run.
+// The exit code is 0 on success, 1 if an effect was lost or unexpectedly repeated, or 2 if the program could not run.
 //
-// Start reading in handler.go and worker.go, which are what a service looks like. The rest is the provider
-// (provider.go), the program that kills the worker (demonstration.go, process.go), and the table (report.go).
+// Start reading in handler.go and worker.go, which contain the service. The rest is the provider (provider.go), the
+// program that kills the worker (demonstration.go, process.go), and the table (report.go).
 package main
 
 import (

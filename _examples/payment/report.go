@@ -67,7 +67,7 @@ func (r *report) print(w io.Writer) {
 		number int
 		remark string
 	}{
-		{"orders", r.orders, fmt.Sprintf("in %d messages, since each came twice", r.messages)},
+		{"orders", r.orders, fmt.Sprintf("in %d messages, because each was delivered twice", r.messages)},
 		{"- charged once", r.once, "by the provider"},
 		{"- charged twice", r.twice, "or more often"},
 		{"- refused", r.refused, "dead letters: expired cards, and a broken message"},
@@ -79,7 +79,7 @@ func (r *report) print(w io.Writer) {
 		{"- status 402", r.declined, "the card has expired: Reject"},
 		{"- status 429", r.busy, "too many requests: RetryAfter"},
 		{"- status 503", r.failed, "try again later: an ordinary error"},
-		{"no receipt", r.failedReceipts, "at first; the next attempt had the charge from Once"},
+		{"no receipt", r.failedReceipts, "at first; the retry got the charge's result from Once"},
 	} {
 		fmt.Fprintf(w, "  %-15s %3d  %s\n", row.name, row.number, row.remark)
 	}
@@ -91,7 +91,7 @@ func (r *report) print(w io.Writer) {
 		fmt.Fprintln(w, "BROKEN: each order must be refused, or charged and have a row; with keys, once.")
 	case r.keys:
 		fmt.Fprintln(w, "Each customer paid once. The provider recognised repeated calls by their key,\n"+
-			"which is the id of the event.")
+			"which is derived from the event.")
 	default:
 		fmt.Fprintf(w, "Without keys, %d customers paid twice. No inbox can prevent this: the provider is\n"+
 			"not part of the database's transaction. The rows are, so each order has one.\n", r.twice)

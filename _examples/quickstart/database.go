@@ -80,7 +80,7 @@ func prepareDatabase(ctx context.Context, db *sql.DB, withInbox bool, events []o
 	}
 
 	if before != withInbox {
-		return fmt.Errorf("was made with -inbox=%t: use another file, or the charges of both runs mix", before)
+		return fmt.Errorf("was created with -inbox=%t: use another file to keep the runs' charges apart", before)
 	}
 
 	for _, ev := range events {

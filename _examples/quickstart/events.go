@@ -111,7 +111,7 @@ func parseEvents(name string, r io.Reader) (*eventFile, error) {
 	}
 
 	if len(file.events) == 0 {
-		return nil, fmt.Errorf("%s: no events in it", name)
+		return nil, fmt.Errorf("%s: no events in the file", name)
 	}
 
 	return file, nil

@@ -1,5 +1,5 @@
-// Command quickstart shows what the inbox does. Nothing has to be installed: the broker is Watermill's in-memory
-// Pub/Sub, and the database is a SQLite file.
+// Command quickstart shows what the inbox does. It needs only Go: the broker is Watermill's in-memory Pub/Sub, and the
+// database is a SQLite file.
 //
 //	go run . [-inbox=false] [-events FILE] [-db FILE]
 //
@@ -8,8 +8,8 @@
 // Half-way, the service is stopped while handlers are running, and started again. At the end, the program prints a
 // table, read from the database, that shows how often customers were charged.
 //
-// The exit code is 0, or 1 if an event was lost or handled twice in spite of the inbox, or 2 if the program could not
-// run.
+// The exit code is 0 on success, 1 if an event was lost or handled twice in spite of the inbox, or 2 if the program
+// could not run.
 //
 //	-inbox=false  runs the same program with a plain transaction instead of the inbox
 //	-events FILE  uses your own events: one JSON object per line, with the fields source (may be empty), id, type,
@@ -61,7 +61,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags.SetOutput(stderr)
 	flags.StringVar(&cfg.events, "events", "", "JSON-lines `file` of order events (default: 300 events of a web shop)")
 	flags.BoolVar(&cfg.inbox, "inbox", true, "put the inbox in front of the handler")
-	flags.StringVar(&cfg.db, "db", "", "keep the SQLite database in this `file` (default: a temporary one)")
+	flags.StringVar(&cfg.db, "db", "", "keep the SQLite database in this `file` (default: a temporary file)")
 
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
@@ -145,17 +145,17 @@ func demonstrate(ctx context.Context, cfg config, stdout io.Writer) (_ *report, 
 }
 
 func introduce(w io.Writer, cfg config, file *eventFile) {
-	fmt.Fprintf(w, "%d events of %s, each delivered %d times, concurrently, out of order.\n",
+	fmt.Fprintf(w, "%d events from %s, each delivered %d times, concurrently, out of order.\n",
 		len(file.events), filepath.Base(file.name), copies)
 
 	if file.repeats > 0 {
-		fmt.Fprintf(w, "%d more lines repeat an event (same source and id): more deliveries of it.\n", file.repeats)
+		fmt.Fprintf(w, "%d more lines repeat an event (same source and id) and count as redeliveries.\n", file.repeats)
 	}
 
 	if cfg.inbox {
 		fmt.Fprintln(w, "The inbox is on; -inbox=false runs the same program without it.")
 	} else {
-		fmt.Fprintln(w, "The inbox is OFF: a plain transaction is in its place.")
+		fmt.Fprintln(w, "The inbox is OFF: the handler uses a plain transaction.")
 	}
 }
 
@@ -187,7 +187,7 @@ func deliverAll(ctx context.Context, cfg config, deliveries []orderEvent, n *cou
 	}
 
 	_, unacked := b.progress()
-	tell.say("service stopped at work; a new one gets the %d unacked messages again", unacked)
+	tell.say("service stopped mid-work; its replacement gets the %d unacked messages", unacked)
 
 	return withService(ctx, cfg, b, n, func() error {
 		if err := b.redeliver(); err != nil {

@@ -231,7 +231,7 @@ func TestKeptDatabase(t *testing.T) {
 		o := runProgram(t, args...)
 		o.requireCode(t, 2)
 
-		if !strings.Contains(o.stderr, "kept.db: was made with -inbox=false") {
+		if !strings.Contains(o.stderr, "kept.db: was created with -inbox=false") {
 			t.Errorf("unclear error: %s", o.stderr)
 		}
 	})

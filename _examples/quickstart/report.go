@@ -61,9 +61,9 @@ func (r *report) print(w io.Writer) {
 		fmt.Fprintf(w, "  %-18s %9v  %s\n", name, value, fmt.Sprintf(remark, args...))
 	}
 
-	row("events", r.events, "different in source or id")
+	row("events", r.events, "distinct by source and id")
 	row("deliveries", r.deliveries, "%d copies, more after nacks and the restart", copies)
-	row("handler runs", r.runs, "%d failed on purpose, %d cut off by the stop", r.failed, r.cutOff)
+	row("handler runs", r.runs, "%d failed on purpose, %d interrupted by shutdown", r.failed, r.cutOff)
 	row("effects", r.charges, "charges, one row each")
 	row("duplicates skipped", r.skipped, "by the inbox")
 	row("outputs sent", r.sent, "%d different receipts; %d publishes failed", r.receipts, r.unsent)

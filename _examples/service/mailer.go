@@ -80,7 +80,7 @@ func (m mailer) post(ctx context.Context, key, text string) ([]byte, error) {
 	defer response.Body.Close()
 
 	if response.StatusCode/100 != 2 { // many answer 202
-		return nil, fmt.Errorf("the mail service answers %s", response.Status)
+		return nil, fmt.Errorf("the mail service responded with %s", response.Status)
 	}
 
 	return io.ReadAll(response.Body)

@@ -132,6 +132,6 @@ func consume(ctx context.Context, router *message.Router) error {
 	case <-ctx.Done():
 		return errors.Join(router.Close(), <-ended)
 	case err := <-ended:
-		return errors.Join(errors.New("the router has ended by itself"), err)
+		return errors.Join(errors.New("the router stopped unexpectedly"), err)
 	}
 }

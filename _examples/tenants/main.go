@@ -1,5 +1,5 @@
-// Command tenants runs one handler for three shops, each of which has its own database. Nothing has to be installed:
-// the broker is in memory, and the databases are SQLite files.
+// Command tenants runs one handler for three shops, each of which has its own database. It needs only Go: the broker is
+// in memory, and the databases are SQLite files.
 //
 //	go run . [-orders N]
 //
@@ -7,7 +7,7 @@
 // Half-way, one database moves to another place. Its orders wait during the move, while the other shops continue. What
 // was charged before the move is not charged again, because the inbox moves with the charges.
 //
-// The exit code is 0, or 1 if an order was charged twice or never, or 2 if the program could not run.
+// The exit code is 0 on success, 1 if an order was charged twice or never, or 2 if the program could not run.
 //
 // Start reading in shops.go.
 package main
@@ -47,7 +47,7 @@ func main() {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("tenants", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	orders := flags.Int("orders", 100, "`number` of orders of each shop")
+	orders := flags.Int("orders", 100, "`number` of orders per shop")
 
 	if err := flags.Parse(args); err != nil {
 		return 2
