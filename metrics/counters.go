@@ -8,7 +8,7 @@ import (
 
 // counters are the metrics that the hooks update.
 type counters struct {
-	processed, duplicates, failures, retries, dead, leasesLost *prometheus.CounterVec
+	processed, duplicates, collisions, failures, retries, dead, leasesLost *prometheus.CounterVec
 
 	purged, archived prometheus.Counter
 	passes           *prometheus.CounterVec
@@ -53,6 +53,7 @@ func newCounters(c config) counters {
 	return counters{
 		processed:  ofConsumers("processed_total", "Events whose handler's transaction was committed."),
 		duplicates: ofConsumers("duplicates_total", "Deliveries of events that had been processed, or stored, before."),
+		collisions: ofConsumers("collisions_total", "Duplicates whose payload differed from the first delivery."),
 		failures:   ofConsumers("failures_total", "Attempts that were given up, after which the message is nacked or dead."),
 		retries:    ofConsumers("retries_total", "Attempts that were run again after a serialization failure, a deadlock or a busy database."),
 		dead:       ofConsumers("dead_letters_total", "Messages that became dead letters."),
@@ -76,14 +77,14 @@ func newCounters(c config) counters {
 
 // startAtZero exports the counters of a consumer as 0, because Prometheus sees no increase when a counter first appears as 1.
 func (c *counters) startAtZero(consumer string) {
-	for _, vec := range []*prometheus.CounterVec{c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost} {
+	for _, vec := range []*prometheus.CounterVec{c.processed, c.duplicates, c.collisions, c.failures, c.retries, c.dead, c.leasesLost} {
 		vec.WithLabelValues(consumer)
 	}
 }
 
 func (c *counters) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost, c.purged, c.archived, c.passes, c.steps, c.batches, c.lag,
+		c.processed, c.duplicates, c.collisions, c.failures, c.retries, c.dead, c.leasesLost, c.purged, c.archived, c.passes, c.steps, c.batches, c.lag,
 		c.handlers,
 	}
 }

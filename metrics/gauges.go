@@ -16,7 +16,7 @@ type gauges struct {
 	timeout time.Duration
 	label   func(consumer string) string
 
-	up, events, atLeast, oldest, paused, succeeded, failed, retention, partitions, partitionEnd, bytes *prometheus.Desc
+	up, events, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, bytes *prometheus.Desc
 
 	watched atomic.Pointer[inbox.Inbox]
 	queries singleflight.Group // concurrent scrapes share a query
@@ -34,6 +34,7 @@ func newGauges(c config) *gauges {
 		events:       desc("unfinished_events", "Stored events that are not done, by their state, and dead letters.", "consumer", "state"),
 		atLeast:      desc("unfinished_events_at_least", "Whether the numbers of unfinished events are lower bounds.", "consumer"),
 		oldest:       desc("oldest_unprocessed_seconds", "How long ago the oldest event was stored that is neither processed nor dead.", "consumer"),
+		blocked:      desc("blocked_keys", "Ordering keys that a dead letter blocks.", "consumer"),
 		paused:       desc("paused", "1 for each consumer that is paused.", "consumer"),
 		succeeded:    desc("upkeep_last_success_timestamp_seconds", "When a duty of the upkeep was last done, in any process.", "duty"),
 		failed:       desc("upkeep_last_failure_timestamp_seconds", "When a duty of the upkeep last failed, in any process.", "duty"),
@@ -46,7 +47,7 @@ func newGauges(c config) *gauges {
 
 // Describe implements [prometheus.Collector].
 func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.up, g.events, g.atLeast, g.oldest, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes} {
+	for _, d := range []*prometheus.Desc{g.up, g.events, g.atLeast, g.oldest, g.blocked, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes} {
 		ch <- d
 	}
 }
@@ -91,6 +92,7 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		}
 
 		gauge(g.atLeast, oneIf(c.AtLeast), consumer)
+		gauge(g.blocked, float64(c.BlockedKeys), consumer)
 		gauge(g.oldest, c.OldestUnprocessed.Seconds(), consumer)
 	}
 
@@ -132,6 +134,7 @@ func (g *gauges) byLabel(stats []inbox.ConsumerStats) map[string]inbox.ConsumerS
 		sums[label] = inbox.ConsumerStats{
 			Received: sum.Received + c.Received, Leased: sum.Leased + c.Leased, Waiting: sum.Waiting + c.Waiting, Dead: sum.Dead + c.Dead,
 			OldestUnprocessed: max(sum.OldestUnprocessed, c.OldestUnprocessed), AtLeast: sum.AtLeast || c.AtLeast,
+			BlockedKeys: sum.BlockedKeys + c.BlockedKeys,
 		}
 	}
 

@@ -82,6 +82,7 @@ func (m *Metrics) Hooks() inbox.Hooks {
 			}
 		},
 		Duplicate: count(c.duplicates),
+		Collision: count(c.collisions),
 		Failed:    countErrors(c.failures),
 		Retried:   countErrors(c.retries),
 		Dead:      countErrors(c.dead),

@@ -22,7 +22,7 @@ type gauges struct {
 
 	queries singleflight.Group // concurrent collections share a query
 
-	up, unfinished, atLeast, oldest, paused, succeeded, failed, retention, partitions, partitionEnd, size metric.Int64ObservableGauge
+	up, unfinished, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, size metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: unfinished messages, their age,
@@ -50,6 +50,7 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		unfinished:  gauge("inbox.unfinished", "{event}", "Stored events that are not done, by their state, and dead letters."),
 		atLeast:     gauge("inbox.unfinished.at_least", "1", "Whether the numbers of unfinished events are lower bounds."),
 		oldest:      gauge("inbox.unprocessed.oldest", "s", "How long ago the oldest event was stored that is neither processed nor dead."),
+		blocked:     gauge("inbox.blocked_keys", "{key}", "Ordering keys that a dead letter blocks."),
 		paused:      gauge("inbox.paused", "1", "1 for each consumer that is paused."),
 		succeeded:   gauge("inbox.upkeep.last_success", "s", "When a duty of the upkeep was last done, in any process, since 1970."),
 		failed:      gauge("inbox.upkeep.last_failure", "s", "When a duty of the upkeep last failed, in any process, since 1970."),
@@ -102,6 +103,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 		}
 
 		o.ObserveInt64(g.atLeast, oneIf(c.AtLeast), g.ofConsumer(c.Consumer))
+		o.ObserveInt64(g.blocked, c.BlockedKeys, g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.oldest, int64(c.OldestUnprocessed.Seconds()), g.ofConsumer(c.Consumer))
 	}
 

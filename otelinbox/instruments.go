@@ -16,7 +16,7 @@ type instruments struct {
 	meter metric.Meter
 	name  attribute.KeyValue
 
-	processed, duplicates, failures, retries, dead, leasesLost, purged, archived, passes metric.Int64Counter
+	processed, duplicates, collisions, failures, retries, dead, leasesLost, purged, archived, passes metric.Int64Counter
 
 	step, lag metric.Float64Histogram
 	batch     metric.Int64Histogram
@@ -43,6 +43,7 @@ func newInstruments(c config) (*instruments, error) {
 
 	in.processed = counter("inbox.events.processed", "{event}", "Events whose handler's transaction was committed.")
 	in.duplicates = counter("inbox.events.duplicates", "{event}", "Deliveries of events that had been processed, or stored, before.")
+	in.collisions = counter("inbox.events.collisions", "{event}", "Duplicates whose payload differed from the first delivery.")
 	in.failures = counter("inbox.attempts.failed", "{attempt}", "Attempts that were given up.")
 	in.retries = counter("inbox.attempts.retried", "{attempt}", "Attempts that were run again for reasons of the database.")
 	in.dead = counter("inbox.dead_letters", "{message}", "Messages that became dead letters.")
@@ -84,6 +85,7 @@ func (in *instruments) hooks() inbox.Hooks {
 			}
 		},
 		Duplicate: count(in.duplicates),
+		Collision: count(in.collisions),
 		Failed:    countErrors(in.failures),
 		Retried:   countErrors(in.retries),
 		Dead:      countErrors(in.dead),

@@ -67,6 +67,26 @@ groups:
           description: Their handler failed as often as it may. `inbox dead` shows the errors; fix the cause, then `inbox requeue`.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdeadlettersgrowing
 
+      - alert: InboxKeysBlocked
+        expr: max without (instance, pod) (inbox_blocked_keys) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: dead letters block {{ $value }} ordering keys of {{ $labels.consumer }}."
+          description: Later events of these keys wait until you requeue or discard the dead letters.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxkeysblocked
+
+      # The second term covers a counter that was above 0 at its first scrape, for which increase returns 0.
+      - alert: InboxEventIDsCollide
+        expr: |
+          sum without (instance, pod) (increase(inbox_collisions_total[15m]) > 0
+            or inbox_collisions_total > 0 unless last_over_time(inbox_collisions_total[1h] offset 15m))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} skips duplicates whose payload differs from the first delivery."
+          description: If the producer gives one id to different events, only the first event is handled. The log names an id.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxeventidscollide
+
       - alert: InboxDuplicatesJumping
         expr: |
           sum without (instance, pod) (rate(inbox_duplicates_total[10m]))

@@ -130,6 +130,16 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			`inbox_unfinished_events{inbox="i", consumer="c", state="dead"} 5x80`,
 			[]at{{19, ""}, {20, ""}, {34, ""}, {39, ""}, {40, ""}, {54, ""}, {55, ""}, {70, ""}},
 		},
+		"InboxKeysBlocked": {
+			`inbox_blocked_keys{inbox="i", consumer="c"} 0x9 2x20 0x20`,
+			`inbox_blocked_keys{inbox="i", consumer="c"} 0x50`,
+			[]at{{14, ""}, {16, `{consumer="c", inbox="i"}`}, {35, ""}},
+		},
+		"InboxEventIDsCollide": {
+			`inbox_collisions_total{inbox="i", consumer="c"} _x10 1x30 2x30`,
+			`inbox_collisions_total{inbox="i", consumer="c"} 0x70`,
+			[]at{{9, ""}, {11, `{consumer="c", inbox="i"}`}, {30, ""}, {42, `{consumer="c", inbox="i"}`}, {60, ""}},
+		},
 		"InboxDuplicatesJumping": {
 			`inbox_duplicates_total{inbox="i", consumer="c"} 0+60x1600 96000+1200x40`,
 			`inbox_duplicates_total{inbox="i", consumer="c"} 0+6000x1640`,
