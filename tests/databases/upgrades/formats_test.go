@@ -78,6 +78,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"035669b", "-event-time", "-event-time", legacyEngines},
 		{"035669b", "-partitioned", "-partitioned", postgres},
 		{"97f9429", "", "", []testdb.Engine{testdb.SQLite, testdb.MySQL}},
+		{"4237ce7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"97f9429", "-partitioned", "-partitioned", postgres},
 	} {
 		testdb.ForEach(t, c.engines, c.commit+c.newFlags, func(t *testing.T, db *testdb.DB) {
@@ -184,17 +185,25 @@ func TestChangedKeys(t *testing.T) {
 	})
 }
 
-func TestARollingDeployFrom97f9429(t *testing.T) {
+func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}, "handles each event once", func(t *testing.T, db *testdb.DB) {
+	for _, commit := range []string{"97f9429", "4237ce7"} {
+		rollingDeployFrom(t, commit)
+	}
+}
+
+func rollingDeployFrom(t *testing.T, commit string) {
+	t.Helper()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}, "from "+commit+" handles each event once", func(t *testing.T, db *testdb.DB) {
 		ids := eventIDs()
 		for n := range 20 {
 			ids = append(ids, strconv.Itoa(n))
 		}
 
 		half := len(ids) / 2
-		old := startService(t, "97f9429", db)
+		old := startService(t, commit, db)
 		old.send(t, ids[:half]...)
 
 		upgraded := startService(t, current, db)
@@ -210,12 +219,45 @@ func TestARollingDeployFrom97f9429(t *testing.T) {
 		ib := openInbox(t, db)
 		_, err := ib.Requeue(t.Context(), testdb.Dead(t, ib)[0].Key)
 		require.OK(t, err)
-		require.Equal(t, "outputs", startService(t, "97f9429", db).deliver(t, "late"), outputs)
+		require.Equal(t, "outputs", startService(t, commit, db).deliver(t, "late"), outputs)
 		requireHandledOnce(t, db, append(ids, "late"))
 
-		if db.Engine.Dialect == inbox.Postgres {
+		if db.Engine.Dialect == inbox.Postgres && commit == "97f9429" {
 			require.Equal(t, "tables that keep row-level security",
 				db.Int(t, "SELECT count(*) FROM pg_tables WHERE schemaname = $1 AND rowsecurity", db.Schema), 6)
 		}
+	})
+}
+
+func TestMigratingBesideADump(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "lets the old version handle events meanwhile", func(t *testing.T, db *testdb.DB) {
+		old, ib := startService(t, "4237ce7", db), openInbox(t, db)
+		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
+
+		dump, err := db.BeginTx(t.Context(), nil)
+		require.OK(t, err)
+		_, err = dump.ExecContext(t.Context(), "LOCK TABLE "+db.Table("inbox")+" IN ACCESS SHARE MODE")
+		require.OK(t, err)
+
+		// Migrate would hold the lock that all inboxes of this database share, and hold up other tests.
+		versions, err := inbox.SchemaVersions(inbox.Postgres, inbox.WithTable(db.Inbox()))
+		require.OK(t, err)
+
+		migrated := make(chan error, 1)
+
+		go func() {
+			_, err := db.ExecContext(t.Context(), strings.Join(versions[2].Statements, ";\n"))
+			migrated <- err
+		}()
+
+		require.Eventually(t, "the migration waits", func() bool {
+			return db.Int(t, "SELECT count(*) FROM pg_locks WHERE relation = $1::regclass AND NOT granted", db.Table("inbox")) > 0
+		})
+		old.deliver(t, "e1")
+		require.OK(t, dump.Rollback())
+		require.OK(t, require.Await(t, "the migration", migrated))
+		require.OK(t, ib.Ready(t.Context()))
 	})
 }
