@@ -45,7 +45,7 @@ func LastError(err error) string {
 
 	text := err.Error()
 	if len(text) > 2*MaxLastError { // bounds the cost of escaping
-		text = strings.ToValidUTF8(text[:MaxLastError], "?") + strings.ToValidUTF8(text[len(text)-MaxLastError:], "?")
+		text = text[:MaxLastError] + text[len(text)-MaxLastError:]
 	}
 
 	if text = printableUpTo(text, math.MaxInt); len(text) <= MaxLastError {
