@@ -18,6 +18,8 @@ type problem struct {
 	noUpkeep bool   // the service does not call Inbox.Run
 	stored   bool   // the service uses store-then-process
 
+	subscriberOptions []inbox.SubscriberOption
+
 	options func(s *service) []inbox.Option
 	handle  func(s *service, msg *message.Message) error // until the problem is resolved; if nil, messages succeed
 	cause   func(ctx context.Context, s *service) error
@@ -82,6 +84,24 @@ var problems = []problem{
 		cause:  publishSteadily(func() event { return newEvent(0) }),
 		remedy: "the handler is fixed, and a dead letter requeued",
 		fix:    func(ctx context.Context, s *service) error { return s.decideDeadLetter(ctx, s.inbox.Requeue) },
+	},
+	{
+		alert:  "InboxKeysBlocked",
+		stored: true,
+		subscriberOptions: []inbox.SubscriberOption{
+			inbox.WithOrderingKey(func(*message.Message) string { return "account-1" }), inbox.WithStrictOrder(),
+		},
+		handle: fail,
+		cause:  func(_ context.Context, s *service) error { return s.publish(newEvent(0)) },
+		remedy: "the handler is fixed, and the blocking dead letter requeued",
+		fix:    func(ctx context.Context, s *service) error { return s.decideDeadLetter(ctx, s.inbox.Requeue) },
+	},
+	{
+		alert: "InboxEventIDsCollide",
+		cause: func(_ context.Context, s *service) error {
+			return s.broker.Publish(topic, message.NewMessage("order-1", []byte("placed")), message.NewMessage("order-1", []byte("paid")))
+		},
+		remedy: "the producer gives each event its own id",
 	},
 	{
 		alert: "InboxDuplicatesJumping",

@@ -92,7 +92,7 @@ func (s *service) deploy(ctx context.Context) (err error) {
 	broker := &sharedSubscriber{Subscriber: s.broker, subscribed: make(chan struct{})}
 
 	var sub message.Subscriber = broker
-	how := []inbox.SubscriberOption{inbox.WithMaxAttempts(1)}
+	how := append([]inbox.SubscriberOption{inbox.WithMaxAttempts(1)}, s.subscriberOptions...)
 	if !s.stored {
 		how = append(how, inbox.WithStoreOnFailure())
 		s.router.AddMiddleware(s.inbox.Middleware)
