@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -58,6 +60,13 @@ func (b bench) compareWorkloads(ctx context.Context, driver string, rtt time.Dur
 		return err
 	}
 
+	_, ping, err := repeat(21, func() error { return db.PingContext(ctx) })
+	if err != nil {
+		return err
+	}
+
+	fmt.Printf("\n%s with %s added: a round trip takes %.2f ms\n", driver, rtt, ping)
+
 	for _, w := range workloads {
 		if !slices.Contains(b.handlers, w.name) {
 			continue
@@ -94,10 +103,10 @@ func (b bench) workloadVariants(db *sql.DB, w workload) ([]variant, error) {
 		return nil, err
 	}
 
-	var calls atomic.Int64
+	load := &workloadRun{bench: b}
 
 	handle := func(ctx context.Context, tx *sql.Tx, id string) error {
-		calls.Add(1)
+		load.calls.Add(1)
 
 		return w.handle(ctx, order{db, tx, id})
 	}
@@ -117,53 +126,88 @@ func (b bench) workloadVariants(db *sql.DB, w workload) ([]variant, error) {
 	}
 
 	variants := []variant{
-		{name: "unbatched", run: b.saturate(behind(unbatched), &calls)},
-		{name: "batched", run: b.saturate(behind(batched), &calls), aim: 0.95, slow: 1},
+		{name: "unbatched", run: load.measure(behind(unbatched))},
+		{name: "batched", run: load.measure(behind(batched)), aim: 0.95, slow: 1},
 	}
 	if w.name == "order" {
-		variants = append(variants, variant{name: "no inbox", run: b.saturate(inTx(db, handle), &calls)})
+		variants = append(variants, variant{name: "no inbox", run: load.measure(inTx(db, handle))})
 	}
 
 	return variants, nil
-}
-
-// saturate returns a run that keeps -prefetch events in flight, and also measures latency and handler calls per event.
-func (b bench) saturate(deliver func(context.Context, string) error, calls *atomic.Int64) func(context.Context, *meter) error {
-	return func(ctx context.Context, m *meter) error {
-		var (
-			mu   sync.Mutex
-			took []float64
-		)
-
-		calls.Store(0)
-
-		err := each(b.prefetch, b.duration, func(ctx context.Context, id string) error {
-			start := time.Now()
-			if err := deliver(ctx, id); err != nil && !errors.Is(err, errRejected) {
-				return err
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
-
-			took = append(took, 1000*time.Since(start).Seconds())
-
-			return nil
-		})(ctx, m)
-		if err != nil || len(took) == 0 {
-			return err
-		}
-
-		slices.Sort(took)
-		m.sample.latency = []latency{{1, m.sample.rate, took[len(took)/2], took[len(took)*99/100]}}
-		m.sample.calls = float64(calls.Load()) / float64(len(took))
-
-		return nil
-	}
 }
 
 func truncateCharges(db *sql.DB) func(context.Context) error {
 	return func(ctx context.Context) error {
 		return execAll(ctx, db, `TRUNCATE bench.charges`, `TRUNCATE bench.inbox`)
 	}
+}
+
+// workloadRun is the state that the variants of a comparison share.
+type workloadRun struct {
+	bench
+
+	calls    atomic.Int64 // of the handler
+	capacity float64      // the rate of the first run, which is unbatched
+}
+
+// measure returns a run at full load and, with -latency, at partial loads.
+func (r *workloadRun) measure(deliver func(context.Context, string) error) func(context.Context, *meter) error {
+	tolerant := func(ctx context.Context, id string) error {
+		if err := deliver(ctx, id); !errors.Is(err, errRejected) {
+			return err
+		}
+
+		return nil
+	}
+
+	return func(ctx context.Context, m *meter) error {
+		err := r.saturate(ctx, m, tolerant)
+		r.capacity = cmp.Or(r.capacity, m.sample.rate)
+
+		if err != nil || r.latency == 0 || m.warming {
+			return err
+		}
+
+		for _, load := range loads {
+			l, err := latencyAt(load, load*r.capacity, r.latency, func() error { return tolerant(ctx, uuid.Must(uuid.NewV7()).String()) })
+			if err != nil {
+				return err
+			}
+
+			m.sample.latency = append(m.sample.latency, l)
+		}
+
+		return nil
+	}
+}
+
+// saturate keeps -prefetch events in flight, and also measures latency and handler calls per event.
+func (r *workloadRun) saturate(ctx context.Context, m *meter, deliver func(context.Context, string) error) error {
+	var (
+		mu   sync.Mutex
+		took []float64
+	)
+
+	r.calls.Store(0)
+
+	err := each(r.prefetch, r.duration, func(ctx context.Context, id string) error {
+		start := time.Now()
+		err := deliver(ctx, id)
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		took = append(took, 1000*time.Since(start).Seconds())
+
+		return err
+	})(ctx, m)
+	if err != nil || len(took) == 0 {
+		return err
+	}
+
+	slices.Sort(took)
+	m.sample.latency = []latency{{1, m.sample.rate, took[len(took)/2], took[len(took)*99/100]}}
+	m.sample.calls = float64(r.calls.Load()) / float64(len(took))
+
+	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
@@ -18,9 +17,9 @@ type broker struct {
 	flight   int // most unacked messages of one subscription
 	messages int64
 
-	handed, acked  atomic.Int64
-	begun, drained chan struct{} // closed when the first message, or the last one, is acked
-	failed         chan error
+	handed, acked atomic.Int64
+	drained       chan struct{} // closed when the last message is acked
+	failed        chan error
 
 	close         sync.Once
 	closing       chan struct{}
@@ -30,7 +29,7 @@ type broker struct {
 func newBroker(flight int, messages int64) *broker {
 	return &broker{
 		flight: flight, messages: messages,
-		begun: make(chan struct{}), drained: make(chan struct{}), failed: make(chan error, 1), closing: make(chan struct{}),
+		drained: make(chan struct{}), failed: make(chan error, 1), closing: make(chan struct{}),
 	}
 }
 
@@ -85,12 +84,7 @@ func (b *broker) deliver(ctx context.Context, out chan<- *message.Message) error
 
 		unacked = unacked[1:]
 
-		n := b.acked.Add(1)
-		if n == 1 {
-			close(b.begun)
-		}
-
-		if n == b.messages {
+		if b.acked.Add(1) == b.messages {
 			close(b.drained)
 		}
 	}
@@ -106,29 +100,6 @@ func (b *broker) await(ctx context.Context, reached <-chan struct{}) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// countAcks begins to measure at the first ack. By then, connections are open and statements prepared, as in the other
-// variants.
-func (b *broker) countAcks(ctx context.Context, m *meter, duration time.Duration) error {
-	if err := b.await(ctx, b.begun); err != nil {
-		return err
-	}
-
-	before := b.acked.Load()
-
-	if err := m.start(ctx); err != nil {
-		return err
-	}
-
-	elapsed, cancel := context.WithTimeout(ctx, duration)
-	defer cancel()
-
-	if err := b.await(ctx, elapsed.Done()); err != nil {
-		return err
-	}
-
-	return m.stop(ctx, b.acked.Load()-before)
 }
 
 func (b *broker) Close() error {

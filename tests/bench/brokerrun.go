@@ -20,13 +20,10 @@ type brokerRun struct {
 	contestant
 	*brokerRoute
 
-	db           *sql.DB
-	databaseAddr string
-	topic        string
-	backlog      int           // events that are published before the consumer starts
-	latency      time.Duration // how long latency is measured; 0 to leave it out
-	pending      *pending
-	done         func(id string) // called for each event after its commit
+	db      *sql.DB
+	topic   string
+	backlog int // events that are published before the consumer starts
+	pending *pending
 }
 
 // stalled is how long a run may take before it fails.
@@ -45,10 +42,6 @@ func (r *brokerRun) work(ctx context.Context, m *meter) (err error) {
 		return err
 	}
 
-	if r.processes > 0 {
-		return r.workByProcesses(ctx, m)
-	}
-
 	if err := r.publishAll(); err != nil {
 		return err
 	}
@@ -59,9 +52,6 @@ func (r *brokerRun) work(ctx context.Context, m *meter) (err error) {
 	}
 
 	err = r.drain(ctx, m)
-	if err == nil && r.latency > 0 && !m.warming {
-		m.sample.latency, err = latencies(r.clients(), r.latency, func() error { return r.publishAndWait(ctx) })
-	}
 
 	return firstOf(err, stop(), r.count(ctx))
 }
@@ -75,7 +65,7 @@ func (r *brokerRun) publishAll() error {
 	for p := range publishers {
 		group.Go(func() error {
 			for i := p; i < r.backlog; i += publishers {
-				if _, err := r.publish(); err != nil {
+				if err := r.publish(); err != nil {
 					return err
 				}
 			}
@@ -87,37 +77,16 @@ func (r *brokerRun) publishAll() error {
 	return group.Wait()
 }
 
-// publish publishes an event. done is closed when the event is completed.
-func (r *brokerRun) publish() (done <-chan struct{}, err error) {
+func (r *brokerRun) publish() error {
 	id, err := uuid.NewV7()
-	if err != nil {
-		return nil, err
-	}
-
-	msg := message.NewMessage(id.String(), []byte(payload))
-	if r.key != nil {
-		msg.Metadata.Set(keyMetadata, r.key())
-	}
-
-	return r.pending.add(msg.UUID), r.publisher.Publish(r.topic, msg)
-}
-
-func (r *brokerRun) publishAndWait(ctx context.Context) error {
-	done, err := r.publish()
 	if err != nil {
 		return err
 	}
 
-	return await(ctx, done)
-}
+	msg := message.NewMessage(id.String(), []byte(payload))
+	r.pending.add(msg.UUID)
 
-// clients returns how many publishers keep the contestant busy.
-func (r *brokerRun) clients() int {
-	if r.fast {
-		return 2 * prefetch
-	}
-
-	return 4 * max(r.width, publishers)
+	return r.publisher.Publish(r.topic, msg)
 }
 
 // drain measures how fast the backlog is handled.
@@ -198,12 +167,12 @@ func (r *brokerRun) start(ctx context.Context) (stop func() error, err error) {
 func (r *brokerRun) hooks() inbox.Hooks {
 	switch r.mode {
 	case sameTransaction, storeInTx, together:
-		return inbox.Hooks{Processed: func(_ context.Context, ev inbox.Event) { r.done(ev.ID) }}
+		return inbox.Hooks{Processed: func(_ context.Context, ev inbox.Event) { r.pending.done(ev.ID) }}
 	case storeOnly:
 		return inbox.Hooks{Timed: func(s inbox.Step) {
 			if s.Name == inbox.StepStore && s.Err == nil {
 				for _, ev := range s.Events {
-					r.done(ev.ID)
+					r.pending.done(ev.ID)
 				}
 			}
 		}}
@@ -232,7 +201,7 @@ func (r *brokerRun) handler() message.NoPublishHandlerFunc {
 		return func(msg *message.Message) error {
 			err := plain(context.WithoutCancel(msg.Context()), msg.UUID)
 			if err == nil {
-				r.done(msg.UUID)
+				r.pending.done(msg.UUID)
 			}
 
 			return err

@@ -19,8 +19,7 @@ store, InTx                Inbox.Subscriber and a handler in InTx
 store, InTx, batched       the same prefetched and with WithBatching(256)
 
 Each run works off a topic of its own that was filled before. Afterwards the effects are counted: an event that was lost, or one that an
-inbox has let through twice, ends the bench. Latency (-latency 1s) is measured on the same consumer afterwards, from when an event was due
-to be published to its commit, at 20 % and 80 % of the rate at which this contestant handles events that are published meanwhile.
+inbox has let through twice, ends the bench.
 `
 
 // brokers compares handlers behind real brokers.
@@ -46,8 +45,6 @@ type contestant struct {
 	mode       mode
 	charge     func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error // for together
 	opts       []inbox.Option
-	key        func() string // returns the next event's ordering key; nil if there are none
-	processes  int           // consumer processes of one group; 0 to consume in this process
 }
 
 type mode int

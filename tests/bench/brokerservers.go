@@ -103,10 +103,7 @@ func (b bench) comparisonOf(db *sql.DB, r *brokerRoute, contestants []contestant
 
 	for _, k := range contestants {
 		c.variants = append(c.variants, variant{name: k.name, aim: k.aim, run: func(ctx context.Context, m *meter) error {
-			run := brokerRun{
-				contestant: k, brokerRoute: r, db: db, databaseAddr: b.addr, backlog: b.eventsFor(k), latency: b.latency, pending: newPending(),
-			}
-			run.done = run.pending.done
+			run := brokerRun{contestant: k, brokerRoute: r, db: db, backlog: b.eventsFor(k), pending: newPending()}
 
 			return run.work(ctx, m)
 		}})

@@ -24,7 +24,12 @@ func (r roundTrip) DialContext(ctx context.Context, network, address string) (ne
 		return conn, err
 	}
 
-	return delayedConn{conn, time.Duration(r)}, nil
+	sleeper, err := newSleeper()
+	if err != nil {
+		return nil, firstOf(err, conn.Close())
+	}
+
+	return delayedConn{conn, sleeper, time.Duration(r)}, nil
 }
 
 // Dial and DialTimeout complete [pq.Dialer]. lib/pq prefers DialContext.
@@ -39,11 +44,16 @@ func (r roundTrip) DialTimeout(network, address string, _ time.Duration) (net.Co
 type delayedConn struct {
 	net.Conn
 
-	delay time.Duration
+	sleeper sleeper
+	delay   time.Duration
 }
 
+func (c delayedConn) Close() error { return firstOf(c.Conn.Close(), c.sleeper.close()) }
+
 func (c delayedConn) Write(request []byte) (int, error) {
-	time.Sleep(c.delay)
+	if err := c.sleeper.sleep(c.delay); err != nil {
+		return 0, err
+	}
 
 	return c.Conn.Write(request)
 }

@@ -10,6 +10,14 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+const (
+	consumer = "billing"
+	topic    = "orders"
+
+	inboxConcurrency = 1000 // of stored messages
+	prefillFlight    = 256
+)
+
 // payload is the payload of every stored event: 256 bytes of plain characters.
 var payload = strings.Repeat("x", 256)
 
@@ -30,13 +38,6 @@ func newIDs(n int) ([]string, error) {
 
 // each returns a run that calls do for new events, with this many calls at a time, for this long.
 func each(flight int, duration time.Duration, do func(ctx context.Context, id string) error) func(context.Context, *meter) error {
-	return batches(flight, 1, duration, func(ctx context.Context, ids []string) error { return do(ctx, ids[0]) })
-}
-
-// batches returns a run that calls do with batches of new events, with this many writers, for this long.
-func batches(
-	writers, size int, duration time.Duration, do func(ctx context.Context, ids []string) error,
-) func(context.Context, *meter) error {
 	return func(ctx context.Context, m *meter) error {
 		if err := m.start(ctx); err != nil {
 			return err
@@ -48,19 +49,19 @@ func batches(
 		)
 
 		group, groupCtx := errgroup.WithContext(ctx)
-		for range writers {
+		for range flight {
 			group.Go(func() error {
 				for time.Now().Before(end) && groupCtx.Err() == nil {
-					ids, err := newIDs(size)
+					id, err := uuid.NewV7()
 					if err != nil {
 						return err
 					}
 
-					if err := do(context.WithoutCancel(ctx), ids); err != nil {
+					if err := do(context.WithoutCancel(ctx), id.String()); err != nil {
 						return err
 					}
 
-					done.Add(int64(size))
+					done.Add(1)
 				}
 
 				return groupCtx.Err()

@@ -9,46 +9,14 @@ import (
 	"github.com/watermill-inbox/inbox/tests/bench/results"
 )
 
-// loads are the loads at which latency is measured, as shares of the rate that a contestant reaches while events are
-// published. This rate is lower than with a backlog, because publishing needs processor time, too.
+// loads are the partial loads at which latency is measured, as shares of the unbatched inbox's highest rate.
 var loads = [...]float64{0.2, 0.8}
 
 // latency is the latency in milliseconds of events that come at this rate.
 type latency struct{ load, rate, p50, p99 float64 }
 
-// capacity returns the rate that clients reach if each waits for its event before it publishes the next.
-func capacity(clients int, duration time.Duration, do func() error) (rate float64, err error) {
-	var (
-		group errgroup.Group
-		done  = make([]int, clients)
-		start = time.Now()
-	)
-
-	for client := range clients {
-		group.Go(func() error {
-			for time.Since(start) < duration {
-				if err := do(); err != nil {
-					return err
-				}
-
-				done[client]++
-			}
-
-			return nil
-		})
-	}
-
-	err = group.Wait()
-
-	for _, n := range done {
-		rate += float64(n) / time.Since(start).Seconds()
-	}
-
-	return rate, err
-}
-
-// latencyAt publishes events at a fixed rate, even if earlier ones are not completed. It measures from when an event
-// was due to be published. If events were held back during a stall, and measured from when they were published, most of
+// latencyAt delivers events at a fixed rate, even if earlier ones are not completed. It measures from when an event
+// was due. If events were held back during a stall, and measured from when they were delivered, most of
 // the stall's cost would be missing. This mistake is called coordinated omission; Gil Tene explains it at the end of
 // https://github.com/giltene/wrk2#readme.
 func latencyAt(load, rate float64, duration time.Duration, do func() error) (latency, error) {
@@ -74,24 +42,6 @@ func latencyAt(load, rate float64, duration time.Duration, do func() error) (lat
 	slices.Sort(took)
 
 	return latency{load, rate, took[len(took)/2], took[len(took)*99/100]}, err
-}
-
-// latencies measures a contestant at all loads. clients is for finding its capacity.
-func latencies(clients int, duration time.Duration, do func() error) (found []latency, err error) {
-	rate, err := capacity(clients, duration, do)
-
-	for _, load := range loads {
-		if err != nil {
-			break
-		}
-
-		var l latency
-
-		l, err = latencyAt(load, load*rate, duration, do)
-		found = append(found, l)
-	}
-
-	return found, err
 }
 
 // summarize returns the medians of all rounds.

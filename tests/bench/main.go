@@ -9,16 +9,11 @@
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
 //   - pipeline: store-then-process and River, from arrival to committed effect
-//   - stored: store-then-process, River, and a multi-row INSERT written by hand
-//   - ordering: how an open transaction affects messages with and without ordering keys
-//   - counting: how long Stats takes with many stored messages: a million per second of -duration
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
 //   - upkeep: ledgers of several sizes: new events, duplicates, purging, and purging while consumers work
 //   - vacuum: how settings of autovacuum affect the table of stored messages, with a backlog of -rows
 //   - brokers: handlers behind Kafka, RabbitMQ and NATS
 //   - many: handlers for many messages at once, behind the same brokers
-//   - keys: ordering keys on Kafka, some of which have many events
-//   - processes: several consumer processes of one Kafka group
 //
 // The speed of a shared machine changes over time. So in each round, all variants run one after another, in an order
 // that rotates, and ratios are taken within a round. What counts is the median ratio to the first variant, and its
@@ -55,16 +50,11 @@ var groups = []benchGroup{
 	{"batching", sharing},
 	{"joining", joining},
 	{"pipeline", pipeline},
-	{"stored", stored},
-	{"ordering", ordering},
-	{"counting", counting},
 	{"pages", pages},
 	{"upkeep", upkeep},
 	{"vacuum", vacuum},
 	{"brokers", brokers},
 	{"many", many},
-	{"keys", keys},
-	{"processes", processes},
 }
 
 func groupNames() (names words) {
@@ -86,10 +76,6 @@ func main() {
 }
 
 func start(ctx context.Context, args []string) error {
-	if len(args) > 0 && args[0] == consumeArgument {
-		return consumeForParent(ctx, args[1:])
-	}
-
 	set, err := parse(args)
 	if err != nil {
 		return err

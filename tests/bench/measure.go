@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox/tests/bench/results"
 )
@@ -35,7 +37,7 @@ func (c comparison) measure(ctx context.Context, m *meter, rounds int) ([][]samp
 
 	for round := first; round < rounds; round++ {
 		for i := range c.variants {
-			v := (i + round + 1) % len(c.variants)
+			v := (i + round - first) % len(c.variants)
 			m.warming = round < 0
 
 			if err := c.run(ctx, m, v); err != nil {
@@ -160,4 +162,23 @@ func (c comparison) aims(samples [][]sample) string {
 	}
 
 	return b.String()
+}
+
+// repeat returns how many milliseconds the first of several calls takes, and their median.
+func repeat(times int, call func() error) (first, median float64, err error) {
+	took := make([]float64, times)
+
+	for i := range took {
+		start := time.Now()
+		if err := call(); err != nil {
+			return 0, 0, err
+		}
+
+		took[i] = float64(time.Since(start).Microseconds()) / 1000
+	}
+
+	first = took[0]
+	slices.Sort(took)
+
+	return first, took[times/2], nil
 }

@@ -18,16 +18,12 @@ func newPending() *pending {
 	return &pending{events: make(map[string]chan struct{}), begun: make(chan struct{})}
 }
 
-// add adds an event. The channel is closed when the event is completed.
-func (p *pending) add(id string) <-chan struct{} {
+func (p *pending) add(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	done := make(chan struct{})
-	p.events[id] = done
+	p.events[id] = make(chan struct{})
 	p.added++
-
-	return done
 }
 
 // done must be called for each event after its commit. For events that were delivered twice, it may be called twice.

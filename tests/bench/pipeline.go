@@ -30,13 +30,6 @@ The time runs from the first arrival to the last committed effect, one INSERT. E
 
 // pipeline compares store-then-process with River, from arrival to committed effect.
 func pipeline(ctx context.Context, b bench) error {
-	queue, err := newJobQueue(ctx, b.addr) // creates the tables
-	if err != nil {
-		return err
-	}
-
-	queue.close()
-
 	for _, rtt := range b.rtts {
 		if err := b.comparePipelines(ctx, rtt); err != nil {
 			return err
@@ -71,6 +64,10 @@ func (b bench) comparePipelines(ctx context.Context, rtt time.Duration) error {
 		return err
 	}
 	defer pool.Close()
+
+	if err := migrateRiver(ctx, pool); err != nil {
+		return err
+	}
 
 	events := max(1, int(4000*b.duration.Seconds()))
 	c := comparison{
@@ -199,7 +196,7 @@ func (b bench) riverPipeline(pool *pgxpool.Pool, events, perInsert int) func(con
 					return err
 				}
 
-				return (&jobQueue{client: client}).insertMany(ctx, ids)
+				return insertJobs(ctx, client, ids)
 			})
 		}
 

@@ -75,7 +75,7 @@ func kafkaRoute(addr string, partitions int) (r *brokerRoute, err error) {
 		return wmkafka.NewSubscriber(config(topic), watermill.NopLogger{})
 	}
 	r.prefetching = func(topic string) (message.Subscriber, error) {
-		return kafka.NewSubscriber(config(topic), watermill.NopLogger{}, kafka.WithPrefetch(prefetch), kafka.WithOrderingKey(keyOf))
+		return kafka.NewSubscriber(config(topic), watermill.NopLogger{}, kafka.WithPrefetch(prefetch), kafka.WithOrderingKey(unordered))
 	}
 	r.initialize = func(topic string) error {
 		sub, err := wmkafka.NewSubscriber(config(topic), watermill.NopLogger{})
@@ -100,7 +100,7 @@ func rabbitMQRoute(addr string, subscriptions int) (r *brokerRoute, err error) {
 	config := wmamqp.NewDurableQueueConfig(addr)
 	r.plain = func(string) (message.Subscriber, error) { return wmamqp.NewSubscriber(config, watermill.NopLogger{}) }
 	r.prefetching = func(string) (message.Subscriber, error) {
-		return amqp.NewSubscriber(config, watermill.NopLogger{}, amqp.WithPrefetch(prefetch/subscriptions), amqp.WithOrderingKey(keyOf))
+		return amqp.NewSubscriber(config, watermill.NopLogger{}, amqp.WithPrefetch(prefetch/subscriptions), amqp.WithOrderingKey(unordered))
 	}
 	r.initialize = func(topic string) error {
 		sub, err := wmamqp.NewSubscriber(config, watermill.NopLogger{})
@@ -135,7 +135,7 @@ func natsRoute(addr string, subscriptions int) (r *brokerRoute, err error) {
 	}
 	r.prefetching = func(topic string) (message.Subscriber, error) {
 		return nats.NewSubscriber(config(topic, 2*prefetch), watermill.NopLogger{},
-			nats.WithPrefetch(prefetch), nats.WithOrderingKey(keyOf))
+			nats.WithPrefetch(prefetch), nats.WithOrderingKey(unordered))
 	}
 	r.initialize = func(topic string) error {
 		sub, err := wmnats.NewSubscriber(config(topic, prefetch), watermill.NopLogger{})
@@ -159,3 +159,6 @@ func (r *brokerRoute) newTopic() (string, error) {
 
 	return topic, nil
 }
+
+// unordered is the ordering key of events that may be handled in any order.
+func unordered(*message.Message) string { return "" }

@@ -13,23 +13,22 @@ import (
 var sqlDrivers = map[string]string{"pq": "postgres", "pgx": "pgx"}
 
 type settings struct {
-	groups    words
-	rounds    int
-	duration  time.Duration
-	drivers   words
-	flights   numbers
-	rows      numbers
-	shapes    words
-	refills   int
-	rtts      durations
-	handlers  words
-	prefetch  int
-	brokers   words
-	widths    numbers
-	latency   time.Duration
-	processes numbers
-	json      string
-	profile   string
+	groups   words
+	rounds   int
+	duration time.Duration
+	drivers  words
+	flights  numbers
+	rows     numbers
+	shapes   words
+	refills  int
+	rtts     durations
+	handlers words
+	prefetch int
+	brokers  words
+	widths   numbers
+	latency  time.Duration
+	json     string
+	profile  string
 
 	command string // the command that measures the same
 }
@@ -37,16 +36,15 @@ type settings struct {
 func parse(args []string) (settings, error) {
 	var (
 		set = settings{
-			groups:    words{"transactions", "batching", "joining", "pipeline"},
-			rtts:      durations{0, time.Millisecond, 5 * time.Millisecond},
-			handlers:  workloadNames(),
-			drivers:   words{"pq", "pgx"},
-			flights:   numbers{1, 16},
-			rows:      numbers{1_000_000, 10_000_000},
-			shapes:    shapes,
-			brokers:   words{"kafka", "rabbitmq", "nats"},
-			widths:    numbers{1, 8, 64},
-			processes: numbers{1, 2, 4, 8},
+			groups:   words{"transactions", "batching", "joining", "pipeline"},
+			rtts:     durations{0, time.Millisecond, 5 * time.Millisecond},
+			handlers: workloadNames(),
+			drivers:  words{"pq", "pgx"},
+			flights:  numbers{1, 16},
+			rows:     numbers{1_000_000, 10_000_000},
+			shapes:   shapes,
+			brokers:  words{"kafka", "rabbitmq", "nats"},
+			widths:   numbers{1, 8, 64},
 		}
 		flags = flag.NewFlagSet("bench", flag.ExitOnError)
 	)
@@ -64,8 +62,7 @@ func parse(args []string) (settings, error) {
 	flags.IntVar(&set.prefetch, "prefetch", 512, "batching, pipeline: events in flight")
 	flags.Var(&set.brokers, "brokers", "brokers: on which")
 	flags.Var(&set.widths, "width", "brokers: partitions of Kafka, subscriptions elsewhere")
-	flags.DurationVar(&set.latency, "latency", 0, "brokers: how long to measure latency, three times in a run; 0 for not at all")
-	flags.Var(&set.processes, "processes", "processes: how many")
+	flags.DurationVar(&set.latency, "latency", 0, "batching: how long to measure latency at each partial load; 0 for not at all")
 	flags.StringVar(&set.json, "json", "", "`file` that gets the results, each in the place of an older one")
 	flags.StringVar(&set.profile, "profile", "", "`folder` that gets profiles of an additional run of each variant: "+
 		"processor time (.cpu) and allocations (.allocs) of this program, and the server's statements (.sql)")

@@ -4,8 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -144,4 +148,64 @@ func (v *vacuumRun) watch(ctx context.Context, handled *atomic.Int64) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// read acks the subscriber's messages directly.
+func read(ctx context.Context, sub message.Subscriber, handle func()) (func() error, error) {
+	messages, err := sub.Subscribe(ctx, topic)
+	if err != nil {
+		return nil, err
+	}
+
+	go func() {
+		for msg := range messages {
+			handle()
+			msg.Ack()
+		}
+	}()
+
+	return sub.Close, nil
+}
+
+// source is an in-memory [message.Subscriber] that sends messages at a fixed rate, without waiting for acks.
+type source struct {
+	once    sync.Once
+	closing chan struct{}
+	sending sync.WaitGroup
+}
+
+func (s *source) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	out := make(chan *message.Message)
+
+	s.sending.Go(func() {
+		defer close(out)
+
+		const perSecond, perTick = 2000, 20
+
+		ticker := time.NewTicker(time.Second * perTick / perSecond)
+		defer ticker.Stop()
+
+		for n := 0; ; n++ {
+			if n%perTick == 0 {
+				<-ticker.C
+			}
+
+			msg := message.NewMessage(uuid.Must(uuid.NewV7()).String(), []byte(payload))
+
+			select {
+			case out <- msg:
+			case <-s.closing:
+				return
+			}
+		}
+	})
+
+	return out, nil
+}
+
+func (s *source) Close() error {
+	s.once.Do(func() { close(s.closing) })
+	s.sending.Wait()
+
+	return nil
 }
