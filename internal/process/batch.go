@@ -52,7 +52,7 @@ func (p *Processor) NewBatches(most int) *Batches {
 		return nil
 	}
 
-	return &Batches{p: p, scheduler: newScheduler(most), running: make(map[identity.Key]*member)}
+	return &Batches{p: p, scheduler: newScheduler(most), contention: newContention(), running: make(map[identity.Key]*member)}
 }
 
 // plan returns the number of slots and the batch size. The caller holds the mutex.
@@ -344,7 +344,7 @@ var (
 
 // start processes a batch on a goroutine of its own: a function may end its goroutine, or wait for any of the members.
 func (b *Batches) start(s *slot, members []*member) {
-	r := &batch{batches: b, members: members, slot: s, timeout: b.contention.lockTimeout(time.Now(), b.collects.Load())}
+	r := &batch{batches: b, members: members, slot: s, timeout: b.chooseLockTimeout(len(members))}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 
 	for _, m := range members {
@@ -441,10 +441,10 @@ func (r *batch) end(err error) {
 	defer b.mu.Unlock()
 
 	o := observation{usage: r.works[0].transaction.usage, ending: b.endingOf(err), size: len(r.works), inFlight: b.inFlight()}
-	if errors.Is(err, errMayHaveTimedOut) && b.collects.Load() {
-		b.contention.noteTooShort(r.timeout)
+	if errors.Is(err, errMayHaveTimedOut) {
+		b.contention.noteOutlasted(r.timeout)
 	} else if o.ending == conflicted {
-		b.contention.noteConflict(time.Now())
+		b.contention.noteConflict()
 	}
 
 	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the

@@ -13,44 +13,58 @@ import (
 // any call lasted long enough for the timeout to expire.
 
 const (
-	// longLockTimeout is the default. It lets a batch survive a slow call, or a pause of the process.
-	longLockTimeout = 500 * time.Millisecond
-	// shortLockTimeout applies for contentionMemory after a lock conflict.
-	shortLockTimeout = 50 * time.Millisecond
-	contentionMemory = time.Minute
+	minLockTimeout   = 25 * time.Millisecond
+	firstLockTimeout = 100 * time.Millisecond
+	maxLockTimeout   = 500 * time.Millisecond
 )
 
 var errMayHaveTimedOut = errors.New("a call outlasted the batch's lock timeout, and may have suppressed its error")
 
-// contention chooses the lock timeout for the batches of one handler. It is not safe for concurrent use.
+// contention chooses the lock timeout for the batches of one handler. A short timeout resolves deadlocks quickly, and a long
+// timeout lets a batch survive a slow call or a pause of the process. contention is not safe for concurrent use.
 type contention struct {
-	until   time.Time
-	timeout time.Duration
+	hadConflict bool
+	floor       time.Duration
 }
 
-// lockTimeout returns the timeout for the next batch, or 0 for none. A function for many messages can lock its rows in order, and
-// may be slow, so it has no timeout by default.
-func (c *contention) lockTimeout(now time.Time, collects bool) time.Duration {
-	switch {
-	case now.Before(c.until) && c.timeout < longLockTimeout:
-		return c.timeout
-	case collects:
-		return 0
-	default:
-		return longLockTimeout
-	}
-}
+func newContention() contention { return contention{floor: firstLockTimeout} }
 
-func (c *contention) noteConflict(now time.Time) {
-	if !now.Before(c.until) {
-		c.timeout = shortLockTimeout
+// forHandlers returns the timeout for a batch with an expected duration. It suffices to wait for a similar batch.
+func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool) time.Duration {
+	if !c.hadConflict && !besideOtherBatches {
+		return maxLockTimeout
 	}
 
-	c.until = now.Add(contentionMemory)
+	return min(max(c.floor, 2*expected), maxLockTimeout)
 }
 
-// noteTooShort records that a function for many messages has outlasted a timeout, as it may do in every batch.
-func (c *contention) noteTooShort(timeout time.Duration) { c.timeout = max(c.timeout, 2*timeout) }
+// forBatchFunc returns the timeout for a function for many messages, or 0 for none. Such a function can lock its rows in order, and
+// may outlast any timeout in every batch.
+func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
+	if timeout := c.forHandlers(expected, false); timeout < maxLockTimeout {
+		return timeout
+	}
+
+	return 0
+}
+
+// noteConflict records an error of the server about a lock.
+func (c *contention) noteConflict() { c.hadConflict, c.floor = true, minLockTimeout }
+
+// noteOutlasted records that a call has outlasted a timeout without an error.
+func (c *contention) noteOutlasted(timeout time.Duration) { c.floor = max(c.floor, 2*timeout) }
+
+// chooseLockTimeout returns the lock timeout for a batch that has just got its slot. The caller holds the mutex.
+func (b *Batches) chooseLockTimeout(size int) time.Duration {
+	expected := b.scheduler.sizer.expectedDuration(size)
+	if b.collects.Load() {
+		return b.contention.forBatchFunc(expected)
+	}
+
+	otherEvents, otherTransactions := len(b.running)-size, b.slotsInUse-1
+
+	return b.contention.forHandlers(expected, otherEvents > otherTransactions)
+}
 
 // limitLockWaits sets the lock timeout of a batch.
 func (t *transaction) limitLockWaits(ctx context.Context, timeout time.Duration) (err error) {

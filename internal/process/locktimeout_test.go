@@ -8,26 +8,24 @@ import (
 func TestLockTimeoutFollowsContention(t *testing.T) {
 	t.Parallel()
 
-	c, now := new(contention), time.Now()
-	requireTimeouts := func(when string, perEvent, forMany time.Duration) {
+	c := newContention()
+	requireTimeouts := func(when string, expected time.Duration, want [3]time.Duration) {
 		t.Helper()
 
-		if a, b := c.lockTimeout(now, false), c.lockTimeout(now, true); a != perEvent || b != forMany {
-			t.Fatalf("%s: got %s and %s, want %s and %s", when, a, b, perEvent, forMany)
+		got := [3]time.Duration{c.forHandlers(expected, false), c.forHandlers(expected, true), c.forBatchFunc(expected)}
+		if got != want {
+			t.Fatalf("%s: got %v, want %v", when, got, want)
 		}
 	}
 
-	requireTimeouts("at first", longLockTimeout, 0)
-	c.noteConflict(now)
-	requireTimeouts("after a conflict", shortLockTimeout, shortLockTimeout)
+	requireTimeouts("at first", 0, [...]time.Duration{maxLockTimeout, firstLockTimeout, 0})
+	c.noteConflict()
+	requireTimeouts("after a conflict", 0, [...]time.Duration{minLockTimeout, minLockTimeout, minLockTimeout})
+	requireTimeouts("for a full batch", targetHold, [...]time.Duration{2 * targetHold, 2 * targetHold, 2 * targetHold})
 
-	now = now.Add(contentionMemory)
-	requireTimeouts("long after a conflict", longLockTimeout, 0)
-
-	for range 4 {
-		c.noteConflict(now)
-		c.noteTooShort(c.lockTimeout(now, true))
+	for range 5 {
+		c.noteOutlasted(c.forHandlers(0, true))
 	}
 
-	requireTimeouts("if a function for many messages is always slow", longLockTimeout, 0)
+	requireTimeouts("after slow calls", 0, [...]time.Duration{maxLockTimeout, maxLockTimeout, 0})
 }

@@ -25,6 +25,12 @@ const (
 	// trialBudget is the share of throughput that the trials of a slower strategy should cost.
 	trialBudget   = 0.01
 	minTrialPause = time.Second
+	// maxCostlyTrialPause bounds the pause that trialBudget asks for. That pause ends when throughput changes by changeFactor.
+	maxCostlyTrialPause = time.Minute
+	changeFactor        = 2.5
+
+	// localCall is the most that a handler call takes if it crosses no network.
+	localCall = 500 * time.Microsecond
 )
 
 // maxTrialPause bounds the time until a change of the workload is noticed.
@@ -67,6 +73,10 @@ type scheduler struct {
 	period                        tally // of the active strategy
 	periodStart                   time.Duration
 
+	// unsettled counts down the first transactions after a switch, which are not measured. They queue for locks behind
+	// transactions of the previous strategy, so batches would look faster than they are, and single events slower.
+	unsettled int
+
 	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
 	busyTime time.Duration
 
@@ -94,16 +104,28 @@ func (t *tally) add(o observation, seconds float64) {
 	}
 }
 
+func (t *tally) rate() float64 { return float64(t.finished) / max(t.seconds, 1e-9) }
+
 // record is a strategy's result in the current comparison, and the time of its next trial.
 type record struct {
 	tally tally
 	pause time.Duration
 	due   time.Duration // in busy time
+
+	repaid time.Duration // when the last trial's cost is within trialBudget
+	lostTo float64       // the winner's throughput in that trial
+}
+
+func (r *record) isDue(busyTime time.Duration, rate float64) bool {
+	changed := rate > changeFactor*r.lostTo || changeFactor*rate < r.lostTo
+
+	return busyTime >= r.due && (busyTime >= r.repaid || changed)
 }
 
 // admission identifies a running transaction to the scheduler.
 type admission struct {
 	strategy   strategy
+	measured   bool
 	at         time.Time
 	sharedTime float64
 }
@@ -156,7 +178,10 @@ func (s *scheduler) begin(now time.Time) admission {
 	s.advance(now)
 	s.running++
 
-	return admission{strategy: s.active, at: now, sharedTime: s.sharedTime}
+	measured := s.unsettled == 0
+	s.unsettled = max(0, s.unsettled-1)
+
+	return admission{strategy: s.active, measured: measured, at: now, sharedTime: s.sharedTime}
 }
 
 // end records the end of a transaction.
@@ -166,6 +191,11 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 	s.observed = true
 
 	s.learn(now, a, o)
+
+	if !a.measured {
+		return
+	}
+
 	s.records[a.strategy].tally.add(o, s.sharedTime-a.sharedTime)
 
 	if a.strategy == s.active {
@@ -194,16 +224,14 @@ func (s *scheduler) advance(now time.Time) {
 }
 
 func (s *scheduler) endPeriod() {
-	if s.active != single || s.sizer.conflictLimit < cautiousSize { // without batches, the absence of conflicts proves nothing
-		s.sizer.relax()
-	}
+	s.sizer.relax(s.period.batches > 0)
 
 	switch {
 	case s.active != s.incumbent: // the verdict waits a period for the trial's slowest transactions
-		s.active = s.incumbent
+		s.activate(s.incumbent)
 	case s.challenger != s.incumbent:
 		s.adopt(s.judgeTrial())
-	case !s.isPromising(s.incumbent):
+	case !s.isPromising(s.incumbent), s.periodStart == 0 && s.sizer.fastestCall > localCall.Seconds():
 		s.adopt(wide)
 	default:
 		s.startDueTrial()
@@ -211,22 +239,32 @@ func (s *scheduler) endPeriod() {
 }
 
 func (s *scheduler) adopt(winner strategy) {
-	s.active, s.incumbent, s.challenger = winner, winner, winner
+	s.incumbent, s.challenger = winner, winner
+	s.activate(winner)
+}
+
+func (s *scheduler) activate(next strategy) {
+	if next != s.active && (next == single || s.active == single) {
+		s.unsettled = s.running
+	}
+
+	s.active = next
 }
 
 // isPromising reports whether a strategy could be the best for the load of the last period.
 func (s *scheduler) isPromising(candidate strategy) bool {
 	p := s.period
-	rate := float64(p.finished) / p.seconds
+	rate, hasBatches := p.rate(), 20*p.batches > p.transactions
 
 	switch candidate {
 	case narrow:
 		busy := p.inFlight >= 3*narrowSlots*p.transactions
-		couldWin := narrowSlots/s.sizer.fastestCall > rate
+		perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
+		couldWin := hasBatches && narrowSlots/perEvent > rate
 
 		return busy && (s.incumbent == narrow || s.incumbent == wide && couldWin) && s.allowsLargeBatches()
 	case single:
-		hasBatches, areSmall := 20*p.batches > p.transactions, p.finished < 2*cautiousSize*p.transactions
+		areSmall := p.finished < 2*cautiousSize*p.transactions
 		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
 
 		return s.incumbent == single || hasBatches && (areSmall || couldWin)
@@ -236,17 +274,16 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 }
 
 func (s *scheduler) startDueTrial() {
-	// Calls this fast cross no network, so narrow is probably best, and a short burst would not repay a trial.
-	const localCall = 200 * time.Microsecond
-
+	// Without a network, narrow is probably best, and a short burst would not repay a trial.
 	if s.incumbent == narrow && s.busyTime < minTrialPause && s.sizer.fastestCall < localCall.Seconds() {
 		return
 	}
 
 	for _, candidate := range [...]strategy{wide, single, narrow} {
-		if candidate != s.incumbent && s.isPromising(candidate) && s.busyTime >= s.records[candidate].due {
+		if candidate != s.incumbent && s.isPromising(candidate) && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
 			s.records[s.incumbent].tally, s.records[candidate].tally = s.period, tally{}
-			s.active, s.challenger = candidate, candidate
+			s.challenger = candidate
+			s.activate(candidate)
 
 			return
 		}
@@ -259,7 +296,7 @@ func (s *scheduler) judgeTrial() strategy {
 
 	toBeat, score := s.score(s.incumbent), s.score(s.challenger)
 	if score >= toBeat {
-		incumbent.pause, incumbent.due = 0, s.busyTime+minTrialPause // soon, because the result may be noise
+		*incumbent = record{due: s.busyTime + minTrialPause} // soon, because the result may be noise
 
 		return s.challenger
 	}
@@ -268,6 +305,7 @@ func (s *scheduler) judgeTrial() strategy {
 	affordable := time.Duration(lost / trialBudget * float64(time.Second))
 	challenger.pause = min(max(minTrialPause, affordable, 2*challenger.pause), maxTrialPause[s.challenger])
 	challenger.due = s.busyTime + challenger.pause
+	challenger.repaid, challenger.lostTo = s.busyTime+min(affordable, maxCostlyTrialPause), toBeat
 
 	return s.incumbent
 }
@@ -275,9 +313,7 @@ func (s *scheduler) judgeTrial() strategy {
 // score returns a strategy's throughput. Below saturation all strategies keep up, and wide has the lowest latency, so
 // wide wins a tie.
 func (s *scheduler) score(of strategy) float64 {
-	t := s.records[of].tally
-	rate := float64(t.finished) / max(t.seconds, 1e-9)
-
+	rate := s.records[of].tally.rate()
 	if of == wide {
 		return 1.03 * rate
 	}

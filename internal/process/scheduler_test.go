@@ -20,6 +20,7 @@ type workload struct {
 	failureRate float64 // per call
 	deadlocks   float64 // per pair of events in a batch
 	convoy      bool    // batches wait for each other's locks, without errors
+	hotRow      bool    // the last statement of every call locks the same row
 	savepoints  int     // per call
 }
 
@@ -32,7 +33,7 @@ func (w workload) transact(random *rand.Rand, size, running int, repeated bool) 
 		if random.Float64() < w.failureRate {
 			o.ending = failed
 		} else if random.Float64() < w.deadlocks*float64(o.calls) {
-			o.ending, o.inHandlers = conflicted, shortLockTimeout
+			o.ending, o.inHandlers = conflicted, 2*minLockTimeout
 		}
 
 		o.calls++
@@ -70,6 +71,7 @@ type simulation struct {
 	scheduler *scheduler
 	random    *rand.Rand
 	now       time.Time
+	rowFree   time.Time     // when all open transactions have released the hot row
 	open      []simulatedTx // ordered by their end
 	taken     int           // events in open transactions
 	repeats   int           // events that wait to run alone
@@ -105,11 +107,26 @@ func (s *simulation) fillSlots(w workload) {
 		}
 
 		o := w.transact(s.random, min(size, simulatedInFlight/slots, simulatedInFlight-s.taken), slots, repeated)
+		if w.hotRow {
+			s.queueForRow(w, &o)
+		}
+
 		s.taken += o.size
 		s.open = append(s.open, simulatedTx{s.scheduler.begin(s.now), o, s.now.Add(o.duration)})
 	}
 
 	slices.SortStableFunc(s.open, func(a, b simulatedTx) int { return a.end.Compare(b.end) })
+}
+
+// queueForRow adds the wait for the hot row, which a transaction holds from the end of its first call.
+func (s *simulation) queueForRow(w workload, o *observation) {
+	wait := max(0, s.rowFree.Sub(s.now)-2*w.roundTrip-o.fastestCall)
+	o.inHandlers, o.duration = o.inHandlers+wait, o.duration+wait
+	s.rowFree = s.now.Add(o.duration)
+
+	if o.size == 1 {
+		o.fastestCall += wait
+	}
 }
 
 func (s *simulation) run(w workload, duration time.Duration) (r simulationResult) {
@@ -137,6 +154,10 @@ func (s *simulation) run(w workload, duration time.Duration) (r simulationResult
 }
 
 func (w workload) unbatchedRate() float64 {
+	if w.hotRow {
+		return 1 / w.roundTrip.Seconds()
+	}
+
 	return simulatedConnections / w.transact(rand.New(rand.NewPCG(1, 2)), 1, simulatedConnections, false).duration.Seconds()
 }
 
@@ -152,13 +173,14 @@ var simulatedWorkloads = map[string]struct {
 	"1 % fail":        {workload{roundTrip: time.Millisecond, statements: 1, failureRate: 0.01}, 2},
 	"10 % fail":       {workload{roundTrip: time.Millisecond, statements: 1, failureRate: 0.1}, 0.98},
 	"deadlocks":       {workload{roundTrip: time.Millisecond, statements: 2, deadlocks: 0.02}, 0.95},
+	"hot row":         {workload{roundTrip: 2 * time.Millisecond, statements: 2, hotRow: true}, 0.95},
 	"lock convoy":     {workload{roundTrip: time.Millisecond, statements: 1, convoy: true}, 0.95},
 }
 
 func TestSchedulerAdaptsToEachWorkloadWithinSeconds(t *testing.T) {
 	t.Parallel()
 
-	for _, before := range []string{"processor bound", "slow", "10 % fail", "deadlocks"} {
+	for _, before := range []string{"processor bound", "slow", "10 % fail", "deadlocks", "hot row"} {
 		for name, c := range simulatedWorkloads {
 			t.Run(name+" after "+before, func(t *testing.T) {
 				t.Parallel()
@@ -176,7 +198,7 @@ func TestSchedulerAdaptsToEachWorkloadWithinSeconds(t *testing.T) {
 					t.Errorf("%.3f handler calls per event", r.callsPerEvent)
 				}
 
-				if r.longestHold > 100*time.Millisecond && !c.workload.convoy {
+				if r.longestHold > 100*time.Millisecond && !c.workload.convoy && !c.workload.hotRow { // their calls include waits
 					t.Errorf("a batch held its locks for %s", r.longestHold)
 				}
 			})

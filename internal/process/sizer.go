@@ -18,7 +18,7 @@ const (
 	// snapshots of all sessions, and replicas.
 	maxSubtransactions = 63
 
-	conflictShrink = 0.7 // per lock conflict
+	conflictShrink = 0.7 // of the batch that had a conflict, so that the victims of one deadlock count once
 	conflictGrowth = 1.1 // per period
 )
 
@@ -31,6 +31,7 @@ type sizer struct {
 	narrowTime      float64 // the same under the narrow strategy, where calls wait less for each other
 	fastestCall     float64 // seconds per handler call that waits for neither a lock nor a processor
 	overhead        float64 // seconds per transaction outside handlers
+	leastOverhead   float64 // the same without waiting for a processor
 	failureRate     float64 // per handler call
 	conflictLimit   float64 // the size that lock conflicts allow
 	subtransactions float64 // recent peak per handler call
@@ -49,7 +50,7 @@ func (s *sizer) observe(under strategy, o observation) {
 
 	switch o.ending {
 	case conflicted:
-		s.conflictLimit = max(2, conflictShrink*min(s.conflictLimit, float64(o.size)))
+		s.conflictLimit = max(2, min(s.conflictLimit, conflictShrink*float64(o.size)))
 
 		fallthrough
 	case failed:
@@ -62,8 +63,11 @@ func (s *sizer) observe(under strategy, o observation) {
 		s.timings++
 		weight := 1 / float64(min(s.timings, timingWindow))
 		s.handlerTime += weight * (perCall - s.handlerTime)
-		s.fastestCall = min(o.fastestCall.Seconds(), s.fastestCall+weight*(o.fastestCall.Seconds()-s.fastestCall))
-		s.overhead += weight * ((o.duration - o.inHandlers).Seconds() - s.overhead)
+		s.fastestCall = recentMinimum(s.fastestCall, o.fastestCall.Seconds(), weight)
+
+		overhead := (o.duration - o.inHandlers).Seconds()
+		s.overhead += weight * (overhead - s.overhead)
+		s.leastOverhead = recentMinimum(s.leastOverhead, overhead, weight)
 
 		if under == narrow {
 			s.narrowTime += weight * (perCall - s.narrowTime)
@@ -71,9 +75,17 @@ func (s *sizer) observe(under strategy, o observation) {
 	}
 }
 
+// recentMinimum follows lower samples at once, and higher samples gradually.
+func recentMinimum(current, sample, weight float64) float64 {
+	return min(sample, current+weight*(sample-current))
+}
+
 // relax loosens the limits whose cause may have gone. It is called once per period.
-func (s *sizer) relax() {
-	s.conflictLimit = min(conflictGrowth*s.conflictLimit, float64(s.maxSize))
+func (s *sizer) relax(hadBatches bool) {
+	if hadBatches || s.conflictLimit < cautiousSize { // without batches, the absence of conflicts proves nothing
+		s.conflictLimit = min(conflictGrowth*s.conflictLimit, float64(s.maxSize))
+	}
+
 	s.subtransactions *= 0.99
 }
 
@@ -101,4 +113,8 @@ func (s *sizer) overheadShare() float64 {
 	}
 
 	return s.overhead / (s.overhead + s.handlerTime)
+}
+
+func (s *sizer) expectedDuration(size int) time.Duration {
+	return time.Duration((s.overhead + float64(size)*s.handlerTime) * float64(time.Second))
 }
