@@ -49,8 +49,8 @@ func exposed(t *testing.T) (labels map[string][]string, series string) {
 	m.Watch(ib)
 
 	handler := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
-	for range 2 {
-		_, _ = handler(message.NewMessage("0197a3c2-8f00-7000-8000-000000000001", nil))
+	for _, payload := range []string{"placed", "paid"} {
+		_, _ = handler(message.NewMessage("0197a3c2-8f00-7000-8000-000000000001", []byte(payload)))
 	}
 
 	bury(t, ib, "billing", message.NewMessage("e2", nil), errors.New("broken"))
