@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jmoiron/sqlx"
 
@@ -27,6 +28,10 @@ type Tx struct {
 	Stamp   string      // by which Unclaim finds the rows that this transaction has claimed; "" if it needs none
 	Status  func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
 	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
+
+	// LockTimeout limits each wait for a lock after a batch's claim; 0: the database's setting. The caller requests it before
+	// the claim, which may lower it.
+	LockTimeout time.Duration
 
 	// Restore is a statement that End runs after the transaction, to undo a session setting.
 	Restore atomic.Pointer[string]
