@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/doctor"
@@ -17,9 +18,10 @@ type Finding struct {
 	Fix string
 }
 
-// Check reports what endangers the guarantees: database settings that lose commits, missing privileges, row-level security that
-// breaks backups, a missing retention or upkeep, stored messages that no process serves, an unknown driver, and changes of
-// identity that [Inbox.Run] has noticed. It changes nothing.
+// Check reports what endangers the guarantees: database settings that lose commits, missing privileges, row-level
+// security that breaks backups, a missing retention or upkeep, stored messages that no process serves, an unknown
+// driver, a restored outbox that no longer forwards messages, and changes of identity that [Inbox.Run] has noticed. It
+// changes nothing.
 //
 // An error means that a check could not run, for example because the database is unreachable or read-only, or the tables are
 // missing ([ErrNotMigrated]). The findings of other checks may come with it.
@@ -45,4 +47,16 @@ func (ib *Inbox) Check(ctx context.Context) ([]Finding, error) {
 	}
 
 	return findings, err
+}
+
+// warnOfStalledOutbox logs the outbox findings of Check, because a stalled outbox causes no errors of its own.
+func (ib *Inbox) warnOfStalledOutbox(ctx context.Context) {
+	findings, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine}.CheckOutbox(ctx)
+	if err != nil { // the upkeep reports an unavailable database
+		return
+	}
+
+	for _, f := range findings {
+		ib.logger.Error("Inbox found an outbox whose messages are not forwarded; reset it as docs/outputs.md describes", errors.New(f.Problem), nil)
+	}
 }

@@ -77,8 +77,9 @@ func (c *config) checkUpkeep() error {
 // are logged once and retried with growing pauses. The only error is [ErrNotMigrated], if the tables are missing at the
 // start; it is logged as well.
 //
-// In every process, Run also records each consumer's settings after its first message, and warns of changes that repeat or
-// skip events, such as a renamed handler. See docs/identity.md.
+// In every process, Run also records each consumer's settings after its first message, and warns of changes that repeat
+// or skip events, such as a renamed handler. See docs/identity.md. With [WithOutbox], it checks once that the outbox
+// tables belong to this PostgreSQL cluster.
 func (ib *Inbox) Run(ctx context.Context) error {
 	if ib.upkeepWarning != nil {
 		ib.upkeepWarning.Stop()
@@ -91,6 +92,10 @@ func (ib *Inbox) Run(ctx context.Context) error {
 	defer cancel()
 
 	recording.Go(func() { ib.registry.Run(ctx) })
+
+	if ib.outbox != nil {
+		recording.Go(func() { ib.warnOfStalledOutbox(ctx) })
+	}
 
 	if err := ib.upkeep.Run(ctx); err != nil {
 		return fmt.Errorf("inbox: upkeep of %s: %w", ib.tables.Ledger, err)

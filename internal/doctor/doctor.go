@@ -29,7 +29,7 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 
 	var failure error
 
-	for _, check := range []func(context.Context) ([]Finding, error){d.checkDurability, d.checkDriver, d.checkUpkeep, d.checkQueues} {
+	for _, check := range []func(context.Context) ([]Finding, error){d.checkDurability, d.checkDriver, d.checkUpkeep, d.checkQueues, d.CheckOutbox} {
 		found, err := check(ctx)
 		findings = append(findings, found...)
 

@@ -17,6 +17,12 @@ type Diagnostics interface {
 	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
 }
 
+// OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.
+type OutboxDiagnostics interface {
+	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
+	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+}
+
 // RiskQuery detects a risk.
 type RiskQuery struct {
 	Name    string
