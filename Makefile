@@ -36,7 +36,7 @@ help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z_]+:.*## / {printf "  %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: quickstart
-quickstart: ## Deliver events several times through a failing handler and show that each counted once
+quickstart: ## Deliver events several times through a failing handler and show that each took effect once
 	@.ci/standalone _examples/quickstart go build -o ../../bin/quickstart .
 	@bin/quickstart $(ARGS)
 
@@ -57,11 +57,11 @@ test_compat: ## Run apidiff against the released commits, and build their side m
 	@$(TEST) -tags release ./tests/repository/compatibility
 
 .PHONY: test_batching
-test_batching: $(SERVERS) ## Run the suites in which every inbox batches
+test_batching: $(SERVERS) ## Run the handler and storage suites with batching enabled
 	@INBOX_TEST_BATCHING=64 $(SERVERS) -- env $(TEST) ./tests/once/... ./tests/storing/...
 
 .PHONY: test_versions
-test_versions: $(SERVERS) ## Run the suites about the database on PostgreSQL 12 to 18, MariaDB 11.4 and MySQL 8.0.19, 8.4 and 9.6 (needs micromamba), or on the versions in VERSIONS
+test_versions: $(SERVERS) ## Run the database suites on PostgreSQL 12 to 18, MariaDB 11.4 and MySQL 8.0.19, 8.4 and 9.6 (needs micromamba), or on the versions in VERSIONS
 	@for version in $(or $(VERSIONS),12 13 14 15 16 17 18 11.4.5 8.0.19 8.4.2 9.6.0); do \
 		case $$version in \
 			[89].*) server=MYSQL own=mysql others=postgres;; \
@@ -107,7 +107,7 @@ test_stress: ## Run every test ten times
 	$(MAKE) test COUNT=10
 
 .PHONY: fuzz
-fuzz: ## Fuzz all that decodes messages, ids and rows, FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
+fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
 	@for folder in $$(git grep -l '^func Fuzz' -- '*_test.go' | xargs dirname | sort -u); do \
 		for target in $$(grep -ho '^func Fuzz[A-Za-z_]*' $$folder/*_test.go | cut -c 6-); do \
 			(cd $$folder && go test -run XXX -fuzz "^$$target\$$" -fuzztime $(or $(FUZZTIME),30s) .) || exit 1; \
@@ -115,19 +115,19 @@ fuzz: ## Fuzz all that decodes messages, ids and rows, FUZZTIME each (default 30
 	done
 
 .PHONY: bench
-bench: ## Compare handlers with and without an inbox, store-then-process with River, or measure the upkeep, on a PostgreSQL of its own
+bench: ## Benchmark the inbox's overhead, store-then-process or the upkeep on a private PostgreSQL server
 	@cd tests && go run ./bench $(ARGS)
 
 .PHONY: soak
-soak: ## Run services for DURATION (default 1h) beside old snapshots, and measure whether everything stays level
+soak: ## Run services for DURATION (default 1h) beside old snapshots, and check that performance and resource use stay stable
 	@cd tests && go run ./endurance -duration $(or $(DURATION),1h) -brokers kafka,rabbitmq -out ../bin/soak.json $(ARGS)
 
 .PHONY: chaos
-chaos: ## Make services, brokers and the database fail for DURATION (default 10m), and count lost and doubled events
+chaos: ## Inject faults into services, brokers and the database for DURATION (default 10m), and count lost and doubled events
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
 
 .PHONY: bench_report
-bench_report: ## Make the tables and charts of docs/performance.md from what `make bench ARGS='-json ../bench/results.json'` and `make soak ARGS='-out ../bench/soak.json'` write
+bench_report: ## Generate the tables and charts of docs/performance.md from the output of `make bench ARGS='-json ../bench/results.json'` and `make soak ARGS='-out ../bench/soak.json'`
 	@cd tests && go run ./bench/report
 
 .PHONY: up

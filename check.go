@@ -18,13 +18,13 @@ type Finding struct {
 	Fix string
 }
 
-// Check reports what endangers the guarantees: database settings that lose commits, missing privileges, row-level
+// Check reports risks to the inbox's guarantees: database settings that lose commits, missing privileges, row-level
 // security that breaks backups, a missing retention or upkeep, stored messages that no process serves, an unknown
 // driver, a restored outbox that no longer forwards messages, and changes of identity that [Inbox.Run] has noticed. It
 // changes nothing.
 //
-// An error means that a check could not run, for example because the database is unreachable or read-only, or the tables are
-// missing ([ErrNotMigrated]). The findings of other checks may come with it.
+// An error means that a check could not run, for example because the database is unreachable or read-only, or the
+// tables are missing ([ErrNotMigrated]). The findings of the other checks may still be returned.
 //
 // Call Check once the router and [Inbox.Run] are running. It reads all stored messages that are due, and takes two seconds longer
 // if some look unserved, so use [Inbox.Ready] for probes.

@@ -15,12 +15,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// TxFromContext returns the transaction in which an event is being handled, given the context of its message. What a
-// handler writes with it is committed together with the record of the event, or not at all. It returns false outside a
-// handler and after the handler has returned.
+// TxFromContext returns the transaction in which an event is being handled, given the context of its message. Writes in
+// this transaction commit atomically with the event's record. TxFromContext returns false outside a handler and after
+// the handler has returned.
 //
-// Give the handler's context to all statements, so that they are interrupted when the time of the transaction is over. With another
-// one, PostgreSQL's connection is closed then, and other databases let them end first.
+// Pass the handler's context to every statement, so that [WithTxTimeout] can interrupt it. If a statement with another
+// context outlasts the timeout, the inbox closes the connection on PostgreSQL, and waits for the statement on other
+// databases.
 //
 // The inbox commits or rolls back. If the handler does so itself, the middleware returns an error. On PostgreSQL, a
 // handler must not replace the transaction with SQL statements either (ROLLBACK and BEGIN, COMMIT AND CHAIN): no
@@ -43,13 +44,13 @@ func SqlxTxFromContext(ctx context.Context) (*sqlx.Tx, bool) {
 	return nil, false
 }
 
-// Raw calls fn with the driver's connection on which the transaction of [TxFromContext] runs, for what database/sql cannot
-// do. For pgx, use the module pgxinbox, which is made of this.
+// Raw calls fn with the driver's connection on which the transaction of [TxFromContext] runs, for features that
+// database/sql does not expose. For pgx, use the pgxinbox module, which is built on Raw. As with [sql.Conn.Raw], the
+// type of driverConn depends on the driver.
 //
-// Meanwhile neither database/sql nor another Raw can use the connection: the first waits, so fn must not use the *sql.Tx,
-// and the second is an error. The type of driverConn is the driver's, as with [sql.Conn.Raw]. The transaction may have ended
-// before fn is called, for example after [WithTxTimeout]. What fn wrote then would not be part of it, so fn has to ask the
-// driver first. Raw returns the error of fn, or why fn was not called.
+// fn has exclusive use of the connection: using the *sql.Tx inside fn deadlocks, and a concurrent call to Raw returns
+// an error. The transaction may end before fn is called, for example after [WithTxTimeout], so fn must check the
+// driver's transaction status before it writes. Raw returns fn's error, or the reason why fn was not called.
 func Raw(ctx context.Context, fn func(driverConn any) error) error {
 	tx := openTx(ctx)
 
@@ -63,8 +64,8 @@ func Raw(ctx context.Context, fn func(driverConn any) error) error {
 	return tx.StoreTx().Raw(fn)
 }
 
-// EventFromContext returns the event that is being handled. When you call other services, pass its key as idempotency
-// key, see [KeyOf].
+// EventFromContext returns the event that is being handled. When you call other services, pass its key as the
+// idempotency key, see [KeyOf].
 func EventFromContext(ctx context.Context) (Event, bool) {
 	if tx := process.FromContext(ctx); tx != nil {
 		return Event(tx.Work.Event.Event), true
@@ -97,8 +98,9 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // last step, works the same in both modes.
 //
 // Under [Inbox.Middleware], fn runs in the middleware's transaction, in a savepoint. If fn returns an error or panics,
-// only what fn wrote is undone. The handler can carry on, or return the error to undo everything. But a statement that a
-// deadline interrupts breaks the whole transaction: for a shorter limit in fn, set the database's own, such as lock_timeout.
+// only its own writes are rolled back. The handler can continue, or return the error to undo everything. However, a
+// statement that is interrupted by a context deadline aborts the whole transaction. For a shorter limit in fn, use a
+// database setting such as lock_timeout.
 //
 // For a message from [Inbox.Subscriber] without the middleware, InTx begins a transaction of its own, which also
 // completes the message. No transaction is open before or after it, so make slow calls before InTx. Once InTx returns
@@ -106,9 +108,9 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // processed, InTx returns nil without calling fn. If the worker has lost the message, it returns [ErrLeaseLost]. As
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
-// Calls may be nested. In an open transaction, the calls of several goroutines take turns. They overlap if a call takes more
-// than a second; a rollback then fails the whole attempt. The transaction does not end with ctx. It is an error if
-// fn is nil or there is no inbox around the handler.
+// Calls may be nested. In an open transaction, the calls of several goroutines take turns. They overlap if a call takes
+// more than a second; a rollback then fails the whole attempt. Cancelling ctx does not end the transaction. InTx
+// returns an error if fn is nil or ctx does not belong to an inbox's handler.
 func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	if fn == nil {
 		return errors.New("inbox: InTx: function is nil")
@@ -135,13 +137,13 @@ func completeInTx(ctx context.Context, fn func(tx *process.Tx) error) error {
 //	router.AddConsumerHandler("billing", "orders", subscriber, inbox.Batch(
 //		func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error { … }))
 //
-// fn gets the messages that share a transaction, see [WithBatching], and is called before the commit. Without batching, and at
-// low load, it gets one message at a time. If fn fails or panics, nothing has happened, and it is called again for each message
-// alone. So a message that cannot be handled only fails itself.
+// fn gets the messages that share a transaction, see [WithBatching], and is called before the commit. Without batching,
+// and at low load, it gets one message at a time. If fn fails or panics, the transaction is rolled back and fn is
+// called again for each message separately, so a bad message does not fail the rest of its batch.
 //
-// The handler works under [Inbox.Middleware], and for stored messages also without it. Middlewares see single messages. For
-// those inside of the inbox, a message has succeeded once it is collected, before fn is called. The contexts of the messages
-// are those of their handlers: [EventFromContext], [AfterCommit] and [TxFromContext] work with them, and with ctx for the
+// The handler works under [Inbox.Middleware], and for stored messages also without it. Middlewares see individual
+// messages. A middleware inside the inbox sees a message succeed when it joins the batch, before fn is called.
+// [EventFromContext], [AfterCommit] and [TxFromContext] work with each message's context; with ctx, they refer to the
 // first message.
 func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error) message.NoPublishHandlerFunc {
 	batchFunc := process.BatchFunc(fn)

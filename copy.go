@@ -5,11 +5,12 @@ import (
 	"fmt"
 )
 
-// CopyProcessed copies the record of processed events to an inbox in another database, perhaps of another [Dialect], with the
-// stored outputs and the results of steps. Services may go on meanwhile, and it may be repeated: what is there is left out. It
-// calls progress, which may be nil, with the number of events that it has copied.
+// CopyProcessed copies the records of processed events, with their outputs and [Once] results, to an inbox in another
+// database, which may use a different [Dialect]. Services may keep running during the copy. The call can be repeated,
+// and skips events that the destination already has. If progress is not nil, it is called with the number of events
+// copied so far.
 //
-// The tables of both must exist, see [Inbox.Migrate], and those of the other one must have no unfinished events.
+// Both inboxes must be migrated (see [Inbox.Migrate]), and the destination must have no unfinished events.
 func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(events int64)) error {
 	if progress == nil {
 		progress = func(int64) {}
@@ -22,11 +23,12 @@ func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(eve
 	return nil
 }
 
-// CopyUnfinished copies what [Inbox.CopyProcessed] leaves out: events that wait for an attempt and dead letters, with their
-// messages, and which consumers are paused. It returns the number of these events. If it fails, nothing is copied.
+// CopyUnfinished copies the data that [Inbox.CopyProcessed] omits: waiting events and dead letters with their messages,
+// and the list of paused consumers. It returns the number of events copied. If it fails, nothing is copied.
 //
-// First stop all services that use the inbox, and call CopyProcessed once more after that. What they do afterwards is missing in
-// the copy, and messages are handled in both databases. Leases that have not ended are an error.
+// Before calling it, stop all services that use the inbox and run CopyProcessed once more. Otherwise the copy misses
+// their later work, and messages are handled in both databases. CopyUnfinished returns an error if a lease is still
+// active.
 func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, err error) {
 	if events, err = ib.db.Operator.CopyUnfinished(ctx, to.db); err != nil {
 		return 0, fmt.Errorf("inbox: copying unfinished events: %w", err)

@@ -27,9 +27,10 @@ import (
 // savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see [WithTxOptions].
 // A statement that its context interrupts fails the attempt, and so does a savepoint that is left open.
 //
-// Once the handler's transaction has ended, its context is an error. With any other context, including that of another
-// inbox's handler and that of [WithoutTx], DB behaves like the pool that [New] got. A handler of stored messages without
-// [Inbox.Middleware] has no transaction before InTx: its statements use the pool, and a write logs one warning.
+// Once the handler's transaction has ended, statements with its context return an error. With any other context,
+// including that of another inbox's handler and that of [WithoutTx], DB behaves like the pool passed to [New]. A
+// handler of stored messages without [Inbox.Middleware] has no transaction before InTx: its statements use the pool,
+// and a write logs one warning.
 //
 // The statements of a [sql.Conn] are routed in the same way, and those for the pool stay on one connection. Use the pool
 // itself for [sql.Conn.Raw], Stats and connection limits. Close closes only the returned database and ends its goroutine;

@@ -13,17 +13,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// RetryAfter lets a handler say when its message is to be tried again, for example after a response 429 or 503 with
-// Retry-After:
+// RetryAfter sets the delay before a message's next attempt, for example after an HTTP 429 or 503 response with a
+// Retry-After header:
 //
 //	return inbox.RetryAfter(msg.Context(), 30*time.Second, err)
 //
-// The attempt does not count for [WithMaxAttempts], so limit the time by yourself if the reason may last for ever. Without a
-// positive delay, for example if there was no Retry-After, the pause is one of [WithBackoff], and grows while this lasts.
-// Messages with the same ordering key wait, too.
+// The attempt does not count towards [WithMaxAttempts], so enforce your own time limit if the cause may be permanent.
+// If d is not positive, the delay follows [WithBackoff] and grows for as long as the failures continue. Messages with
+// the same ordering key also wait.
 //
-// It returns err as it is, and has an effect only if the handler then fails. ctx is the context of a message from
-// [Inbox.Subscriber], with and without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
+// It returns err unchanged, and has an effect only if the handler then fails. ctx is the context of a message from
+// [Inbox.Subscriber], with or without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
 func RetryAfter(ctx context.Context, d time.Duration, err error) error {
 	if delivery := deliveryForVerdict(ctx); delivery != nil {
 		delivery.RetryAfter(roundUp(max(0, d)), err)
@@ -32,13 +32,13 @@ func RetryAfter(ctx context.Context, d time.Duration, err error) error {
 	return err
 }
 
-// Reject makes a message a dead letter when its handler fails, whatever attempts are left, for example because its payload
-// cannot be decoded:
+// Reject makes a message a dead letter when its handler fails, regardless of its remaining attempts, for example
+// because its payload cannot be decoded:
 //
 //	return inbox.Reject(msg.Context(), err)
 //
-// It returns err as it is, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last error,
-// and [Entry].Rejected.
+// It returns err unchanged, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last
+// error, and its [Entry].Rejected is true.
 func Reject(ctx context.Context, err error) error {
 	if delivery := deliveryForVerdict(ctx); delivery != nil {
 		delivery.Reject(err)
@@ -57,15 +57,15 @@ func deliveryForVerdict(ctx context.Context) *worker.Delivery {
 	return worker.FromContext(ctx)
 }
 
-// RecordErrors is a middleware that records the errors of handlers of stored messages: in [Entry].LastError, and for the
-// hooks Failed and Dead. [InTx] and [Inbox.Middleware] record the errors that they see. A handler that fails before, such
-// as in a call to another service, needs this middleware as well. It opens no transaction, does nothing for messages that
-// are not stored, and can be added to the whole router:
+// RecordErrors is a middleware that records the errors of handlers of stored messages: in [Entry].LastError, and for
+// the hooks Failed and Dead. [InTx] and [Inbox.Middleware] record the errors that they see. A handler that can fail
+// outside them, such as in a call to another service, needs this middleware as well. It opens no transaction, does
+// nothing for messages that are not stored, and can be added to the whole router:
 //
 //	router.AddMiddleware(inbox.RecordErrors)
 //
-// It acks a message whose handler returns [ErrSkip].
-// It does not call a handler without a publisher for an event that the handler has processed when it had one.
+// It acks a message whose handler returns [ErrSkip]. If a handler no longer has a publisher, RecordErrors also acks
+// events that are already processed and only await the publication of their outputs.
 func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
 		d := worker.FromContext(msg.Context())

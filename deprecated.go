@@ -185,8 +185,8 @@ func WithLockTimeout(d time.Duration) Option {
 		"WithLockTimeout(%s) must be positive and at most %s", d, longest))
 }
 
-// WithMaxTxRetries sets how often a transaction is repeated after a serialization failure, a deadlock or SQLite's
-// "busy" before the error is returned. At least 1, default 10.
+// WithMaxTxRetries sets how many times a transaction is retried after a serialization failure, a deadlock or SQLite's
+// "busy" before the error is returned. n must be at least 1, and defaults to 10.
 //
 // Deprecated: Keep the default. A message that still fails is redelivered.
 func WithMaxTxRetries(n int) Option {
@@ -257,7 +257,7 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 		}
 
 		if earlier := attempts - 1; earlier >= a.ib.deprecated.maxAttempts {
-			return nil, a.storeDeadLetter(ctx, earlier, fmt.Errorf("out of attempts after %d: the last has no result on record, as when the process dies", earlier))
+			return nil, a.storeDeadLetter(ctx, earlier, fmt.Errorf("out of attempts after %d: the last attempt recorded no result, so the process probably died", earlier))
 		}
 	}
 
@@ -308,7 +308,7 @@ func (a countedAttempt) countFailure(ctx context.Context, cause error) error {
 func (a countedAttempt) storeDeadLetter(ctx context.Context, attempts int, cause error) error {
 	stored, err := a.counter.StoreDeadLetter(ctx, a.msg, attempts, cause)
 	if stored {
-		a.ib.logger.Error("Inbox keeps a message as a dead letter; fix the cause, then requeue it", cause, fieldsOf(a.event))
+		a.ib.logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", cause, fieldsOf(a.event))
 		a.ib.callErrorHook(ctx, a.ib.hooks.Dead, a.event, cause)
 	}
 

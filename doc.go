@@ -29,8 +29,8 @@
 //
 // # Guarantees
 //
-// What a handler writes with its transaction is committed exactly once for each consumer, source and event id, as long
-// as the event is on record. This holds with concurrent redeliveries, several processes, crashes at any point, and
+// A handler's transactional writes are committed exactly once for each consumer, source and event id, as long as the
+// event's record is retained. This holds with concurrent redeliveries, several processes, crashes at any point, and
 // after a move to another broker. No message is acked before the commit. If anything fails, the record of the event is
 // rolled back with the transaction, and the next delivery calls the handler again.
 //
@@ -40,17 +40,17 @@
 // # Limits
 //
 // Effects outside the transaction, such as an e-mail or a payment, happen each time the handler runs. Pass the event's
-// key as idempotency key ([KeyOf]), or return a message and make the call in a handler of its own. Events
-// with different ids are different events, even if they mean the same: add a unique business key to your own tables
-// where that matters. The inbox cannot help with messages that are acked before the middleware runs.
-// docs/rules.md lists the rules that the inbox cannot enforce.
+// key as the idempotency key ([KeyOf]), or return a message and make the call in a handler of its own. Events with
+// different ids are different events, even if they mean the same: add a unique business key to your own tables where
+// that matters. The inbox cannot help with messages that are acked before the middleware runs. docs/rules.md lists the
+// rules that the inbox cannot enforce.
 //
 // # Event ids
 //
 // An event is identified by its consumer (the router's handler name), its source and its id, see [Event]. By default
-// the source and the id are the metadata "event_source" and "event_id", else the CloudEvents attributes, else the topic
-// and the message's UUID. Ids are compared byte by byte, in the form of a 16-byte key ([KeyOf]). Producers should use
-// UUIDv7 or ULID: keys are then ordered by time.
+// the source and the id come from the metadata "event_source" and "event_id", falling back to the CloudEvents
+// attributes and then to the topic and the message's UUID. Ids are compared byte by byte, in the form of a 16-byte key
+// ([KeyOf]). Producers should use UUIDv7 or ULID: keys are then ordered by time.
 //
 // # Errors
 //

@@ -27,13 +27,14 @@ var (
 	ErrInFlight = store.ErrInFlight
 
 	// ErrLeaseLost is returned by [InTx] and the middleware when a stored message no longer belongs to this worker: its
-	// lease has expired and another worker may have it, or the handler has already acked or nacked it. Nothing of this
-	// attempt is recorded. It is also the cause ([context.Cause]) of the handler's cancelled context.
+	// lease has expired and another worker may have it, or the handler has already acked or nacked it. The attempt has no
+	// effect. It is also the cause ([context.Cause]) of the handler's cancelled context.
 	ErrLeaseLost = store.ErrLeaseLost
 
-	// ErrSkip is for handlers to return, wrapped or not, to ignore an event. The transaction is rolled back, returned
-	// messages are dropped, and the message is acked. Nothing is recorded, so a redelivery calls the handler again. A
-	// stored message is finished for good, provided that the inbox sees the error: in its middleware or in [InTx].
+	// ErrSkip can be returned by a handler, optionally wrapped, to ignore an event. The transaction is rolled back,
+	// returned messages are dropped, and the message is acked. Nothing is recorded, so a redelivery calls the handler
+	// again. A stored message is completed permanently, provided that the inbox sees the error: in its middleware or in
+	// [InTx].
 	ErrSkip = process.ErrSkip
 
 	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.

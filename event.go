@@ -21,12 +21,12 @@ type Event struct {
 	Consumer string
 	// Source is where the event comes from, see [WithSource].
 	Source string
-	// ID is the event's id exactly as it was received, see [WithEventID]. Other sources may have the same one, so use
+	// ID is the event's id exactly as it was received, see [WithEventID]. Ids are unique only within a source, so use
 	// [KeyOf] for idempotency keys.
 	ID string
 	// Type is for information only, and may be empty. See [WithEventType].
 	Type string
-	// Time is when the event was created, according to its id or [WithEventTime]. It is zero if neither tells.
+	// Time is when the event was created, according to its id or [WithEventTime]. It is zero if the time is unknown.
 	Time time.Time
 }
 
@@ -51,20 +51,20 @@ func (k *Key) UnmarshalText(text []byte) error { return k.Scan(string(text)) }
 // Scan reads a key from a column of type uuid or of 16 bytes. It implements [sql.Scanner].
 func (k *Key) Scan(src any) error { return (*identity.Key)(k).Scan(src) }
 
-// KeyOf computes the key of an event from its consumer, source, id and time. The time is the one in the id if that is a
-// UUIDv7 or a ULID, otherwise ev.Time. The key is also what to pass to other services as idempotency key: it is the same
-// for each delivery and attempt, and different for each handler and source.
+// KeyOf computes the key of an event from its consumer, source, id and time. The time comes from the id if the id is a
+// UUIDv7 or a ULID, and otherwise from ev.Time. The key is also a suitable idempotency key for other services: it is
+// the same for each delivery and attempt, and different for each handler and source.
 //
 //	timed:   key[0:6] = unix milliseconds, big endian; key[6:16] = SHA-256(lp(consumer) lp(source) lp(id))[0:10]
 //	untimed: key = SHA-256(lp(consumer) lp(source) lp(id))[0:16], with the top bit of key[0] set
 //
-// lp(s) is the length of s in bytes as a big-endian uint32, followed by s. An event without a time is untimed, and so
-// is one before 2^40 milliseconds (November 2004) or from 2^42 (May 2109) on: such a time is that of a number which only
-// looks like a ULID.
+// lp(s) is the length of s in bytes as a big-endian uint32, followed by s. A key is untimed if the event has no time,
+// or if its time is before 2^40 milliseconds (November 2004) or at or after 2^42 (May 2109). Such a time indicates a
+// number that merely resembles a ULID.
 //
-// The length prefixes tell ("a", "bc") from ("ab", "c"). Because raw bytes are hashed, no collation, case folding or
-// length limit of a database can make two ids equal. Because a key begins with the time, new rows are added at the end
-// of the index (the reason for UUIDv7, RFC 9562 section 6.13), and the table can be partitioned by time.
+// The length prefixes distinguish ("a", "bc") from ("ab", "c"). Because raw bytes are hashed, no collation, case
+// folding or length limit of a database can make two ids equal. Because a key begins with the time, new rows are added
+// at the end of the index (the reason for UUIDv7, RFC 9562 section 6.13), and the table can be partitioned by time.
 func KeyOf(ev Event) Key {
 	return Key(identity.KeyOf(identity.Event(ev)))
 }

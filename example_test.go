@@ -72,7 +72,7 @@ func ExampleKeyOf() {
 	// df04d59d-cb9e-98be-0a4a-c0b75bf1f502
 }
 
-// The SQL for another migration tool.
+// Schema returns the SQL for another migration tool.
 func ExampleSchema() {
 	ddl, err := inbox.Schema(inbox.SQLite, inbox.WithTable("billing_inbox"))
 	if err != nil {
@@ -118,7 +118,7 @@ func ExampleWithEventID() {
 	router.AddMiddleware(ib.Middleware)
 }
 
-// A handler that calls another service: messages are stored and acked first, so the call may be slow.
+// This handler calls another service. Messages are stored and acked first, so the call may be slow.
 func ExampleInbox_Subscriber() {
 	var (
 		ib     *inbox.Inbox       // from inbox.New

@@ -14,9 +14,9 @@ import (
 // fn returns the former identity, or false if the event had none. A former identity without a consumer or an id fails the
 // message with [ErrNoConsumer] or [ErrNoEventID].
 //
-// Keep the option for as long as events from before the change can be delivered. Meanwhile each event costs a second row and
-// statement, and transactions are not shared, whatever [WithBatching] says. Stored messages stay with the consumer and topic
-// that stored them. [KeyOf] and [Once] use the current identity. See docs/identity.md for the procedure.
+// Keep the option for as long as events from before the change can be delivered. Meanwhile each event costs a second
+// row and statement, and transactions are not shared, even with [WithBatching]. Stored messages stay with the consumer
+// and topic that stored them. [KeyOf] and [Once] use the current identity. See docs/identity.md for the procedure.
 func WithFormerIdentity(fn func(msg *message.Message, current Event) (former Event, ok bool)) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.formerIdentity = fn }, "WithFormerIdentity: function is nil"))
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
-// HistoryRecord is a failure or an operator's action in the life of a stored message, see [Entry].History.
+// HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
 type HistoryRecord struct {
 	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it.
 	At   time.Time
@@ -18,7 +18,7 @@ type HistoryRecord struct {
 	Error, Stack string
 }
 
-// HistoryKind tells what a [HistoryRecord] is about. Later versions may add kinds.
+// HistoryKind is the kind of a [HistoryRecord]. Later versions may add kinds.
 type HistoryKind string
 
 // The kinds of history records.

@@ -16,7 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// Hooks are functions that are told what happens to events, for metrics and tests. All of them are optional. They are
+// Hooks are callbacks that observe the processing of events, for metrics and tests. All of them are optional. They are
 // called synchronously, after the transaction has ended, and possibly concurrently. Their context has the values of the
 // message's context, and is not cancelled. A hook that panics is logged and has no other effect.
 type Hooks struct {
@@ -45,17 +45,17 @@ type Hooks struct {
 	// Timed is called with the duration of each [Step]. Measuring costs a few hundred nanoseconds per event, and
 	// nothing without this hook.
 	Timed func(step Step)
-	// Upkept is called by [Inbox.Run] after each run of a duty such as "purge" (see [UpkeepStats]), with its error or
-	// nil. Of several processes, only the one that does the upkeep calls it.
+	// Upkept is called by [Inbox.Run] after each run of a maintenance task (a duty) such as "purge", with the task's error
+	// or nil. Only the process that holds the upkeep lease calls it. See [UpkeepStats].
 	Upkept func(ctx context.Context, duty string, err error)
 	// Archived is called with the number of rows, including dead letters, that the function of [WithArchive] has
 	// accepted.
 	Archived func(ctx context.Context, rows int64)
 	// Purged is called by [Inbox.Run] and [Inbox.Purge], with their own context, after a pass that removed rows. It
-	// gets the number of rows, also when the pass failed half-way.
+	// receives the number of deleted rows, even if the pass failed partway.
 	Purged func(ctx context.Context, rows int64)
-	// Purging is called after each batch of such a pass, with the number of rows removed so far and the share of the old
-	// events that has been read, up to 1. The share is 0 if unknown, as for events without a time.
+	// Purging is called after each batch of such a pass, with the number of rows removed so far and the fraction of
+	// expired events scanned, from 0 to 1. The fraction is 0 if unknown, as for events without a time.
 	Purging func(rows int64, read float64)
 	// Stale is called by [Inbox.Run] about once a minute while there are events that were received more than 10 minutes
 	// ago and are neither processed nor dead. It gets the 100 oldest of them, without their messages.
@@ -70,7 +70,7 @@ type Step struct {
 	Took  time.Duration
 	// Err is why the step failed, or nil. A handler's [ErrSkip] and a panic are errors here.
 	Err error
-	// Events are the events that took part. Contexts are those of their messages, in the same order, without
+	// Events are the events that took part. Contexts holds their messages' contexts, in the same order, without
 	// cancellation.
 	Events   []Event
 	Contexts []context.Context
@@ -256,7 +256,7 @@ func (ib *Inbox) warnOfEarlyAck(msg *message.Message, ev Event) {
 	if isClosed(msg.Acked()) {
 		ib.warned.earlyAck.Do(func() {
 			ib.logger.Error("Inbox saw a message acked before its commit; leave the ack to the router",
-				errors.New("a handler acks by itself, or InstantAck is inside of the inbox"), fieldsOf(ev))
+				errors.New("a handler calls Ack, or InstantAck runs inside the inbox"), fieldsOf(ev))
 		})
 	}
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // Inbox records which events were processed, in the database that the handlers write to. It is safe for concurrent use.
-// There is nothing to close: only subscribers, [Inbox.Run] and [Inbox.DB] start goroutines, which end with them.
+// It needs no Close: only subscribers, [Inbox.Run] and [Inbox.DB] start goroutines, and each stops its own.
 type Inbox struct {
 	*config
 
@@ -42,9 +42,9 @@ type Inbox struct {
 }
 
 // New returns an inbox on a database. It does not connect: if the tables are missing, the first message fails with
-// [ErrNotMigrated]. A nil db, an unknown dialect and an invalid option are errors that name it.
+// [ErrNotMigrated]. New returns an error if db is nil, the dialect is unknown or an option is invalid.
 //
-// The size of db's pool limits how many events are handled at once: each one holds a connection, also while it waits
+// The size of db's pool limits how many events are handled at once: each event holds a connection, even while it waits
 // for a concurrent duplicate. A handler that uses db besides its transaction needs a second connection.
 func New(db *sql.DB, dialect Dialect, opts ...Option) (*Inbox, error) {
 	if db == nil {
@@ -231,7 +231,7 @@ type Dialect uint8
 const (
 	// Postgres is PostgreSQL 12 to 18, with github.com/lib/pq or the database/sql driver of github.com/jackc/pgx/v5.
 	Postgres Dialect = iota + 1
-	// SQLite is SQLite 3.41 or newer, with modernc.org/sqlite. It allows one writer at a time. The others wait for up
+	// SQLite is SQLite 3.41 or newer, with modernc.org/sqlite. It allows one writer at a time. Other writers wait for up
 	// to the connection's busy_timeout, which the inbox sets to 5 s if it is 0.
 	SQLite
 	// MySQL is MariaDB 10.6 or newer, or MySQL 8.0.19 or newer, with github.com/go-sql-driver/mysql. Tables that are named

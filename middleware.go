@@ -14,9 +14,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// Middleware makes what a handler writes to the database happen once per event. It begins a transaction, claims the
-// event's id, calls the handler and commits, all before the router acks the message. The handler gets the transaction
-// from [TxFromContext].
+// Middleware makes a handler's database writes happen once per event. It begins a transaction, claims the event's id,
+// calls the handler and commits, all before the router acks the message. The handler gets the transaction from
+// [TxFromContext].
 //
 //	BEGIN
 //	INSERT INTO inbox (key, …) VALUES (…) ON CONFLICT (key) DO NOTHING -- the claim: no row, no handler
@@ -26,13 +26,13 @@ import (
 //
 // An event that was already processed is acked without calling the handler. The messages that the handler returned for
 // it are returned again, with the same UUIDs, because the router may have failed to publish them. An event that a
-// subscriber has stored is acked, too: it will be dispatched from there.
+// subscriber has stored is also acked, because the subscriber will dispatch it.
 //
 // If the handler fails or panics, if the claim or the commit fails, or if the process dies, the claim is rolled back
-// with all the rest, and the next delivery calls the handler again. The handler's error is returned unchanged, except
-// for [ErrSkip], which acks the message. Other errors are [ErrNoEventID], [ErrNoConsumer], [ErrAlreadyAcked],
-// [ErrInFlight], [ErrLeaseLost], [ErrTooOld], [ErrNotMigrated] and the database's. While the database is away, the
-// middleware holds the message until it is back, or until the message's context ends.
+// with the handler's writes, and the next delivery calls the handler again. The handler's error is returned unchanged,
+// except for [ErrSkip], which acks the message. Other errors are [ErrNoEventID], [ErrNoConsumer], [ErrAlreadyAcked],
+// [ErrInFlight], [ErrLeaseLost], [ErrTooOld], [ErrNotMigrated] and the database's. During a database outage, the
+// middleware holds the message until the database recovers or the message's context ends.
 //
 // [Inbox.AddHandler] applies this middleware together with retries and dead letters. When you add it yourself, add Retry,
 // PoisonQueue, IgnoreErrors, metrics and Throttle before it, so that they run outside the transaction, and Timeout,

@@ -13,23 +13,24 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// Once calls another service, and keeps what fn returns, so that the next attempt at the same event gets the result instead of
-// calling again:
+// Once calls fn and saves its result, so that later attempts at the same event get the result without calling fn again.
+// Use it for calls to other services:
 //
 //	receipt, err := inbox.Once(msg.Context(), "charge", func(ctx context.Context) ([]byte, error) {
 //		return payments.Charge(ctx, order, inbox.KeyOf(event).String()) // the idempotency key
 //	})
 //
-// The result is committed right after the call, whatever the handler does then. Errors are not kept. What remains is a crash
-// between the call and that commit, which repeats the call: so pass an idempotency key all the same, see [KeyOf].
+// The result is committed immediately, even if the handler fails later. Errors are not saved. A crash between the call
+// and that commit repeats the call, so still pass an idempotency key (see [KeyOf]).
 //
-// step names the call. It must be printable, of 255 bytes at most, and another one for each call of a handler. So Watermill's
-// Retry cannot repeat such a handler; the subscriber does. Results are deleted with the record of their event, and after
-// [WithRetention] if there is none.
+// step names the call. It must be printable, at most 255 bytes long, and unique within an attempt. Watermill's Retry
+// reuses the name within an attempt, so rely on the subscriber's retries instead. Results are deleted with their
+// event's record, or after [WithRetention] if the event was never recorded.
 //
-// Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the transaction
-// of [Inbox.Middleware], but that stays open, and the pool needs twice as many connections as there are handlers at once. If it
-// has none left, Once returns an error without calling fn. On SQLite it cannot work there, and returns an error, too.
+// Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the
+// transaction of [Inbox.Middleware], but the transaction stays open during the call, and each running handler needs a
+// second connection. In a transaction, Once returns an error without calling fn if no connection is available or the
+// database is SQLite.
 //
 // With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event makes
 // the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and they are acked.
@@ -42,7 +43,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	case fn == nil:
 		return failed(errors.New("function is nil"))
 	case step == "" || identity.Printable(step) != step:
-		return failed(fmt.Errorf("the name must be printable, and of 1 to %d bytes", identity.MaxPrintable))
+		return failed(fmt.Errorf("the name must be printable and 1 to %d bytes long", identity.MaxPrintable))
 	}
 
 	var (
@@ -111,7 +112,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	if err := keeper.Keep(context.WithoutCancel(ctx), event.Key, step, result); err != nil { // the handler can go on with the result
-		db.Settings.Logger.Error("Inbox could not keep the result of a step, which the next attempt would repeat; check the database", err,
+		db.Settings.Logger.Error("Inbox could not save the result of a step, so the next attempt would repeat the call; check the database", err,
 			fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step}))
 	}
 

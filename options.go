@@ -35,8 +35,9 @@ func checked[C any](ok bool, set func(c *C), otherwise string, args ...any) func
 	}
 }
 
-// WithTable sets the name of the inbox's main table, the ledger, as "name" or "schema.name". The default is "inbox", in
-// the schema "public" on PostgreSQL (whatever the search_path), the connection's database on MySQL, and "main" on SQLite.
+// WithTable sets the name of the inbox's main table, as "name" or "schema.name". This table, called the ledger, has one
+// row per event. The default is "inbox", in the schema "public" on PostgreSQL (regardless of search_path), the
+// connection's database on MySQL, and "main" on SQLite.
 //
 // Each part consists of up to 50 letters, digits and underscores, and does not start with a digit. Names are quoted, so
 // upper case is kept. The other tables of the inbox add a suffix to this name, such as "_outputs". A name that already
@@ -49,10 +50,11 @@ func WithTable(name string) Option {
 	})
 }
 
-// WithEventID replaces the functions that find an event's id in a message; the first non-empty result is used. By
-// default the id is the metadata "event_id", else the CloudEvents id as any protocol binding spells it ("ce_id",
-// "ce-id", "Ce-Id", "cloudEvents_id", "cloudEvents:id"), else the message's UUID, else the id of a structured CloudEvent in
-// the body. If there is no id at all, the middleware returns [ErrNoEventID]. See also [WithKnownProducers] and the package eventid.
+// WithEventID replaces the functions that find an event's id in a message; the first non-empty result is used. The
+// default is the first of these that is present: the metadata "event_id", the CloudEvents id as any protocol binding
+// spells it ("ce_id", "ce-id", "Ce-Id", "cloudEvents_id", "cloudEvents:id"), the message's UUID, and the id of a
+// structured CloudEvent in the body. If there is no id at all, the middleware returns [ErrNoEventID]. See also
+// [WithKnownProducers] and the package eventid.
 //
 // An event must have the same id each time it is delivered *and* each time it is published, and no other event of the
 // same source may have it. A business id is not an event id: one order has several events.
@@ -75,18 +77,19 @@ func WithEventID(fns ...func(*message.Message) string) Option {
 	})
 }
 
-// WithSource replaces the function that tells where an event comes from. By default the source is the metadata
-// "event_source", else the CloudEvents source, else the topic that the router subscribed to. It may be empty.
+// WithSource replaces the function that finds an event's source. The default is the metadata "event_source", falling
+// back to the CloudEvents source and then to the topic that the router subscribed to. It may be empty.
 //
 // The source is part of an event's identity. If one event can arrive on several topics, for example because a service
 // moves to another broker, set this option or have producers send "event_source". Otherwise it is processed once for
-// each topic. On live data, the function must return what the source was before: with any other one, known events become new.
+// each topic. In an existing inbox, a different source makes processed events count as new; see [WithFormerIdentity].
 func WithSource(fn func(*message.Message) string) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.source, c.customSource = fn, true }, "WithSource: function is nil"))
 }
 
-// WithEventType replaces the function that finds an event's type, which is only stored for people to read. By default
-// it is the metadata "event_type", else the CloudEvents type, else "name", which Watermill's CQRS component sets.
+// WithEventType replaces the function that finds an event's type, which is stored for information only. The default is
+// the metadata "event_type", falling back to the CloudEvents type and then to "name", which Watermill's CQRS component
+// sets.
 func WithEventType(fn func(*message.Message) string) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.eventType = fn }, "WithEventType: function is nil"))
 }
@@ -112,9 +115,8 @@ func WithEventTime(fn func(*message.Message) (time.Time, bool)) Option {
 }
 
 // WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own, READ COMMITTED
-// on PostgreSQL. At REPEATABLE READ and above, PostgreSQL reports a serialization failure instead of waiting for a
-// concurrent duplicate, and the inbox retries. SQLite is always serializable. ReadOnly and levels that the database
-// does not support are errors.
+// on PostgreSQL. At REPEATABLE READ and above, a concurrent duplicate causes a serialization failure on PostgreSQL, and
+// the inbox retries. SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
 func WithTxOptions(o *sql.TxOptions) Option {
 	return optionFunc(func(c *config) error {
 		if o == nil {
@@ -132,14 +134,14 @@ func WithTxOptions(o *sql.TxOptions) Option {
 	})
 }
 
-// WithTxTimeout limits the time from begin to commit. After it, the transaction is rolled back and the message is
-// nacked, with an error that says so; the handler's context has the same deadline. By default there is no limit, and a
-// handler that never returns keeps its transaction open. Cancelling the message's context, as [message.Router.Close]
-// does, never ends the transaction.
+// WithTxTimeout limits the time from begin to commit. When it expires, the transaction is rolled back and the message
+// is nacked with an error that names the option; the handler's context has the same deadline. By default there is no
+// limit, and a handler that never returns keeps its transaction open. Cancelling the message's context, as
+// [message.Router.Close] does, never ends the transaction.
 //
-// On PostgreSQL, the server ends a transaction when it gets no statement for a minute, or for somewhat longer than d if
-// that is more. Without this, the events of a process whose host has vanished would stay locked for hours. A limit of
-// your own (idle_in_transaction_session_timeout of the server, the role or the connection) has precedence.
+// On PostgreSQL, the server ends a transaction that is idle for a minute, or for d plus 15 s if that is longer. Without
+// this, the events of a process whose host has vanished would stay locked for hours. A limit of your own
+// (idle_in_transaction_session_timeout of the server, the role or the connection) has precedence.
 func WithTxTimeout(d time.Duration) Option {
 	return optionFunc(checked(d > 0, func(c *config) { c.txTimeout = d }, "WithTxTimeout(%s) must be positive", d))
 }
@@ -155,8 +157,8 @@ func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 }
 
 // WithBatching lets up to maxMessages messages of a handler share a transaction: one claim, their handlers one after
-// another, one commit. It speeds up subscribers that keep many messages in flight. From 1, the default, which disables
-// it, to 10,000.
+// another, one commit. It speeds up subscribers that keep many messages in flight. maxMessages must be between 1 and
+// 10,000. The default, 1, disables batching.
 //
 // There is no timer: only messages that find no free transaction form a batch. The batch size and the number of
 // concurrent transactions adapt to the handler's speed, failures and lock conflicts, down to one message per transaction.
@@ -168,10 +170,10 @@ func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 // (500 ms, or 50 ms after a lock conflict) also fails the batch.
 //
 // In a batch:
-//   - What a handler sets with SET LOCAL also applies to the handlers after it.
+//   - A handler's SET LOCAL also affects the handlers that follow it.
 //   - [WithTxTimeout] limits all handlers together.
-//   - A handler must not wait for another message to be handled: that one may come later in the same transaction. After
-//     5 s the handler's context is cancelled, and all messages run one by one.
+//   - A handler must not wait for another message to be handled, because that message may come later in the same
+//     transaction. After 5 s the handler's context is cancelled, and all messages run one by one.
 //   - The context of a handler ends with the transaction, and not with that of its message, for example when the router closes
 //     or the lease of a stored message is lost.
 //   - Handlers run on a goroutine of the batch. Hooks and [AfterCommit] functions run after the commit, on the
@@ -189,8 +191,8 @@ func WithBatching(maxMessages int) Option {
 
 // WithoutPreparedStatements stops the inbox from preparing its statements, for proxies that pool transactions, such as
 // PgBouncer before 1.21. With lib/pq this costs one more round trip per statement, unless the DSN has
-// binary_parameters=yes. It is also for a database from stdlib.OpenDBFromPool of pgx, which keeps no connections: there,
-// database/sql would prepare and drop its statements again for each event, while pgx keeps its own.
+// binary_parameters=yes. Also use it with pgx's stdlib.OpenDBFromPool, which keeps no idle connections: database/sql
+// would prepare the statements again for each event, whereas pgx caches its own.
 func WithoutPreparedStatements() Option {
 	return optionFunc(func(c *config) error {
 		c.unprepared = true
@@ -199,8 +201,7 @@ func WithoutPreparedStatements() Option {
 	})
 }
 
-// WithHooks adds functions to be told what happens to events, see [Hooks]. It may be given several times; then all
-// hooks are called, in that order.
+// WithHooks registers [Hooks]. If the option is given several times, all hooks are called in the order of registration.
 func WithHooks(h Hooks) Option {
 	return optionFunc(func(c *config) error {
 		c.hooks = c.hooks.and(h)

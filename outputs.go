@@ -73,7 +73,7 @@ func (ib *Inbox) publishInTx(ctx context.Context, tx *process.Tx, outputs []*mes
 
 	publisher, err := ib.outbox(tx.SQL())
 	if err != nil {
-		return fmt.Errorf("WithOutbox: making a publisher: %w", err)
+		return fmt.Errorf("WithOutbox: creating a publisher: %w", err)
 	}
 
 	if publisher == nil {

@@ -16,21 +16,21 @@ import (
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
-// State is how far the processing of an event has come.
+// State is the processing state of an event.
 type State string
 
-// The states of an event. An event that the middleware is handling right now has none yet.
+// These are the states of an event. An event that only the middleware handles has no state until its commit.
 const (
 	StateReceived  State = "received"  // stored, not attempted yet
-	StateLeased    State = "leased"    // a worker has it
-	StateWaiting   State = "waiting"   // for its next attempt
+	StateLeased    State = "leased"    // being handled by a worker
+	StateWaiting   State = "waiting"   // waiting for its next attempt
 	StateDead      State = "dead"      // out of attempts, see WithMaxAttempts
 	StateProcessed State = "processed" // done, or discarded
 
 	StateUnprocessed State = "unprocessed" // only in a [Filter]: received, leased or waiting
 )
 
-// Entry is an event on record.
+// Entry describes a recorded event.
 type Entry struct {
 	Key Key
 	// Event is the event as it was received if its message is stored. Otherwise its strings are the printable forms in
@@ -43,13 +43,13 @@ type Entry struct {
 	// processed.
 	ReceivedAt, ProcessedAt time.Time
 	Attempts                int
-	// Rejected says that a dead letter was not out of attempts: its handler called [Reject], or it could not be handled at all,
-	// for example without an event id.
+	// Rejected reports that the event became a dead letter with attempts remaining: its handler called [Reject], or it
+	// could not be handled at all, for example without an event id.
 	Rejected bool
 	// LastError is the last error that the middleware, [InTx] or [RecordErrors] saw, printable and up to 2,000 bytes
 	// long. Other errors that a handler returns are only known to the router.
 	LastError string
-	// NextAttemptAt is zero unless the event waits for an attempt, DeadAt unless it is a dead letter.
+	// NextAttemptAt is zero unless the event is waiting for an attempt. DeadAt is zero unless the event is a dead letter.
 	NextAttemptAt, DeadAt time.Time
 	// Message has the UUID, metadata and payload as they were received. It is nil if no message is stored.
 	Message *message.Message
@@ -69,20 +69,20 @@ type Entry struct {
 	Original *message.Message
 }
 
-// Filter selects events on record. Zero fields match everything.
+// Filter selects recorded events. Zero fields match everything.
 type Filter struct {
 	State    State
 	Consumer string
 	EventID  string
 	Keys     []Key // see [KeyOf]
-	// OlderThan is how long ago the event was received or, for dead letters, given up.
+	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
 	OlderThan time.Duration
-	// Limit is the largest number of events. 0: all, which are read in pages.
+	// Limit is the maximum number of events. Zero means no limit.
 	Limit int
-	// Newest lists dead letters the newest first. It needs StateDead.
+	// Newest lists the newest dead letters first. It requires StateDead.
 	Newest bool
-	// Brief leaves out messages and topics, which are most of what there is to read. The strings of an Event are then the
-	// printable forms in the table.
+	// Brief omits messages and topics, which make up most of the data. The strings of an Event are then the printable
+	// forms in the table.
 	Brief bool
 	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead, and
 	// excludes Newest.
@@ -124,10 +124,12 @@ func (f Filter) matches(e store.Entry) bool {
 		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
 }
 
-// Entries iterates over events on record, the oldest first: dead letters by the time at which they were given up,
-// unprocessed events by that of their arrival, followed by those of which only the outputs wait to be published, and all others
-// by the time in their ids. It reads 20 at a time, or 1,000 if they are brief, so there may be more than fit into memory, and
-// shows what is there when it gets to it. An error ends the iteration.
+// Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
+// ordered by ReceivedAt, and followed by events with unpublished outputs. Other listings are ordered by the time in the
+// event's key.
+//
+// Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
+// consistent snapshot. An error ends the iteration.
 //
 // Keys, unprocessed states, dead letters, and ids with a time (UUIDv7 and ULID) are found by an index; anything else reads
 // the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
@@ -210,9 +212,9 @@ func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool
 	return nil
 }
 
-// Requeue makes dead letters due again, with their full number of attempts, and events that wait for their next attempt.
-// It returns how many of the keys were one or the other. They are dispatched by any [Inbox.Subscriber] of their consumer
-// and topic: at once in this process, and within a second in others. A dead letter with an ordering key is the next of its
+// Requeue makes dead letters and waiting events due immediately, and resets the attempts of the dead letters. It
+// returns the number of events affected. The events are dispatched by any [Inbox.Subscriber] of their consumer and
+// topic: at once in this process, and within a second in others. A requeued dead letter goes first within its ordering
 // key.
 func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 	n, err := ib.db.Operator.RequeueAll(ctx, identityKeys(keys))
@@ -225,8 +227,8 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 	return n, nil
 }
 
-// Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events stay on
-// record as processed, so a redelivery is a duplicate.
+// Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
+// recorded as processed, so a redelivery is a duplicate.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	n, err := ib.db.Operator.DiscardAll(ctx, identityKeys(keys))
 	if err != nil {
@@ -238,24 +240,24 @@ func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	return n, nil
 }
 
-// Pause has the subscribers of a consumer dispatch no more messages until [Inbox.Resume], for example while a service is down
-// that its handler calls. It takes effect within seconds, in all processes, and holds when they restart. Handlers that are
-// running finish. Messages from the broker are still stored and acked; with [WithStoreOnFailure], too, but without their order.
-// It has no effect on handlers that have [Inbox.Middleware] without an [Inbox.Subscriber].
+// Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
+// calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
+// messages are still stored and acked; with [WithStoreOnFailure], they lose their order. Pause has no effect on
+// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber].
 //
-// The consumer need not exist yet. Pausing it twice is the same as once.
+// The consumer need not exist yet. Pause is idempotent.
 func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
 	return ib.pause(ctx, consumer, true)
 }
 
-// Resume ends a [Inbox.Pause]. What was stored meanwhile is dispatched, the oldest first.
+// Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
 func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
 	return ib.pause(ctx, consumer, false)
 }
 
 func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error {
 	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
-		return fmt.Errorf("inbox: %w: %q is no name of a subscriber", ErrNoConsumer, identity.Printable(consumer))
+		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
 	}
 
 	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return ib.db.Operator.Pause(ctx, tx, consumer, paused) }); err != nil {
@@ -265,9 +267,10 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error 
 	return nil
 }
 
-// Forget deletes the record of an event, with its stored outputs, its stored message and what [Once] has kept, so that the
-// next delivery calls the handler again. It returns whether there was a record. A worker that is handling the stored
-// message loses its lease. An event that the middleware is handling right now is not on record yet, and is not affected.
+// Forget deletes the record of an event, with its stored outputs, its stored message and its [Once] results, so that
+// the next delivery calls the handler again. It returns whether there was a record. A worker that is handling the
+// stored message loses its lease. An event that the middleware is currently handling has no record yet, and is not
+// affected.
 //
 // Consumer, Source and ID must be the same as for the handler, see [EventFromContext], and so must Time if it came from
 // [WithEventTime].
@@ -293,18 +296,18 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 	return known, nil
 }
 
-// ConsumerStats has the number of unfinished messages of a consumer by [State], and of its dead letters. A stored
-// message is unfinished until its event is processed and the handler's outputs are published.
+// ConsumerStats counts a consumer's unfinished messages by [State], and its dead letters. A stored message is
+// unfinished until its event is processed and the handler's outputs are published.
 type ConsumerStats struct {
 	Consumer                        string
 	Received, Leased, Waiting, Dead int64
-	// OldestUnprocessed is how long ago the oldest message was stored, without dead letters and delayed messages. If AtLeast is set,
-	// messages that are being attempted, or that wait for their turn with an ordering key, may be older.
+	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages. If
+	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be older.
 	OldestUnprocessed time.Duration
-	// AtLeast says that there are more messages than were counted, so all numbers are lower bounds. Of each kind, 25,000 messages
-	// are counted, divided among the topics of all consumers, but up to 1,000 in each topic in any case. PostgreSQL has four kinds:
-	// messages that are due, that are leased or wait for their next attempt, that wait for their turn with an ordering key, and that
-	// are dead. MySQL has three: the last two of these are one. SQLite counts everything.
+	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages per
+	// category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four
+	// categories are due messages, messages that are leased or in backoff, messages that wait for their ordering key, and
+	// dead letters. MySQL combines the last two categories. SQLite has no limit.
 	AtLeast bool
 	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are counted for
 	// all consumers together.
@@ -313,17 +316,17 @@ type ConsumerStats struct {
 
 // Stats is the state of an inbox.
 type Stats struct {
-	// Consumers are those with unfinished messages or dead letters, ordered by name.
+	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
 	Consumers []ConsumerStats
-	// Upkeep tells how the duties of [Inbox.Run] are doing, ordered by name, whichever process runs them. A duty is
-	// missing until it was run once.
+	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
+	// appears after its first run.
 	Upkeep []UpkeepStats
-	// Paused are the consumers that [Inbox.Pause] has paused, ordered by name.
+	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name.
 	Paused []string
 	// Retention is the value of [WithRetention], or 0 if events are kept forever.
 	Retention time.Duration
 	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
-	// the oldest one's period.
+	// the oldest partition's period.
 	Partitions      int
 	OldestPartition time.Time
 	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
@@ -336,17 +339,18 @@ type Stats struct {
 	RecordedRetention time.Duration
 }
 
-// UpkeepStats tells how a duty of [Inbox.Run] is doing. The duties are "purge" with [WithRetention], "dead letters"
-// with [WithDeadLetterRetention], "partitions" with [WithPartitioning], and always "stale". A duty is healthy if its
-// last success is later than its last failure, and at most some minutes ago, or a tenth of the retention for "purge".
+// UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
+// [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], and always
+// "stale". A duty is healthy if its last success is later than its last failure, and no older than a few minutes, or a
+// tenth of the retention for "purge".
 type UpkeepStats struct {
 	Duty                     string
 	LastSuccess, LastFailure time.Time // on the database's clock; zero: never
 	LastError                string    // of the last failure, printable, up to 2,000 bytes
 }
 
-// Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it can be called
-// every few seconds. Only on SQLite it reads all unfinished messages.
+// Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it
+// can be called every few seconds. On SQLite, however, it reads all unfinished messages.
 func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	r, err := ib.db.Operator.Report(ctx)
 	if err != nil {
@@ -373,19 +377,19 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	return stats, nil
 }
 
-// Rate is how many events a consumer had.
+// Rate is a consumer's recent throughput.
 type Rate struct {
 	Consumer string
-	// Minutes has the number of events in each of the last 60 minutes, the oldest first. An event counts when it was made if
-	// its id has a time (UUIDv7 and ULID) or there is [WithEventTime], and otherwise when it was processed.
+	// Minutes has the number of events in each of the last 60 minutes, the oldest first. An event is counted at its own
+	// time if it has one (from a UUIDv7, a ULID or [WithEventTime]), and otherwise at the time of processing.
 	Minutes []int64
-	// Estimated says that some of these minutes had more events than were read. They are estimated as if all came as evenly as the first,
-	// so bursts may look much larger or smaller.
+	// Estimated reports that some minutes were extrapolated from their first events. The estimate assumes a constant rate,
+	// so bursts may appear much larger or smaller than they were.
 	Estimated bool
 }
 
-// Rates returns how many events there were in the last hour, for each consumer that had any, ordered by name. It reads some
-// thousand events, and estimates the others if there are more, see [Rate].Estimated. So its cost does not depend on the rate.
+// Rates returns the last hour's throughput of each active consumer, ordered by name. It samples a few thousand events
+// and extrapolates the rest (see [Rate].Estimated), so its cost does not depend on the throughput.
 func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
 	found, err := ib.db.Operator.Rates(ctx)
 	if err != nil {

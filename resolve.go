@@ -35,12 +35,12 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 	return nil
 }
 
-// Cancel gives up stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
-// number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next message
-// of an ordering key can run.
+// Cancel abandons stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
+// number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next
+// message of an ordering key can run.
 //
-// It skips events that a handler has right now, processed events whose outputs are not published yet, and dead letters
-// (see [Inbox.Discard]).
+// It skips events that are being handled, processed events whose outputs are not published yet, and dead letters (see
+// [Inbox.Discard]).
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 	n, err := ib.db.Operator.CancelAll(ctx, identityKeys(keys))
 	if err != nil {
@@ -52,8 +52,9 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 	return n, nil
 }
 
-// Erase deletes the stored message, history, original, outputs and step results of events, for erasure requests, and returns
-// how many of the events were on record. An unfinished event is given up, and unpublished outputs are never published.
+// Erase deletes the stored message, history, original, outputs and step results of events, for erasure requests, and
+// returns how many of the events had a record. An unfinished event is abandoned, and unpublished outputs are never
+// published.
 //
 // The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, and a 32-bit checksum
 // of the payload. Archives and backups are not changed.

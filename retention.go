@@ -16,32 +16,33 @@ import (
 // minRetention keeps a mistaken unit from emptying the table.
 const minRetention = time.Minute
 
-// WithRetention sets how long events stay on record after they were processed. [Inbox.Run] deletes older ones, with
-// their outputs, at the latest when they are a twentieth older. At least a minute. By default events are kept forever.
+// WithRetention sets how long the records of processed events are kept. [Inbox.Run] deletes expired records and their
+// outputs at intervals of d/20, but at most once a minute. d must be at least a minute. By default events are kept
+// forever.
 //
 // If an event is delivered again after that, it is processed again. So the retention must be longer than the broker can
 // take to redeliver a message: docs/retention.md has numbers for each broker. See also [WithRefuseOlderThan].
 //
-// One process deletes the events of all consumers in the table. So processes that share a table need the same options for
-// [Inbox.Run], or else a table each, see [WithTable].
+// One process deletes the events of all consumers in the table. So processes that share a table need the same options
+// for [Inbox.Run], or separate tables (see [WithTable]).
 func WithRetention(d time.Duration) Option {
 	return optionFunc(checked(d >= minRetention, func(c *config) { c.retention = d }, "WithRetention(%s) must be at least %s", d, minRetention))
 }
 
-// WithDeadLetterRetention sets how long dead letters are kept. [Inbox.Run] gives older ones to the function of
-// [WithArchive], if there is one, and then discards them as [Inbox.Discard] does. At least a minute. By default dead
-// letters stay until they are requeued or discarded.
+// WithDeadLetterRetention sets how long dead letters are kept. [Inbox.Run] passes expired dead letters to the
+// [WithArchive] function, if any, and then discards them as [Inbox.Discard] does. d must be at least a minute. By
+// default, dead letters stay until they are requeued or discarded.
 func WithDeadLetterRetention(d time.Duration) Option {
 	return optionFunc(checked(d >= minRetention, func(c *config) { c.deadLetterRetention = d }, "WithDeadLetterRetention(%s) must be at least %s", d, minRetention))
 }
 
-// WithRefuseOlderThan refuses events that are older than d and not on record, since their record may have been deleted
-// by [WithRetention]. The middleware returns [ErrTooOld] for them, which a poison queue can filter on. A subscriber
-// makes them dead letters. Events that are on record are duplicates as always.
+// WithRefuseOlderThan refuses events that are older than d and have no record, because their record may have been
+// deleted by [WithRetention]. The middleware returns [ErrTooOld] for them, which a poison queue can filter on. A
+// subscriber makes them dead letters. Recorded events are still skipped as duplicates.
 //
-// An event's age is that of the time in its id (UUIDv7 or ULID), or of [WithEventTime], on the clock of this process.
-// Events without a time are not refused, and cause one warning. At least a minute,
-// and not longer than the retention. Off by default.
+// An event's age is measured on this process's clock, from the time in its id (UUIDv7 or ULID) or from [WithEventTime].
+// Events without a time are accepted, and cause one warning. d must be at least a minute and must not exceed the
+// retention. By default, no event is refused.
 func WithRefuseOlderThan(d time.Duration) Option {
 	return optionFunc(checked(d >= minRetention, func(c *config) { c.refuseOlderThan = d }, "WithRefuseOlderThan(%s) must be at least %s", d, minRetention))
 }
@@ -50,8 +51,9 @@ func WithRefuseOlderThan(d time.Duration) Option {
 // time: processed events, and dead letters with their messages. The rows are deleted once fn returns nil. If it fails
 // or panics they stay, and fn gets them again later. By default rows are deleted without being archived.
 //
-// fn has 5 minutes, and no transaction is open meanwhile. It may get a row twice, for example when the process dies
-// before the row is deleted. It gets neither the outputs of events, nor what [Inbox.Discard] and [Inbox.Forget] delete.
+// fn runs outside any transaction, with a timeout of 5 minutes. It may get a row twice, for example when the process
+// dies before the row is deleted. It gets neither the outputs of events, nor the rows that [Inbox.Discard] and
+// [Inbox.Forget] delete.
 func WithArchive(fn func(ctx context.Context, rows []Entry) error) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.archive = fn }, "WithArchive: function is nil"))
 }
@@ -67,15 +69,15 @@ func (c *config) checkUpkeep() error {
 	}
 }
 
-// Run does the upkeep until ctx ends, and then returns nil: it deletes old events ([WithRetention]) and dead letters
-// ([WithDeadLetterRetention]), manages partitions ([WithPartitioning]), and calls [Hooks].Stale for events that are
-// not processed 10 minutes after they were received. Start it in every process:
+// Run performs background maintenance, called the upkeep, until ctx is done, and then returns nil. It deletes old
+// events ([WithRetention]) and dead letters ([WithDeadLetterRetention]), manages partitions ([WithPartitioning]), and
+// calls [Hooks].Stale for events that are not processed 10 minutes after they were received. Start it in every process:
 //
 //	go ib.Run(ctx)
 //
-// Only one process at a time works, under a lease in the database. If it dies, another takes over within 15 s. Failures
-// are logged once and retried with growing pauses. The only error is [ErrNotMigrated], if the tables are missing at the
-// start; it is logged as well.
+// Only one process at a time runs the upkeep, under a lease in the database. If it dies, another takes over within
+// 15 s. Failures are logged once and retried with backoff. The only error is [ErrNotMigrated], if the tables are
+// missing at the start; it is logged as well.
 //
 // In every process, Run also records each consumer's settings after its first message, and warns of changes that repeat
 // or skip events, such as a renamed handler. See docs/identity.md. With [WithOutbox], it checks once that the outbox
@@ -120,16 +122,17 @@ func (ib *Inbox) warnOfNoUpkeep() {
 		}
 	}
 
-	ib.logger.Error("Inbox deletes no old events, because nobody does the upkeep; start `go ib.Run(ctx)` in every process",
+	ib.logger.Error("Inbox is not deleting expired events, because no process runs the upkeep; start `go ib.Run(ctx)` in every process",
 		fmt.Errorf("WithRetention(%s) without Inbox.Run", ib.retention), watermill.LogFields{"table": ib.tables.Ledger.String()})
 }
 
-// Purge deletes events that were processed longer than olderThan ago, with their outputs, whatever [WithRetention]
-// says. It returns how many it deleted, also with an error, since each batch is committed. A stored message whose
-// outputs are not published yet stays. With 0 it deletes all others, so that their redeliveries are handled again.
+// Purge deletes events that were processed longer than olderThan ago, with their outputs, regardless of
+// [WithRetention]. It returns the number of deleted events even after an error, because each batch commits separately.
+// Stored messages with unpublished outputs are kept. If olderThan is 0, Purge deletes all other processed events, so
+// their redeliveries are handled again.
 //
-// Purge can run beside [Inbox.Run] and other calls of Purge. To leave the database to consumers, it pauses nine tenths
-// of the time, and less from the eleventh minute on, down to half.
+// Purge may run concurrently with [Inbox.Run] and other calls to Purge. To limit its load on the database, it works for
+// 10% of the time. After ten minutes, that share rises, up to 50%.
 func (ib *Inbox) Purge(ctx context.Context, olderThan time.Duration) (rows int64, err error) {
 	if olderThan < 0 || olderThan > 0 && olderThan < time.Millisecond { // such as 30, which is 30 ns
 		return 0, fmt.Errorf("inbox: age %s of rows to purge must be 0 or at least a millisecond", olderThan)
@@ -149,18 +152,18 @@ const (
 	maxPeriod = 366 * 24 * time.Hour
 )
 
-// WithPartitioning keeps the ledger in partitions of PostgreSQL, one for each period of time. [WithRetention] then
-// drops whole partitions instead of deleting rows. The period is a multiple of an hour, up to 366 days, and not longer
-// than the retention; a day suits most. By default the ledger is one table. On other
-// databases than PostgreSQL this option is an error.
+// WithPartitioning partitions the inbox's main table, the ledger, into one PostgreSQL partition per period.
+// [WithRetention] then drops whole partitions instead of deleting rows. The period is a multiple of an hour, up to 366
+// days, and not longer than the retention; a day suits most services. By default the ledger is one table. On other
+// databases, this option is an error.
 //
 // An event belongs to the partition of its own time (see [WithEventTime]), not of its arrival, so that a redelivery
-// finds it at any later time. A default partition has the events without a time, and those of periods without a
+// finds it at any later time. A default partition holds events without a time and events from periods without a
 // partition; their rows are deleted one by one.
 //
-// [Inbox.Migrate] creates a partitioned table. An unpartitioned one, of whatever size, becomes the default partition within
-// milliseconds, while consumers run. There is no way back. Migrate and [Inbox.Run] create partitions ahead, for two days
-// and at least three periods. Their database role must own the table.
+// [Inbox.Migrate] creates a partitioned table. An existing unpartitioned table of any size becomes the default
+// partition within milliseconds, while consumers run. The conversion cannot be undone. Migrate and [Inbox.Run] create
+// partitions ahead, for two days and at least three periods. Their database role must own the table.
 func WithPartitioning(period time.Duration) Option {
 	return optionFunc(checked(period >= minPeriod && period <= maxPeriod && period%minPeriod == 0, func(c *config) { c.period = period },
 		"WithPartitioning(%s) must be a multiple of an hour, and at most %s", period, maxPeriod))
@@ -172,16 +175,17 @@ type Partition struct {
 	Name string
 	// From and To limit the times of its events; To is exclusive. Both are zero for the default partition.
 	From, To time.Time
-	// Rows is the database's estimate, 0 until there is one. Bytes includes indexes.
+	// Rows is the database's estimate, or 0 if no estimate exists yet. Bytes includes indexes.
 	Rows, Bytes int64
-	// Unprocessed says that some events are not processed, and NewestProcessed when the last one was, zero for never. A
-	// partition is dropped when there are none unprocessed, and both To and NewestProcessed are older than the
-	// retention.
+	// Unprocessed reports whether the partition holds unprocessed events. NewestProcessed is the latest processing time,
+	// or zero if there is none. A partition is dropped when it has no unprocessed events and both To and NewestProcessed
+	// are older than the retention.
 	Unprocessed     bool
 	NewestProcessed time.Time
 }
 
-// Partitions returns the partitions of the ledger ordered by time, followed by the default one. It returns none if the ledger is not partitioned.
+// Partitions returns the partitions of the ledger ordered by time, followed by the default partition. It returns nil if
+// the ledger is not partitioned.
 func (ib *Inbox) Partitions(ctx context.Context) (partitions []Partition, err error) {
 	reports, err := ib.upkeep.ListPartitions(ctx)
 	if err != nil {

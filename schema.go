@@ -91,13 +91,13 @@ func (ib *Inbox) Ready(ctx context.Context) error {
 	return nil
 }
 
-// Migrations tells which migrations were applied to the tables.
+// Migrations describes the migration status of the inbox's tables.
 type Migrations struct {
-	// Applied is the number of the newest migration that was applied, 0 without tables. Known is the newest one of this
-	// library, which also works with newer tables.
+	// Applied is the number of the newest migration that was applied, or 0 if the tables do not exist. Known is the newest
+	// migration in this library, which also works with newer tables.
 	Applied, Known int
 	// Pending is the SQL that [Inbox.Migrate] would run now, without future partitions. It is "" if there is nothing to
-	// do. That a table would be partitioned, for [WithPartitioning], is a comment in it.
+	// do. A pending conversion for [WithPartitioning] appears as an SQL comment.
 	Pending string
 	// Others are the names of other inboxes in the database, in the form of [WithTable]. It is only filled in if this
 	// inbox has no tables, since it may have the wrong name.
@@ -108,7 +108,7 @@ type Migrations struct {
 func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 	m.Applied, m.Known, m.Pending, err = ib.db.Schema.Pending(ctx, ib.layout())
 	if err != nil {
-		return m, fmt.Errorf("inbox: looking at the migrations of %s: %w", ib.tables.Ledger, err)
+		return m, fmt.Errorf("inbox: reading the migrations of %s: %w", ib.tables.Ledger, err)
 	}
 
 	if ib.period > 0 {
@@ -132,9 +132,9 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 }
 
 // Migrate creates the inbox's tables, or updates them to the version that this library needs. It also creates the
-// schema given with [WithTable]. It runs in one transaction, except on MySQL, where an interrupted one is continued by the
-// next. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no privilege to create
-// tables.
+// schema given with [WithTable]. It runs in one transaction, except on MySQL, where the next call resumes an
+// interrupted migration. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no
+// privilege to create tables.
 //
 // Migrate converts tables of the legacy format, see docs/upgrading.md. If it finds another program's table or an unknown
 // schema, it changes nothing and returns an error that describes them.
@@ -160,7 +160,7 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 // tellOfOthers logs that there are other inboxes in the database, in case this one was meant to be one of them.
 func (ib *Inbox) tellOfOthers(ctx context.Context) {
 	if all, err := ib.db.Schema.InboxNames(ctx); err == nil && len(all) > 1 {
-		ib.logger.Info("Inbox has made new tables, which know none of the events that other inboxes in the database have on record", watermill.LogFields{
+		ib.logger.Info("Inbox created new tables, which do not contain the events recorded by other inboxes in this database", watermill.LogFields{
 			"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
 		})
 	}

@@ -12,9 +12,9 @@ import (
 // DeadLetterQuery selects dead letters for [Inbox.SearchDeadLetters]. Zero fields match everything.
 type DeadLetterQuery struct {
 	Consumer string
-	// Error is a text that the last error contains, in any case.
+	// Error is a case-insensitive substring of the last error.
 	Error string
-	// Payload is a text that the payload contains, byte for byte.
+	// Payload is an exact substring of the payload.
 	Payload string
 	// Limit is the largest number of entries that one call returns. The default is 100.
 	Limit int

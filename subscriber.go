@@ -14,22 +14,22 @@ import (
 )
 
 // Subscriber returns a subscriber that stores the messages of sub, acks them to the broker at once, and then dispatches
-// the stored messages, with leases, retries and dead letters. This is the mode store-then-process, for handlers that
-// take long or call other services, and for brokers with short ack deadlines. Pass it to Router.AddHandler in place of
-// sub; neither the router nor the handler changes.
+// the stored messages, with leases, retries and dead letters. This store-then-process mode is for handlers that are
+// slow or call other services, and for brokers with short ack deadlines. Pass it to Router.AddHandler in place of sub;
+// neither the router nor the handler changes.
 //
 // Messages in flight together are stored in one transaction. A message that was stored before is acked and not
-// dispatched again. A message without an event id becomes a dead letter. While the database is away, messages wait
+// dispatched again. A message without an event id becomes a dead letter. During a database outage, messages wait
 // unacked.
 //
-// A stored message is dispatched until it is acked: again after a nack, with growing pauses ([WithBackoff]), and again
-// when its process dies and the lease expires ([WithLease]). After [WithMaxAttempts] it becomes a dead letter, see
-// [Inbox.Requeue]. So a handler may run more than once; only what it writes in [InTx], or in the transaction of
-// [Inbox.Middleware], happens exactly once. A handler that returns messages needs the middleware, which keeps them
-// until they are published.
+// A stored message is dispatched until it is acked: it is retried with backoff after a nack ([WithBackoff]), and when
+// its process dies and the lease expires ([WithLease]). After [WithMaxAttempts] it becomes a dead letter, see
+// [Inbox.Requeue]. So a handler may run more than once; only its writes in [InTx] or in the transaction of
+// [Inbox.Middleware] happen exactly once. A handler that returns messages needs the middleware, which keeps them until
+// they are published.
 //
 // The consumer is part of an event's identity, as the handler's name is for the middleware. The middleware also uses it
-// for the messages from this subscriber, whatever [WithConsumer] says. To move a service between the modes, keep the
+// for the messages from this subscriber, regardless of [WithConsumer]. To move a service between the modes, keep the
 // name. It must be printable and at most 255 bytes long.
 //
 // Each handler needs a Subscriber of its own. If two handlers share one, each event goes to only one of them. All
@@ -47,7 +47,7 @@ func (ib *Inbox) Subscriber(consumer string, sub message.Subscriber, opts ...Sub
 	case consumer == "":
 		return nil, fmt.Errorf("inbox: %w: the consumer of a subscriber is empty", ErrNoConsumer)
 	case identity.Printable(consumer) != consumer:
-		return nil, fmt.Errorf("inbox: consumer %q of a subscriber must be printable and of %d bytes at most",
+		return nil, fmt.Errorf("inbox: consumer %q of a subscriber must be printable and at most %d bytes long",
 			identity.Printable(consumer), identity.MaxPrintable)
 	}
 
@@ -87,7 +87,7 @@ func (c *config) subscriberSettings(opts []SubscriberOption) (worker.Settings, e
 	}
 
 	if s.StoreOnFailure && s.OrderingKey != nil {
-		return s, errors.New("WithStoreOnFailure and WithOrderingKey exclude each other: the order is that of storing")
+		return s, errors.New("WithStoreOnFailure and WithOrderingKey cannot be combined: ordering requires storing every message")
 	}
 
 	if s.StrictOrder && s.OrderingKey == nil {
@@ -107,15 +107,16 @@ type subscriberOptionFunc func(s *worker.Settings) error
 
 func (f subscriberOptionFunc) applySubscriber(s *worker.Settings) error { return f(s) }
 
-// WithStoreOnFailure hands messages straight to the handler, and stores only those that end in a nack: after an error, a
-// panic or a failed publish. They are acked to the broker, and come again through the same subscriber with growing pauses
-// ([WithBackoff]), until they are dead letters ([WithMaxAttempts]). So a message that fails blocks no partition, uses up no
-// delivery limit, and needs neither Retry nor PoisonQueue. By default every message is stored first.
+// WithStoreOnFailure hands messages straight to the handler, and stores a message only if it is nacked after an error,
+// a panic or a failed publish. The stored message is acked to the broker and retried through the same subscriber with
+// backoff ([WithBackoff]), until it succeeds or becomes a dead letter ([WithMaxAttempts]). So a message that fails
+// blocks no partition, uses up no delivery limit, and needs neither Retry nor PoisonQueue. By default every message is
+// stored first.
 //
-// It is for handlers that work in the database, under [Inbox.Middleware] or with [InTx]. Without both, nothing records what
-// has succeeded, and each redelivery is handled again. What is acked was never stored, and costs nothing more than without
-// this subscriber. The broker decides how many messages are in flight; [WithConcurrency] applies to those that come again. It
-// excludes [WithOrderingKey], which is about the order of storing.
+// It is for handlers that work in the database, under [Inbox.Middleware] or with [InTx]. If a handler uses neither, its
+// successes are not recorded, and every redelivery is handled again. A message that succeeds on its first attempt is
+// never stored and has no extra cost. The broker limits concurrent first attempts, and [WithConcurrency] limits
+// retries. The option conflicts with [WithOrderingKey], which requires every message to be stored.
 //
 // A message that RabbitMQ or NATS marks as redelivered is stored before its attempt, so that a message that kills the process
 // becomes a dead letter, too.
@@ -127,14 +128,15 @@ func WithStoreOnFailure() SubscriberOption {
 	})
 }
 
-// WithMaxAttempts sets after how many failed attempts a message becomes a dead letter: it is acked, and kept with its
-// payload and its last error. At least 1, default 20. It counts how often a message was dispatched, so attempts that
-// killed the process count, too, once the message is stored. What the surroundings refuse does not count: an outage of the
-// database, a lock timeout, an open circuit breaker of Watermill. For that, the inbox must see the error: in its middleware, in
-// [InTx], or by [RecordErrors].
+// WithMaxAttempts sets the number of failed attempts after which a message becomes a dead letter: it is acked, and kept
+// with its payload and its last error. n must be at least 1, and defaults to 20. Once a message is stored, an attempt
+// that crashes the process also counts. Infrastructure failures do not count: a database outage, a lock timeout, or
+// Watermill's open circuit breaker. This exemption requires the error to pass through the middleware, [InTx] or
+// [RecordErrors].
 //
-// Messages whose leases expire repeatedly run one at a time, and only a message that kills the process while it runs alone
-// becomes a dead letter for that. If its last attempt died beside other messages, it gets one more.
+// Messages whose leases expire repeatedly run one at a time, and only a message that kills the process while it runs
+// alone becomes a dead letter for that. If other messages were running when its last attempt crashed, a message gets
+// one more attempt.
 //
 // Passing it to [New] is deprecated: use [WithStoreOnFailure]. There it sets the default for subscribers, and makes the
 // middleware store a message that has no inbox subscriber as a dead letter after n failed deliveries.
@@ -147,11 +149,11 @@ func WithMaxAttempts(n int) interface {
 	return maxAttemptsOption{subscriberOptionFunc(set)}
 }
 
-// WithHandlerTimeout limits one attempt at a message, from its dispatch to its ack or nack. Time in which the inbox itself
-// waits, for the database or for a batch, does not count. d must be positive. By default there is no limit, and a handler is
-// logged after ten leases.
+// WithHandlerTimeout limits one attempt at a message, from its dispatch to its ack or nack. Time in which the inbox
+// itself waits, for the database or for a batch, does not count. d must be positive. By default there is no limit, and
+// a warning is logged when a handler runs for ten lease durations.
 //
-// When the time is over, the handler's context is cancelled with a cause that wraps [context.DeadlineExceeded], its
+// When the timeout expires, the handler's context is cancelled with a cause that wraps [context.DeadlineExceeded], its
 // transaction is rolled back, and it can commit nothing more. The attempt counts as failed, and its slot is free again.
 //
 // Go cannot stop a handler that ignores its context, so it may still run beside the next attempt. While 100 such handlers
@@ -160,9 +162,8 @@ func WithHandlerTimeout(d time.Duration) SubscriberOption {
 	return subscriberOptionFunc(checked(d > 0, func(s *worker.Settings) { s.HandlerTimeout = d }, "WithHandlerTimeout(%s) must be positive", d))
 }
 
-// WithConcurrency sets how many stored messages each Subscribe in each process has leased at a time, and thus how many
-// handlers run at once. From 1 to 10,000, default 16. Handlers that write to the database need as many connections in
-// its pool.
+// WithConcurrency sets how many stored messages each subscription leases and handles at a time, per process. n must be
+// between 1 and 10,000, and defaults to 16. Each running handler that writes to the database needs a connection.
 func WithConcurrency(n int) SubscriberOption {
 	const most = 10_000
 
@@ -170,9 +171,9 @@ func WithConcurrency(n int) SubscriberOption {
 		"WithConcurrency(%d) must be between 1 and %d", n, most))
 }
 
-// WithIngest sets how many subscriptions to the broker each Subscribe makes. From 1 to 1,000, default 1. Use more with
-// subscribers that have only one message in flight (Watermill's own for RabbitMQ and NATS JetStream, and
-// watermill-sql), so that several messages can be stored in one transaction.
+// WithIngest sets how many subscriptions to the broker each Subscribe makes. n must be between 1 and 1,000, and
+// defaults to 1. Raise it for subscribers that have only one message in flight (Watermill's own for RabbitMQ and NATS
+// JetStream, and watermill-sql), so that several messages can be stored in one transaction.
 //
 // The subscriptions must share the messages between them, as consumers of one queue or group do. The order of the
 // messages is lost, and [WithOrderingKey] cannot restore it.
@@ -186,9 +187,9 @@ func WithIngest(n int) SubscriberOption {
 // minLease leaves time to renew a lease on a busy machine.
 const minLease = 100 * time.Millisecond
 
-// WithLease sets for how long a dispatched message belongs to its worker without being renewed. Leases are renewed
-// while the handler runs, each time a third of them has passed. So this does not limit handlers; it is how long the
-// messages of a crashed process wait. From 100 ms to 24 h, rounded up to milliseconds, default 30 s.
+// WithLease sets the duration of a worker's lease on a dispatched message. The lease is renewed every d/3 while the
+// handler runs, so d does not limit handlers: it determines how long the messages of a crashed process wait. d must be
+// between 100 ms and 24 h, and is rounded up to milliseconds. The default is 30 s.
 func WithLease(d time.Duration) SubscriberOption {
 	const longest = 24 * time.Hour
 
@@ -196,13 +197,12 @@ func WithLease(d time.Duration) SubscriberOption {
 		"WithLease(%s) must be between %s, to leave time for renewing it, and %s", d, minLease, longest))
 }
 
-// WithBackoff sets the pauses before a nacked message is dispatched again: initial after the first attempt, doubled
-// after each further one up to max, then reduced at random by up to half. Both are positive and rounded up to
-// milliseconds; max must not be below initial, nor above 30 days. Default 1 s and 10 min. With the default of
-// [WithMaxAttempts], a message is given up after about 80 minutes.
+// WithBackoff sets the delay before a nacked message is retried. The delay starts at initial, doubles after each
+// attempt up to max, and is reduced by random jitter of up to half. Both values must be positive and are rounded up to
+// milliseconds; max must be between initial and 30 days. The defaults are 1 s and 10 min. With the default
+// [WithMaxAttempts], a failing message becomes a dead letter after about 80 minutes.
 //
-// While a circuit breaker is open, or the database refuses what handlers do, attempts do not count, and pauses grow with the time
-// that this lasts.
+// During infrastructure failures, which do not count as attempts, the delay grows with the duration of the failure.
 func WithBackoff(initial, max time.Duration) SubscriberOption {
 	const longest = 30 * 24 * time.Hour
 
@@ -214,9 +214,9 @@ func WithBackoff(initial, max time.Duration) SubscriberOption {
 // WithOrderingKey dispatches messages with the same key one at a time, in the order in which they were stored. fn is
 // called when a message is stored; messages for which it returns "" have no order.
 //
-// While a message waits for its next attempt, the others of its key wait too. A dead letter does not hold them up, except
-// with [WithStrictOrder]. A requeued message is the next of its key. The order of storing can differ from the order of publishing if the broker
-// delivers messages concurrently, to several processes, or again.
+// While a message waits for its next attempt, later messages with its key also wait. A dead letter does not hold them
+// up, except with [WithStrictOrder]. A requeued message goes first within its key. The order of storing can differ from
+// the order of publishing if the broker delivers messages concurrently, to several processes, or more than once.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return subscriberOptionFunc(checked(fn != nil, func(s *worker.Settings) { s.OrderingKey = fn }, "WithOrderingKey: function is nil"))
 }

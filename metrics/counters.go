@@ -34,8 +34,8 @@ func newCounters(c config) counters {
 				Namespace: c.namespace, Subsystem: "inbox", Name: name, Help: help, ConstLabels: labels, Buckets: buckets,
 			}
 		}
-		steps = histogram("step_duration_seconds", "How long a step took, for one event or for a batch.", c.buckets)
-		lag   = histogram("event_lag_seconds", "From an event's own time to its commit, where its id carries the time.",
+		steps = histogram("step_duration_seconds", "Duration of a processing step, for one event or for a batch.", c.buckets)
+		lag   = histogram("event_lag_seconds", "Time from an event's creation to its commit, for events that have a time.",
 			prometheus.ExponentialBucketsRange(0.01, 30*24*60*60, 16))
 		stepLabels = []string{"step", "success"}
 	)
@@ -52,25 +52,25 @@ func newCounters(c config) counters {
 
 	return counters{
 		processed:  ofConsumers("processed_total", "Events whose handler's transaction was committed."),
-		duplicates: ofConsumers("duplicates_total", "Deliveries of events that had been processed, or stored, before."),
+		duplicates: ofConsumers("duplicates_total", "Deliveries of events that were already processed or stored."),
 		collisions: ofConsumers("collisions_total", "Duplicates whose payload differed from the first delivery."),
-		failures:   ofConsumers("failures_total", "Attempts that were given up, after which the message is nacked or dead."),
-		retries:    ofConsumers("retries_total", "Attempts that were run again after a serialization failure, a deadlock or a busy database."),
+		failures:   ofConsumers("failures_total", "Failed attempts, after which the message is nacked or becomes a dead letter."),
+		retries:    ofConsumers("retries_total", "Transactions retried after a serialization failure, a deadlock or a busy database."),
 		dead:       ofConsumers("dead_letters_total", "Messages that became dead letters."),
-		leasesLost: ofConsumers("leases_lost_total", "Stored messages whose lease was lost while a handler had them."),
+		leasesLost: ofConsumers("leases_lost_total", "Stored messages whose lease was lost while a handler was running."),
 
-		purged:   prometheus.NewCounter(counter("purged_rows_total", "Rows of events that left by retention.")),
+		purged:   prometheus.NewCounter(counter("purged_rows_total", "Event records deleted by purging.")),
 		archived: prometheus.NewCounter(counter("archived_rows_total", "Rows that the archive has accepted.")),
-		passes: prometheus.NewCounterVec(counter("upkeep_passes_total", "Passes of a duty of the upkeep in this process."),
+		passes: prometheus.NewCounterVec(counter("upkeep_passes_total", "Runs of each upkeep task in this process."),
 			[]string{"duty", "success"}),
 
 		steps: prometheus.NewHistogramVec(steps, stepLabels),
 		batches: prometheus.NewHistogramVec(
-			histogram("batch_events", "How many events shared a step.", prometheus.ExponentialBuckets(1, 2, 10)), []string{"step"}),
+			histogram("batch_events", "Number of events that shared a step.", prometheus.ExponentialBuckets(1, 2, 10)), []string{"step"}),
 		lag: prometheus.NewHistogramVec(lag, []string{"consumer"}),
 		handlers: prometheus.NewSummaryVec(prometheus.SummaryOpts{
 			Namespace: c.namespace, Subsystem: "inbox", Name: "handler_duration_seconds",
-			Help: "How long handlers took: the sum and the number.", ConstLabels: labels,
+			Help: "Duration of handler calls.", ConstLabels: labels,
 		}, []string{"consumer"}),
 	}
 }

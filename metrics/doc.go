@@ -5,7 +5,7 @@
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(m.Hooks()))
 //	m.Watch(ib)
 //
-// Watermill's own metrics (components/metrics) are about handlers, publishers and subscribers; these are about events.
-// The label consumer is the router's handler name (handler_name in Watermill's metrics), unless [inbox.WithConsumer] is
-// set. Labels never contain ids, sources, types or other values from messages.
+// Watermill's own metrics (components/metrics) describe handlers, publishers and subscribers; this package describes
+// events. The consumer label is the router's handler name (handler_name in Watermill's metrics), unless
+// [inbox.WithConsumer] is set. Labels never contain ids, sources, types or other values from messages.
 package metrics

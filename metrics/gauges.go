@@ -31,17 +31,17 @@ func newGauges(c config) *gauges {
 		timeout: c.timeout,
 
 		up:           desc("up", "Whether the database answered this scrape in time."),
-		events:       desc("unfinished_events", "Stored events that are not done, by their state, and dead letters.", "consumer", "state"),
+		events:       desc("unfinished_events", "Number of unfinished stored events and dead letters, by state.", "consumer", "state"),
 		atLeast:      desc("unfinished_events_at_least", "Whether the numbers of unfinished events are lower bounds.", "consumer"),
-		oldest:       desc("oldest_unprocessed_seconds", "How long ago the oldest event was stored that is neither processed nor dead.", "consumer"),
+		oldest:       desc("oldest_unprocessed_seconds", "Age of the oldest stored event that is neither processed nor dead.", "consumer"),
 		blocked:      desc("blocked_keys", "Ordering keys that a dead letter blocks.", "consumer"),
 		paused:       desc("paused", "1 for each consumer that is paused.", "consumer"),
-		succeeded:    desc("upkeep_last_success_timestamp_seconds", "When a duty of the upkeep was last done, in any process.", "duty"),
-		failed:       desc("upkeep_last_failure_timestamp_seconds", "When a duty of the upkeep last failed, in any process.", "duty"),
-		partitions:   desc("partitions", "Partitions of the ledger, 0 where it has none."),
-		partitionEnd: desc("oldest_partition_end_timestamp_seconds", "When the period of the oldest partition ends, or ended."),
-		retention:    desc("retention_seconds", "How long processed events are kept, 0 for ever."),
-		bytes:        desc("table_bytes", "Bytes of the inbox's tables on disk, indexes included."),
+		succeeded:    desc("upkeep_last_success_timestamp_seconds", "Unix time of an upkeep task's last success, in any process.", "duty"),
+		failed:       desc("upkeep_last_failure_timestamp_seconds", "Unix time of an upkeep task's last failure, in any process.", "duty"),
+		partitions:   desc("partitions", "Number of partitions of the inbox table, or 0 if it is not partitioned."),
+		partitionEnd: desc("oldest_partition_end_timestamp_seconds", "Unix time at which the oldest partition's period ends."),
+		retention:    desc("retention_seconds", "Retention of processed events, or 0 if they are kept forever."),
+		bytes:        desc("table_bytes", "Size of the inbox's tables on disk, including indexes."),
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// Metrics are the metrics of one inbox. It is safe for concurrent use.
+// Metrics collects the metrics of one inbox. It is safe for concurrent use.
 type Metrics struct {
 	config
 
@@ -46,7 +46,7 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 			}
 
 			if errors.As(err, &prometheus.AlreadyRegisteredError{}) {
-				return nil, fmt.Errorf("metrics: an inbox has metrics of the name %q already: give each its own with WithName", c.name)
+				return nil, fmt.Errorf("metrics: metrics for an inbox named %q are already registered: give each inbox its own name with WithName", c.name)
 			}
 
 			return nil, fmt.Errorf("metrics: registering: %w", err)
@@ -56,13 +56,13 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 	return m, nil
 }
 
-// Watch sets the inbox whose database is queried on each scrape. Before that there are no gauges. Another call replaces
-// the inbox.
+// Watch sets the inbox whose database is queried on each scrape. No gauges are exported until Watch is called. Another
+// call replaces the inbox.
 func (m *Metrics) Watch(ib *inbox.Inbox) {
 	m.gauges.watched.Store(ib)
 }
 
-// Hooks returns the hooks to pass to [inbox.WithHooks]. Further hooks can be added there.
+// Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
 func (m *Metrics) Hooks() inbox.Hooks {
 	c, label := &m.counters, m.labels.of
 	count := func(vec *prometheus.CounterVec) func(context.Context, inbox.Event) {

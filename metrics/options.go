@@ -43,8 +43,8 @@ func newConfig(opts []Option) (config, error) {
 	return c, nil
 }
 
-// WithName sets the value of the label "inbox", which all metrics have. Use it if a process has several inboxes.
-// Default "inbox".
+// WithName sets the value of the label "inbox", which all metrics have. Use it if a process has several inboxes. The
+// default is "inbox".
 func WithName(name string) Option {
 	return optionFunc(func(c *config) error {
 		if name == "" {
@@ -58,7 +58,7 @@ func WithName(name string) Option {
 }
 
 // WithNamespace adds a prefix to the names of the metrics, like Watermill's namespace: "shop" makes
-// shop_inbox_processed_total. Default: no prefix.
+// shop_inbox_processed_total. By default, there is no prefix.
 func WithNamespace(namespace string) Option {
 	return optionFunc(func(c *config) error {
 		if namespace == "" {
@@ -72,7 +72,7 @@ func WithNamespace(namespace string) Option {
 }
 
 // WithScrapeTimeout sets how long a scrape waits for the database. After that, inbox_up is 0 and the other gauges are
-// missing. Default 2 s.
+// missing. d must be positive, and defaults to 2 s.
 func WithScrapeTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) error {
 		if d <= 0 {
@@ -86,7 +86,7 @@ func WithScrapeTimeout(d time.Duration) Option {
 }
 
 // WithMaxConsumers limits the number of values of the label consumer. Further consumers are counted together as
-// "other". Default 100.
+// "other". n must be positive, and defaults to 100.
 func WithMaxConsumers(n int) Option {
 	return optionFunc(func(c *config) error {
 		if n < 1 {
@@ -104,12 +104,12 @@ func WithMaxConsumers(n int) Option {
 func WithBuckets(buckets ...float64) Option {
 	return optionFunc(func(c *config) error {
 		if len(buckets) == 0 {
-			return errors.New("WithBuckets: there are none")
+			return errors.New("WithBuckets: at least one bucket is required")
 		}
 
 		for i, b := range buckets {
 			if i > 0 && b <= buckets[i-1] {
-				return fmt.Errorf("WithBuckets: %g must be more than %g, which is before it", b, buckets[i-1])
+				return fmt.Errorf("WithBuckets: %g must be greater than the preceding bound %g", b, buckets[i-1])
 			}
 		}
 
@@ -119,10 +119,10 @@ func WithBuckets(buckets ...float64) Option {
 	})
 }
 
-// WithNativeHistograms makes native histograms of the durations of steps and of the lag of events. They have a finer
-// resolution and one series each, so the durations of steps get the label consumer. Prometheus must scrape native
-// histograms (scrape_native_histograms: true); otherwise there are no quantiles of steps. The buckets of [WithBuckets] are
-// not used. Default: a series for each bucket, and durations of steps for all consumers together.
+// WithNativeHistograms exports step durations and event lag as native histograms. These have a finer resolution and
+// need only one series each, so step durations gain the consumer label. Prometheus must scrape native histograms
+// (scrape_native_histograms: true), or step quantiles are unavailable. [WithBuckets] is ignored. By default, histograms
+// have one series per bucket, and step durations are aggregated across consumers.
 func WithNativeHistograms() Option {
 	return optionFunc(func(c *config) error {
 		c.native = true

@@ -1,5 +1,5 @@
 // Package otelinbox traces events through an inbox with OpenTelemetry, and exports the same metrics as package metrics
-// does for Prometheus, except the duration of each consumer's handler, which the spans tell.
+// does for Prometheus, except the duration of each consumer's handler, which the spans record.
 //
 //	t, err := otelinbox.New()
 //	ib, err := inbox.New(db, inbox.Postgres, inbox.WithHooks(t.Hooks()))
@@ -10,7 +10,7 @@
 // The producer's trace context travels in the message's metadata, by default as W3C's traceparent. Stored messages keep
 // it, so all attempts at a message are in the same trace:
 //
-//	publish (producer)
+//	send (producer)
 //	├── receive   by Subscriber, when the broker delivers the message
 //	│   └── store     in store-then-process
 //	└── process   by Middleware, for each attempt; spans of the handler are below it
@@ -19,8 +19,8 @@
 //	    ├── commit
 //	    └── complete  in store-then-process
 //
-// A step that several events share is a trace of its own, with links to their traces.
+// A step that several events share gets its own trace, with links to their traces.
 //
 // Attributes follow the semantic conventions for messaging. They contain ids, names and numbers, but no payloads,
-// metadata or texts of errors, which might quote them: error.type is the Go type of an error.
+// metadata or error messages, which might quote a payload. The error.type attribute is the Go type of an error.
 package otelinbox

@@ -27,7 +27,7 @@ type gauges struct {
 
 // Watch adds metrics that are read from the database of an inbox on each collection: unfinished messages, their age,
 // paused consumers, the state of the upkeep and the size of the tables. If the database does not answer within 2 s,
-// inbox.up is 0 and the others are missing. Call stop to remove them.
+// inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
 func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	if ib == nil {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
@@ -47,18 +47,18 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	g := &gauges{
 		instruments: t.instruments,
 		up:          gauge("inbox.up", "1", "Whether the database answered in time."),
-		unfinished:  gauge("inbox.unfinished", "{event}", "Stored events that are not done, by their state, and dead letters."),
+		unfinished:  gauge("inbox.unfinished", "{event}", "Number of unfinished stored events and dead letters, by state."),
 		atLeast:     gauge("inbox.unfinished.at_least", "1", "Whether the numbers of unfinished events are lower bounds."),
-		oldest:      gauge("inbox.unprocessed.oldest", "s", "How long ago the oldest event was stored that is neither processed nor dead."),
+		oldest:      gauge("inbox.unprocessed.oldest", "s", "Age of the oldest stored event that is neither processed nor dead."),
 		blocked:     gauge("inbox.blocked_keys", "{key}", "Ordering keys that a dead letter blocks."),
 		paused:      gauge("inbox.paused", "1", "1 for each consumer that is paused."),
-		succeeded:   gauge("inbox.upkeep.last_success", "s", "When a duty of the upkeep was last done, in any process, since 1970."),
-		failed:      gauge("inbox.upkeep.last_failure", "s", "When a duty of the upkeep last failed, in any process, since 1970."),
-		retention:   gauge("inbox.retention", "s", "How long processed events are kept, 0 for ever."),
-		partitions:  gauge("inbox.partitions", "{partition}", "Partitions of the ledger."),
+		succeeded:   gauge("inbox.upkeep.last_success", "s", "Unix time of an upkeep task's last success, in any process."),
+		failed:      gauge("inbox.upkeep.last_failure", "s", "Unix time of an upkeep task's last failure, in any process."),
+		retention:   gauge("inbox.retention", "s", "Retention of processed events, or 0 if they are kept forever."),
+		partitions:  gauge("inbox.partitions", "{partition}", "Number of partitions of the inbox table, or 0 if it is not partitioned."),
 		partitionEnd: gauge("inbox.partitions.oldest_end", "s",
-			"When the period of the oldest partition ends, or ended, since 1970."),
-		size: gauge("inbox.size", "By", "Bytes of the tables on disk, indexes included."),
+			"Unix time at which the oldest partition's period ends."),
+		size: gauge("inbox.size", "By", "Size of the inbox's tables on disk, including indexes."),
 	}
 
 	if err := errors.Join(errs...); err != nil {

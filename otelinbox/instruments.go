@@ -42,20 +42,20 @@ func newInstruments(c config) (*instruments, error) {
 	)
 
 	in.processed = counter("inbox.events.processed", "{event}", "Events whose handler's transaction was committed.")
-	in.duplicates = counter("inbox.events.duplicates", "{event}", "Deliveries of events that had been processed, or stored, before.")
+	in.duplicates = counter("inbox.events.duplicates", "{event}", "Deliveries of events that were already processed or stored.")
 	in.collisions = counter("inbox.events.collisions", "{event}", "Duplicates whose payload differed from the first delivery.")
-	in.failures = counter("inbox.attempts.failed", "{attempt}", "Attempts that were given up.")
-	in.retries = counter("inbox.attempts.retried", "{attempt}", "Attempts that were run again for reasons of the database.")
+	in.failures = counter("inbox.attempts.failed", "{attempt}", "Failed attempts.")
+	in.retries = counter("inbox.attempts.retried", "{attempt}", "Transactions retried after a serialization failure, a deadlock or a busy database.")
 	in.dead = counter("inbox.dead_letters", "{message}", "Messages that became dead letters.")
-	in.leasesLost = counter("inbox.leases.lost", "{lease}", "Leases that were lost while a handler had the message.")
-	in.purged = counter("inbox.rows.purged", "{row}", "Rows of events that left by retention.")
+	in.leasesLost = counter("inbox.leases.lost", "{lease}", "Leases that were lost while a handler was running.")
+	in.purged = counter("inbox.rows.purged", "{row}", "Event records deleted by purging.")
 	in.archived = counter("inbox.rows.archived", "{row}", "Rows that the archive has accepted.")
-	in.passes = counter("inbox.upkeep.passes", "{pass}", "Passes of a duty of the upkeep in this process.")
-	in.step = seconds("inbox.step.duration", "How long a step took, for all consumers together.")
-	in.lag = seconds("inbox.event.lag", "From an event's own time to its commit.")
+	in.passes = counter("inbox.upkeep.passes", "{pass}", "Runs of each upkeep task in this process.")
+	in.step = seconds("inbox.step.duration", "Duration of a processing step, across all consumers.")
+	in.lag = seconds("inbox.event.lag", "Time from an event's creation to its commit, for events that have a time.")
 
 	batch, err := in.meter.Int64Histogram("inbox.batch.size", metric.WithUnit("{event}"),
-		metric.WithDescription("How many events shared a step."), metric.WithExplicitBucketBoundaries(1, 2, 4, 8, 16, 32, 64, 128, 256, 512))
+		metric.WithDescription("Number of events that shared a step."), metric.WithExplicitBucketBoundaries(1, 2, 4, 8, 16, 32, 64, 128, 256, 512))
 	in.batch = batch
 
 	return in, errors.Join(append(errs, err)...)

@@ -15,8 +15,8 @@ import (
 )
 
 // Middleware traces each attempt at a message as a span in the producer's trace. Add it before the inbox's middleware,
-// and after those that repeat a message or change it. Messages that the handler returns continue the trace, unless they
-// have a trace context of their own.
+// and after middlewares that retry or modify a message. Messages that the handler returns continue the trace, unless
+// they have a trace context of their own.
 func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
 		original := msg.Context()

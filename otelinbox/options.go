@@ -42,7 +42,8 @@ func newConfig(opts []Option) (config, error) {
 	return c, nil
 }
 
-// WithName sets the attribute inbox.name, which all metrics have. Use it if there are several inboxes. Default "inbox".
+// WithName sets the attribute inbox.name, which all metrics have. Use it if there are several inboxes. The default is
+// "inbox".
 func WithName(name string) Option {
 	return optionFunc(func(c *config) error {
 		if name == "" {
@@ -55,7 +56,7 @@ func WithName(name string) Option {
 	})
 }
 
-// WithTracerProvider sets the provider for spans. Default: OpenTelemetry's global one.
+// WithTracerProvider sets the provider for spans. The default is OpenTelemetry's global provider.
 func WithTracerProvider(p trace.TracerProvider) Option {
 	return optionFunc(func(c *config) error {
 		if p == nil {
@@ -68,7 +69,7 @@ func WithTracerProvider(p trace.TracerProvider) Option {
 	})
 }
 
-// WithMeterProvider sets the provider for metrics. Default: OpenTelemetry's global one.
+// WithMeterProvider sets the provider for metrics. The default is OpenTelemetry's global provider.
 func WithMeterProvider(p metric.MeterProvider) Option {
 	return optionFunc(func(c *config) error {
 		if p == nil {

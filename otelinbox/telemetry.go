@@ -28,13 +28,13 @@ func New(opts ...Option) (*Telemetry, error) {
 	t := &Telemetry{config: c, tracer: c.tracers.Tracer(scope)}
 
 	if t.instruments, err = newInstruments(c); err != nil {
-		return nil, fmt.Errorf("otelinbox: making instruments: %w", err)
+		return nil, fmt.Errorf("otelinbox: creating instruments: %w", err)
 	}
 
 	return t, nil
 }
 
-// Hooks returns the hooks to pass to [inbox.WithHooks]. Further hooks can be added there.
+// Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
 func (t *Telemetry) Hooks() inbox.Hooks {
 	h := t.instruments.hooks()
 	timed := h.Timed

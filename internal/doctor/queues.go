@@ -70,7 +70,7 @@ func describeOverdue(first store.Entry, paused []string) Finding {
 
 	return Finding{
 		Name: "unserved-messages",
-		Problem: fmt.Sprintf("no process takes the stored messages of consumer %q and topic %q; the next message was received at %s",
+		Problem: fmt.Sprintf("no process handles the stored messages of consumer %q and topic %q; the next message was received at %s",
 			consumer, topic, first.ReceivedAt.Format(time.RFC3339)),
 		Fix: "run a handler with this name and topic on the inbox's subscriber; after a rename, keep the old handler until its messages are done",
 	}

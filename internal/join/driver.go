@@ -47,7 +47,7 @@ func (d *Driver) Connect(context.Context) (driver.Conn, error) { return &conn{dr
 
 // Open fails. Only wrappers call it, and they may hide the end of a connection's use, which would leak real connections.
 func (*Driver) Open(string) (driver.Conn, error) {
-	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool that inbox.New gets")
+	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool passed to inbox.New")
 }
 
 // Driver returns d.

@@ -432,7 +432,7 @@ func (r *batch) end(err error) {
 
 	b := r.batches
 	if err != nil {
-		b.p.DB.Settings.Logger.Debug("Inbox processes the events of a batch one by one", r.works[0].LogFields().Add(watermill.LogFields{
+		b.p.DB.Settings.Logger.Debug("Inbox is retrying the events of a batch individually", r.works[0].LogFields().Add(watermill.LogFields{
 			"events": len(r.works), "err": err.Error(),
 		}))
 	}

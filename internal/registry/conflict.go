@@ -61,7 +61,7 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 				Fix:     "if it was renamed, " + fixIdentity,
 			}
 		case !same && current.Retention != other.Retention:
-			return conflict{Problem: fmt.Sprintf("has another retention than %q, and the shorter applies to both", otherName), Fix: fixRetention}
+			return conflict{Problem: fmt.Sprintf("has a different retention from %q, and the shorter applies to both", otherName), Fix: fixRetention}
 		}
 	}
 

@@ -81,7 +81,7 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 		_ = tx.SQL.Rollback()
 
 		if meaning == Other && !db.isBroken(conn) && ctx.Err() == nil {
-			err = fmt.Errorf("the server does not know the dialect %s: %w", db.Engine.Name(), err)
+			err = fmt.Errorf("the server does not support the dialect %s: %w", db.Engine.Name(), err)
 		}
 	}
 

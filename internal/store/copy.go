@@ -175,7 +175,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, er
 
 	for _, c := range report.Consumers {
 		if c.Leased > 0 {
-			return 0, fmt.Errorf("a worker has messages of consumer %q: stop it first; if it was killed, wait until its leases end", c.Consumer)
+			return 0, fmt.Errorf("a worker holds leases of consumer %q: stop it first; if it was killed, wait until its leases end", c.Consumer)
 		}
 	}
 
@@ -213,8 +213,8 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, er
 }
 
 var (
-	errSameInbox  = errors.New("both are the same inbox")
-	errUnfinished = errors.New("the other inbox has unfinished events, which would be handled again: copy to empty tables")
+	errSameInbox  = errors.New("the source and the destination are the same inbox")
+	errUnfinished = errors.New("the destination has unfinished events, which would be handled again: copy to empty tables")
 )
 
 // checkCopy returns an error if an inbox cannot be copied there.

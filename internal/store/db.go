@@ -152,7 +152,7 @@ func (tx *Tx) do(ctx context.Context, fn func(tx *Tx) error) (err error) {
 // errForbidden is why a statement of the inbox failed. One of a handler may lack a privilege for one kind of event only.
 var errForbidden = errors.New("the inbox's role lacks a privilege, see docs/security.md")
 
-var errRerouted = errors.New("the event's partition was made meanwhile")
+var errRerouted = errors.New("the event's partition was created concurrently")
 
 var errUnprepared = errors.New("a proxy such as PgBouncer before 1.21 does not keep prepared statements: " +
 	"use inbox.WithoutPreparedStatements and, with pgx, default_query_exec_mode=exec")

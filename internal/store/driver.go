@@ -93,7 +93,7 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 		}
 
 		if db.driver.CompareAndSwap(nil, &d) && !d.Known && PackageOf(driverConn) != inboxtestPackage {
-			db.Settings.Logger.Error("Inbox does not know its database driver, so some guarantees are weaker; "+
+			db.Settings.Logger.Error("Inbox does not recognise its database driver, so some guarantees are weaker; "+
 				"use a supported driver, or give the wrapper's connection a method Unwrap() driver.Conn", errors.New(d.Weakness), db.logFields())
 		}
 

@@ -11,7 +11,7 @@ import (
 // its consumer_timeout, 30 minutes by default, and takes back all messages of the channel.
 const LongestHold = 25 * time.Minute
 
-var errHeld = fmt.Errorf("the database has been unavailable, or has refused the work, for up to %s", LongestHold)
+var errHeld = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s", LongestHold)
 
 // Hold runs work that needs the database, and repeats it after an outage, until ctx ends or LongestHold has passed. Work that
 // runs user code returns a [Failure], which Hold unwraps.

@@ -138,7 +138,7 @@ func (o *Outages) markAvailable(probed time.Time) {
 	if !o.began.IsZero() {
 		o.recovered, o.logged = time.Now(), time.Time{}
 		o.ended.Store(o.recovered.UnixMilli())
-		o.db.Settings.Logger.Info("Inbox reaches its database again, and goes on", o.db.logFields().Add(watermill.LogFields{
+		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", o.db.logFields().Add(watermill.LogFields{
 			"away": o.recovered.Sub(o.began).Round(time.Millisecond).String(),
 		}))
 	}
@@ -157,7 +157,7 @@ func (o *Outages) markUnavailable(err error) {
 	o.unavailable.Store(true)
 
 	if o.mayLog() {
-		o.db.Settings.Logger.Error("Inbox does not reach its database or cannot write to it, and holds all messages; check the database and the connection string", err, o.db.logFields())
+		o.db.Settings.Logger.Error("Inbox cannot reach or write to its database, and is holding all messages; check the database and the connection string", err, o.db.logFields())
 	}
 }
 
@@ -167,7 +167,7 @@ func (o *Outages) logRefusal(err error) {
 		defer o.returnToken()
 
 		if o.mayLog() {
-			o.db.Settings.Logger.Error("Inbox is refused by its database, and holds messages until that ends; check its disk, its limits and the privileges of the role", err, o.db.logFields())
+			o.db.Settings.Logger.Error("Inbox is holding messages, because the database rejects its statements; check the disk, the server's limits and the role's privileges", err, o.db.logFields())
 		}
 	default: // the next refusal is logged
 	}

@@ -220,7 +220,7 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fre
 
 // errNumbering is returned when new messages have lower numbers than old ones. An upgrade by logical replication does not copy
 // the state of sequences, and TRUNCATE may reset it.
-var errNumbering = errors.New("the numbering of stored messages has started again")
+var errNumbering = errors.New("the sequence of stored messages was reset")
 
 // makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq, or 0 if the
 // engine has no use for it.

@@ -29,10 +29,10 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 	}
 
 	if db.Engine.OneWriter() {
-		return nil, fmt.Errorf("the middleware's transaction keeps others from writing to %s: use Inbox.Subscriber, and Once outside of transactions", db.Engine.Name())
+		return nil, fmt.Errorf("the middleware's transaction blocks other writers on %s: use Inbox.Subscriber, and call Once outside transactions", db.Engine.Name())
 	}
 
-	tooFew := errors.New("the pool has no second connection for it: allow twice as many as there are handlers at once (SetMaxOpenConns)")
+	tooFew := errors.New("the pool has no second connection to save the result: allow two connections per running handler (SetMaxOpenConns)")
 	if db.Pool.Stats().MaxOpenConnections == 1 {
 		return nil, tooFew
 	}

@@ -75,12 +75,12 @@ func ParseTables(name string) (Tables, error) {
 
 	for _, suffix := range suffixes {
 		if strings.HasSuffix(strings.ToLower(base), "_"+suffix) {
-			return Tables{}, fmt.Errorf("WithTable(%q): names that end in _%s are kept for side tables and indexes", name, suffix)
+			return Tables{}, fmt.Errorf("WithTable(%q): names that end in _%s are reserved for side tables and indexes", name, suffix)
 		}
 	}
 
 	if end := partitionName.FindString(base); end != "" {
-		return Tables{}, fmt.Errorf("WithTable(%q): names that end in %s are kept for partitions", name, end)
+		return Tables{}, fmt.Errorf("WithTable(%q): names that end in %s are reserved for partitions", name, end)
 	}
 
 	return Tables{Table{schema, base}}, nil

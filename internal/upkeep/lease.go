@@ -18,7 +18,7 @@ const (
 )
 
 // errOtherLeads is returned when another process has the lease.
-var errOtherLeads = errors.New("another process does the upkeep")
+var errOtherLeads = errors.New("another process runs the upkeep")
 
 // take takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all of it at
 // once, as when one was suspended for longer than its lease. So no other transaction of the upkeep has to check it.
@@ -51,7 +51,7 @@ func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
 		case errors.Is(err, errOtherLeads):
 			return err
 		case time.Since(renewed) > leaseTime:
-			return fmt.Errorf("it could not be renewed in time: %w", err)
+			return fmt.Errorf("the lease could not be renewed in time: %w", err)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 const partitionInterval = 5 * time.Minute
 
 // errFlat is returned when the ledger has no partitions but should have.
-var errFlat = errors.New("WithPartitioning: the ledger is not in partitions: call Inbox.Migrate, which attaches it as the first one")
+var errFlat = errors.New("WithPartitioning: the inbox's table is not partitioned: call Inbox.Migrate to convert it")
 
 // MakePartitions attaches a flat ledger, and creates missing partitions.
 func (u *Upkeep) MakePartitions(ctx context.Context) error {

@@ -271,7 +271,7 @@ func (u *Upkeep) callArchive(ctx context.Context, entries []store.Entry) error {
 		return u.Archive(bounded, entries)
 	})
 	if err != nil {
-		return fmt.Errorf("WithArchive: archiving %d rows, which stay: %w", len(entries), err)
+		return fmt.Errorf("WithArchive: archiving %d rows, which were not deleted: %w", len(entries), err)
 	}
 
 	u.Archived(context.WithoutCancel(ctx), int64(len(entries)))
@@ -362,7 +362,7 @@ func (u *Upkeep) findStale(ctx context.Context) error {
 		return err
 	}
 
-	u.Logger.Info("Inbox has events that were received a while ago and are not processed; run `inbox stale` to see why", u.fields().Add(watermill.LogFields{
+	u.Logger.Info("Inbox has stale events that are still not processed; run `inbox stale` to see why", u.fields().Add(watermill.LogFields{
 		"events": len(entries), "oldest": entries[0].ReceivedAt,
 	}))
 	u.Stale(context.WithoutCancel(ctx), entries)

@@ -74,7 +74,7 @@ func (u *Upkeep) duties() []duty {
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
 	if err := u.DB.Schema.CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
-		u.Logger.Error("Inbox does no upkeep in this process; migrate the tables before Inbox.Run, and run it again", err, u.fields())
+		u.Logger.Error("Inbox cannot run the upkeep in this process; migrate the tables, then call Inbox.Run again", err, u.fields())
 
 		return err
 	}
@@ -93,7 +93,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 			failing = false
 		case !failing && ctx.Err() == nil:
 			failing = true
-			u.Logger.Error("Inbox cannot take the lease for the upkeep, and keeps trying; check the database", err, u.fields())
+			u.Logger.Error("Inbox could not acquire the upkeep lease and will retry; check the database", err, u.fields())
 		}
 
 		store.Sleep(ctx, jitter(takeInterval))
@@ -104,7 +104,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 
 // lead does the duties until ctx ends or the lease is lost.
 func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
-	u.Logger.Debug("Inbox does the upkeep", u.fields())
+	u.Logger.Debug("Inbox acquired the upkeep lease", u.fields())
 
 	leading, stop := context.WithCancel(ctx)
 
@@ -117,7 +117,7 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 	stop()
 
 	if ctx.Err() == nil {
-		u.Logger.Info("Inbox lost the lease for the upkeep, and stands by", u.fields().Add(watermill.LogFields{"err": err.Error()}))
+		u.Logger.Info("Inbox lost the upkeep lease and is standing by", u.fields().Add(watermill.LogFields{"err": err.Error()}))
 	}
 
 	duties.Wait()
@@ -168,10 +168,10 @@ func (u *Upkeep) logPass(d duty, err error, failures int) {
 
 	switch {
 	case err == nil && failures > 0:
-		u.Logger.Info("Inbox upkeep works again", fields)
+		u.Logger.Info("Inbox upkeep has recovered", fields)
 	case err == nil:
 	case failures == 0:
-		u.Logger.Error("Inbox upkeep failed, and is tried again with growing pauses; fix the cause, since the tables grow meanwhile", err, fields)
+		u.Logger.Error("Inbox upkeep failed and will be retried with backoff; fix the cause, or the tables keep growing", err, fields)
 	default:
 		u.Logger.Debug("Inbox upkeep failed again", fields.Add(watermill.LogFields{"err": err.Error(), "failures": failures + 1}))
 	}

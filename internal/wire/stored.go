@@ -12,7 +12,7 @@ import (
 const storedVersion = 1
 
 // ErrVersion is returned for a stored message that a newer version of the library has written.
-var ErrVersion = errors.New("stored message is of a newer version of the library")
+var ErrVersion = errors.New("stored message was written by a newer version of the library")
 
 // Stored is a stored message with its event and topic. The event's strings are as they were received.
 type Stored struct {

@@ -178,7 +178,7 @@ func (s *subscription) completeBatch(batch []completion) {
 			return
 		}
 
-		s.host.Logger.Error("Inbox could not complete messages and tries again; check the database", err, s.fields())
+		s.host.Logger.Error("Inbox could not complete messages and will retry; check the database", err, s.fields())
 
 		for i := range completions { // the encoding of the database may lack a character, which must not stop all others
 			completions[i].Err = identity.ASCII(completions[i].Err)
@@ -210,8 +210,8 @@ func (s *subscription) followUp(c completion, owned bool) {
 		switch {
 		case committed, c.stage == skipped:
 		case c.Forgets:
-			s.host.Logger.Error("Inbox forgets a stored event whose handler failed, because the handler or a middleware outside had acked the message, as PoisonQueue does; "+
-				"remove that, since the subscriber has retries and dead letters, or give the requeuer a Delay of a few seconds", c.err, d.event.LogFields())
+			s.host.Logger.Error("Inbox forgets a failed event, because its handler or an outer middleware such as PoisonQueue acked the message; "+
+				"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds", c.err, d.event.LogFields())
 		default:
 			s.host.Hooks.Processed(d.ctx, d.event.Event)
 		}
@@ -219,9 +219,9 @@ func (s *subscription) followUp(c completion, owned bool) {
 		s.backlog.wakeIn(c.Delay)
 	case store.Dead, store.Exhausted, store.Rejected:
 		if c.Blocks {
-			s.host.Logger.Error("Inbox keeps a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.event.LogFields())
+			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.event.LogFields())
 		} else {
-			s.host.Logger.Error("Inbox keeps a message as a dead letter; fix the cause, then requeue it", c.err, d.event.LogFields())
+			s.host.Logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", c.err, d.event.LogFields())
 		}
 
 		s.host.Hooks.Dead(d.ctx, d.event.Event, c.err)

@@ -113,7 +113,7 @@ func (s *subscription) fetchAll() {
 			}
 
 			if err != nil {
-				s.host.Logger.Error("Inbox could not lease stored messages and tries again; check the database", err, s.fields())
+				s.host.Logger.Error("Inbox could not lease stored messages and will retry; check the database", err, s.fields())
 				store.Sleep(s.life.receiving, pause)
 				pause = min(2*pause, maxNackPause)
 
@@ -191,7 +191,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
-		s.host.Logger.Error("Inbox leaves a stored message to processes with a newer version; deploy that everywhere", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
+		s.host.Logger.Error("Inbox leaves a stored message to processes with a newer version; upgrade this process", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
 		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: time.Minute}, err)
 	case processed:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)

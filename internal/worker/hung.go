@@ -63,7 +63,7 @@ func (s *subscription) awaitAnswer(d *Delivery) (acked, ok bool) {
 func (s *subscription) logSlowHandler(d *Delivery, took time.Duration) {
 	now, last := time.Now(), s.slowLogged.Load()
 	if (last == nil || now.Sub(*last) >= s.settings.slowAfter()) && s.slowLogged.CompareAndSwap(last, &now) {
-		s.host.Logger.Error("Inbox has a handler that runs very long and may hang; set WithHandlerTimeout",
+		s.host.Logger.Error("Inbox has a long-running handler that may hang; set WithHandlerTimeout",
 			fmt.Errorf("no ack or nack after %s", took.Round(time.Second)), d.event.LogFields())
 	}
 }
@@ -72,7 +72,7 @@ func (s *subscription) logSlowHandler(d *Delivery, took time.Duration) {
 // up before the handler's transaction is rolled back.
 func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool) {
 	d.cancel(cause)
-	s.host.Logger.Error("Inbox abandons a handler that ran out of time; find out where it hangs, or raise WithHandlerTimeout", cause, d.event.LogFields())
+	s.host.Logger.Error("Inbox abandoned a handler that timed out; find out where it hangs, or raise WithHandlerTimeout", cause, d.event.LogFields())
 
 	if s.slots.addAbandoned(1) == s.settings.maxAbandoned() {
 		s.host.Logger.Error("Inbox starts no more handlers until abandoned handlers return; restart the process, and make the handler honour its context",

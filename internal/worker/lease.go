@@ -122,7 +122,7 @@ func (s *subscription) renew(deliveries []*Delivery) {
 		})
 	})
 	if err != nil {
-		s.host.Logger.Error("Inbox could not renew leases and tries again; check the database, or messages may be handled twice", err, s.fields())
+		s.host.Logger.Error("Inbox could not renew leases and will retry; check the database, or messages may be handled twice", err, s.fields())
 
 		return
 	}

@@ -49,7 +49,7 @@ type subscription struct {
 	lastRedelivery      atomic.Pointer[time.Time]
 }
 
-var errBrokerEnded = errors.New("the broker's subscriber closed its messages")
+var errBrokerEnded = errors.New("the broker's subscriber closed its message channel")
 
 func newSubscription(ctx context.Context, s *subscriber, topic string, paused bool, limit sizeLimit) *subscription {
 	sub := &subscription{
@@ -95,7 +95,7 @@ func (s *subscription) run() {
 	<-s.life.receiving.Done()
 
 	if errors.Is(context.Cause(s.life.receiving), errBrokerEnded) {
-		s.host.Logger.Error("Inbox subscriber stops, because the broker's subscriber did; find out why, and subscribe again", errBrokerEnded, s.fields())
+		s.host.Logger.Error("Inbox subscriber is stopping, because the broker's subscriber has stopped; find out why, and subscribe again", errBrokerEnded, s.fields())
 	}
 
 	end := s.life.windDown()

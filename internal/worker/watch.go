@@ -69,7 +69,7 @@ func (w *Workers) look(ctx context.Context, idle []identity.Key) (took time.Dura
 	})
 	if err != nil {
 		if ctx.Err() == nil {
-			w.host.Logger.Error("Inbox could not look for due messages and tries again; check the database", err, nil)
+			w.host.Logger.Error("Inbox could not poll for due messages and will retry; check the database", err, nil)
 		}
 
 		return took

@@ -36,7 +36,7 @@ func (w *Workers) Subscriber(consumer string, broker message.Subscriber, setting
 
 	for other := range w.subscribers {
 		if other.consumer == consumer && !other.settings.same(settings) {
-			return nil, fmt.Errorf("consumer %q has a subscriber with other settings: all of one consumer's need the same options", consumer)
+			return nil, fmt.Errorf("consumer %q has a subscriber with other settings: all subscribers of a consumer need the same options", consumer)
 		}
 	}
 
@@ -83,7 +83,7 @@ func (w *Workers) remove(s *subscriber) {
 func (w *Workers) start(s *subscription) {
 	if w.add(s) {
 		s.host.Logger.Error("Inbox has a second subscription of a consumer to a topic, and each event goes to only one of them; give each handler a Subscriber of its own",
-			errors.New("the name of the handler is the consumer's, and WithConcurrency is for more at a time"), s.fields())
+			errors.New("each handler needs its own consumer name; use WithConcurrency for parallelism"), s.fields())
 	}
 }
 

@@ -1,8 +1,8 @@
 # Alerts on the metrics of github.com/watermill-inbox/inbox/metrics. Load them with rule_files. With WithNamespace("shop"), put shop_
 # before each name.
 #
-# Each service has its own alerts: series are only taken together if they differ in nothing but the process, which is in the labels
-# instance and pod. If your processes differ in another label, add it to these in every "without".
+# Each service has its own alerts: series are aggregated only across processes, which the labels instance and pod
+# identify. If your processes differ in another label, add it to every "without" clause.
 groups:
   - name: inbox
     rules:
@@ -16,8 +16,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no process reaches the database of inbox {{ $labels.inbox }}."
-          description: Nothing can be handled, and events wait in the broker. Look at the database first, then whether any process runs.
+          summary: "{{ $labels.job }}: no process can reach the database of inbox {{ $labels.inbox }}."
+          description: Events are waiting in the broker. Check the database, then check that the service is running.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdatabasenotreached
 
       - alert: InboxDatabaseNotReachedBySome
@@ -27,8 +27,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} of its processes cannot reach the database of inbox {{ $labels.inbox }}, others do."
-          description: What the broker gives to these processes waits there, such as whole partitions of Kafka. Restart them, or look at their network.
+          summary: "{{ $labels.job }}: {{ $value }} of its processes cannot reach the database of inbox {{ $labels.inbox }}."
+          description: Messages assigned to these processes, such as whole Kafka partitions, are blocked. Check their network, or restart them.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdatabasenotreachedbysome
 
       - alert: InboxEventsUnprocessed
@@ -39,7 +39,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.consumer }} has stored events that are not processed after {{ $value | humanizeDuration }}."
-          description: Its worker does not run, is too slow, or its handler fails. `inbox stale` lists them, `inbox status` tells their states.
+          description: The consumer is stopped, too slow or failing. `inbox stale` lists the events, and `inbox status` shows their states.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxeventsunprocessed
 
       - alert: InboxConsumerPaused
@@ -48,7 +48,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.consumer }} has been paused for half an hour."
-          description: Its events are stored, and wait. Somebody may have forgotten it; `inbox resume` ends it.
+          description: The consumer's events are stored but not handled. If the pause is no longer needed, run `inbox resume`.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxconsumerpaused
 
       # If there are very many dead letters, only some are counted, and how many changes with the number of topics. Then only the counter tells of new ones.
@@ -63,8 +63,8 @@ groups:
               and sum without (instance, pod) (increase(inbox_dead_letters_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $labels.consumer }} has new dead letters, {{ $value }} in all."
-          description: Their handler failed as often as it may. `inbox dead` shows the errors; fix the cause, then `inbox requeue`.
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} has new dead letters, {{ $value }} in total."
+          description: Messages were rejected or ran out of attempts. `inbox dead` shows the errors; fix the cause, then `inbox requeue`.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdeadlettersgrowing
 
       - alert: InboxKeysBlocked
@@ -96,7 +96,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.consumer }} gets {{ $value | humanize }} duplicates a second, far more than in the last day."
-          description: They do no harm, but something redelivers, such as rebalances, ack deadlines that are too short, or a reset of offsets.
+          description: The duplicates are skipped. Look for the cause, such as rebalances, short ack deadlines or an offset reset.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxduplicatesjumping
 
       - alert: InboxUpkeepNotRunning
@@ -107,8 +107,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: nobody has done the upkeep of inbox {{ $labels.inbox }} for a quarter of an hour, or ever."
-          description: Some process has to call Inbox.Run. Without it nothing is purged, and no partition is made.
+          summary: "{{ $labels.job }}: no process has run the upkeep of inbox {{ $labels.inbox }} in the last 15 minutes."
+          description: At least one process must call Inbox.Run. Otherwise no records are purged and no partitions are created.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxupkeepnotrunning
 
       - alert: InboxUpkeepFailing
@@ -121,7 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: upkeep of inbox {{ $labels.inbox }} fails at {{ $labels.duty }}."
-          description: "`inbox status` shows the error. It is tried again with growing pauses, and nothing is lost meanwhile but space."
+          description: "`inbox status` shows the error. The task is retried with backoff. No events are lost, but the tables keep growing."
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxupkeepfailing
 
       - alert: InboxPurgeNotRunning
@@ -132,7 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: inbox {{ $labels.inbox }} has not been purged for {{ $value | humanizeDuration }}."
-          description: A pass takes longer than a fifth of the retention, or fails. `inbox status` tells which; the table grows meanwhile.
+          description: Purging fails or takes longer than a fifth of the retention, so the table keeps growing. `inbox status` shows any error.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxpurgenotrunning
 
       - alert: InboxOldestPartitionNotDropped
@@ -142,8 +142,8 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the oldest partition of inbox {{ $labels.inbox }} ended {{ $value | humanizeDuration }} ago and is still there."
-          description: Something unprocessed or a dead letter keeps it, or the table cannot be locked. `inbox partitions` tells what.
+          summary: "{{ $labels.job }}: the oldest partition of inbox {{ $labels.inbox }} ended {{ $value | humanizeDuration }} ago and has not been dropped."
+          description: The partition holds unprocessed events or dead letters, or the table cannot be locked. `inbox partitions` shows the reason.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxoldestpartitionnotdropped
 
       # The largest bucket of a classic histogram is 30 days, so more than that is not seen.
@@ -156,6 +156,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: events of inbox {{ $labels.inbox }} are handled {{ $value | humanizeDuration }} after they were made, half of the retention."
-          description: What comes again after the retention is handled again. Keep rows for longer, or find out what delays events.
+          summary: "{{ $labels.job }}: events of inbox {{ $labels.inbox }} are handled {{ $value | humanizeDuration }} after their creation, which is close to the retention."
+          description: An event that is redelivered after the retention is handled again. Lengthen the retention, or find out what delays events.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxretentiontooshort

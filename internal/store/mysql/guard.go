@@ -22,7 +22,7 @@ const (
 	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?`
 )
 
-var errRolledBack = fmt.Errorf("it rolled back, or ignored an error after which the server does, such as a deadlock: %w", sql.ErrTxDone)
+var errRolledBack = fmt.Errorf("the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w", sql.ErrTxDone)
 
 // guard prepares a transaction that has claimed events for their handlers.
 func guard(ctx context.Context, tx *store.Tx) error {

@@ -111,7 +111,7 @@ func (e Engine) fits(ctx context.Context, tx *store.Tx, value []byte) error {
 
 	most, setting, err := e.MaxMessageSize(ctx, tx)
 	if err == nil && len(value) > most {
-		err = fmt.Errorf("%d bytes are more than the server takes: raise its %s", len(value), setting)
+		err = fmt.Errorf("%d bytes exceed the server's limit: raise its %s", len(value), setting)
 	}
 
 	return err

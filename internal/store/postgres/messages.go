@@ -74,7 +74,7 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 	const goOn = `SELECT setval(pg_get_serial_sequence('{payloads}', 'seq'), max(seq)) FROM {payloads}`
 
 	if _, err := tx.Exec(ctx, goOn); err != nil {
-		return fmt.Errorf("the numbering of stored messages has started again, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
+		return fmt.Errorf("the sequence of stored messages was reset, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
 			tx.Tables.Fill(goOn), err)
 	}
 

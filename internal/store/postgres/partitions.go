@@ -181,7 +181,7 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 		}
 
 		if user.Valid {
-			return fmt.Errorf("WithPartitioning: %s would not know new events: drop it first, see docs/partitions.md", user.String)
+			return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md", user.String)
 		}
 
 		rights, err := rightsOn(ctx, tx)

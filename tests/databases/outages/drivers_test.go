@@ -39,7 +39,7 @@ func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
 			require.Equal(t, "acked", deliverOnce(t.Context(), handle, id), true)
 		}
 
-		return l.count("does not know its database driver")
+		return l.count("does not recognise its database driver")
 	}
 
 	testdb.ForEach(t, append(slices.Clip(testdb.All), traced), "known", func(t *testing.T, db *testdb.DB) {

@@ -165,8 +165,8 @@ func (l *log) count(text string) (n int) {
 }
 
 const (
-	away = "does not reach its database"
-	back = "reaches its database again"
+	away = "cannot reach or write to its database"
+	back = "its database is available again"
 )
 
 func events(n int) []string {

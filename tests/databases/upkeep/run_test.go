@@ -179,7 +179,7 @@ func TestLeaseLost(t *testing.T) {
 		}
 
 		s.Exec(t, "UPDATE "+s.Table("inbox_upkeep")+" SET owner = "+other+", ends_at = "+until+" WHERE duty = 'lead'")
-		require.Eventually(t, "the process notices", func() bool { return logged.said("lost the lease") })
+		require.Eventually(t, "the process notices", func() bool { return logged.said("lost the upkeep lease") })
 		close(finish)
 		stop()
 		s.requireRows(t, "inbox", 1)

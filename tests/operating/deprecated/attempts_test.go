@@ -133,6 +133,6 @@ func TestWithCrashGuard(t *testing.T) {
 		}
 
 		require.OK(t, deliver(ib, newMessage("e1"), succeed))
-		requireDeadLetter(t, ib, 2, "out of attempts after 2: the last has no result on record, as when the process dies")
+		requireDeadLetter(t, ib, 2, "out of attempts after 2: the last attempt recorded no result, so the process probably died")
 	})
 }

@@ -276,7 +276,7 @@ func TestDeadLetters(t *testing.T) {
 
 		r := awaitRow(t, db, "e1", "e1 waits", func(r row) bool { return r.owner == "" && time.Until(r.due) > 30*time.Second })
 		require.Equal(t, "attempts", r.attempts, 0)
-		require.Equal(t, "last error", r.lastError, "stored message is of a newer version of the library")
+		require.Equal(t, "last error", r.lastError, "stored message was written by a newer version of the library")
 	})
 }
 

@@ -110,7 +110,7 @@ func TestLog(t *testing.T) {
 		msg.Ack()
 		p.close(t)
 
-		requireLogged(t, logger, "forgets a stored event", "e1", errBroken.Error())
+		requireLogged(t, logger, "forgets a failed event", "e1", errBroken.Error())
 	})
 
 	forEachEngine(t, "warns about two subscriptions that share a consumer's events", func(t *testing.T, db *testdb.DB) {
