@@ -108,13 +108,19 @@ func kindsAt(i int, place string, ahead bool) []faultdriver.Kind {
 // for each first fault on one engine, and for some on the others. The choice differs between scenarios and engines, and
 // is the same in every run.
 func (s *stage) secondFaults(first faultdriver.Fault, boundaries int) (chosen []faultdriver.Fault) {
+	places := s.connector.Passed()
+
 	for at := first.At + 1; at <= boundaries; at++ {
+		if repeatsPrepare(places, at) {
+			continue
+		}
+
 		for _, kind := range faultdriver.Kinds {
 			chosen = append(chosen, faultdriver.Fault{At: at, Kind: kind})
 		}
 	}
 
-	if running.All() || len(chosen) == 0 {
+	if running.All() && !repeatsPrepare(places, first.At) || len(chosen) == 0 {
 		return chosen
 	}
 
@@ -127,4 +133,10 @@ func (s *stage) secondFaults(first faultdriver.Fault, boundaries int) (chosen []
 	}
 
 	return chosen[h.Sum64()/share%uint64(len(chosen)):][:1]
+}
+
+// repeatsPrepare reports whether a boundary is a later round of the loop that prepares the inbox's statements. Any failure ends
+// that loop in the same way, so its first round stands for the others in pairs of faults.
+func repeatsPrepare(places []string, at int) bool {
+	return at > 1 && at <= len(places) && strings.HasPrefix(places[at-2], "prepare ") && strings.HasPrefix(places[at-1], "prepare ")
 }
