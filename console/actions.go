@@ -15,23 +15,32 @@ import (
 // action changes something, and returns where the browser goes next.
 type action func(c *console, r *http.Request) (next string, err error)
 
-// actions are by the end of the path of their forms.
-var actions = map[string]action{
-	"requeue": requeueOrDiscard(requeued, (*inbox.Inbox).Requeue),
-	"discard": requeueOrDiscard(discarded, (*inbox.Inbox).Discard),
-	"pause":   pauseOrResume((*inbox.Inbox).Pause),
-	"resume":  pauseOrResume((*inbox.Inbox).Resume),
+// guardedAction is an action with the permission that it needs.
+type guardedAction struct {
+	needs permission
+	run   action
 }
 
-// runAction runs an action for those who may. Afterwards the browser gets a page that shows the result, and can be reloaded.
-func (c *console) runAction(w http.ResponseWriter, r *http.Request, do action) {
-	if !c.authorize(r) {
-		c.answerProblem(w, r, problem{http.StatusForbidden, "You may only look", "Nothing was changed."})
+// actions are by the end of the path of their forms.
+var actions = map[string]guardedAction{
+	"requeue":        {mayChange, requeueOrDiscard(requeued, (*inbox.Inbox).Requeue)},
+	"discard":        {mayChange, requeueOrDiscard(discarded, (*inbox.Inbox).Discard)},
+	"pause":          {mayChange, pauseOrResume((*inbox.Inbox).Pause)},
+	"resume":         {mayChange, pauseOrResume((*inbox.Inbox).Resume)},
+	"requeue-edited": {mayEdit, (*console).requeueEdited},
+	"cancel":         {mayCancel, cancelOrErase(cancelled, (*inbox.Inbox).Cancel)},
+	"erase":          {mayErase, cancelOrErase(erased, (*inbox.Inbox).Erase)},
+}
+
+// runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.
+func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAction) {
+	if !c.allows(r, do.needs) {
+		c.answerProblem(w, r, errForbidden)
 
 		return
 	}
 
-	next, err := do(c, r)
+	next, err := do.run(c, r)
 	if err != nil {
 		c.answerProblem(w, r, err)
 
@@ -48,7 +57,7 @@ func pauseOrResume(do func(ib *inbox.Inbox, ctx context.Context, consumer string
 	return func(c *console, r *http.Request) (string, error) {
 		err := do(c.ib, r.Context(), r.PostFormValue("consumer"))
 		if errors.Is(err, inbox.ErrNoConsumer) {
-			err = problem{http.StatusBadRequest, "Nothing was done", "The form does not say which consumer."}
+			err = problem{http.StatusBadRequest, "Nothing was changed", "The form names no consumer."}
 		}
 
 		return "./", err
@@ -59,6 +68,9 @@ func pauseOrResume(do func(ib *inbox.Inbox, ctx context.Context, consumer string
 const (
 	requeued  = "requeued"
 	discarded = "discarded"
+	edited    = "edited"
+	cancelled = "cancelled"
+	erased    = "erased"
 )
 
 type decision func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
@@ -75,7 +87,7 @@ func requeueOrDiscard(done string, do decision) action {
 
 			n, err := do(c.ib, r.Context(), key)
 
-			return fmt.Sprintf("event?id=%s&%s=%d", key, done, n), err
+			return eventAfter(key, done, n), err
 		}
 
 		keys, err := c.keysOfGroup(r, until)
@@ -89,6 +101,30 @@ func requeueOrDiscard(done string, do decision) action {
 	}
 }
 
+var errNoKey = problem{http.StatusBadRequest, "Nothing was changed", "The request has no valid key."}
+
+// cancelOrErase returns an action on the event that the form names.
+func cancelOrErase(done string, do decision) action {
+	return func(c *console, r *http.Request) (string, error) {
+		key, ok := keyOf(r.PostFormValue("key"))
+		if !ok {
+			return "", errNoKey
+		}
+
+		n, err := do(c.ib, r.Context(), key)
+		if errors.Is(err, inbox.ErrInFlight) {
+			err = problem{http.StatusConflict, "The event is in a handler", "It was not " + done + ". Try again when the handler has returned."}
+		}
+
+		return eventAfter(key, done, n), err
+	}
+}
+
+// eventAfter returns the URL of an event's page that reports an action and follows its outcome.
+func eventAfter(key inbox.Key, done string, n int64) string {
+	return fmt.Sprintf("event?id=%s&%s=%d&follow=%d", key, done, n, maxReloads)
+}
+
 // checkUnchanged returns an error if a dead letter was given up after its page was made, perhaps for another reason.
 func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.Time) error {
 	if until.IsZero() { // it was not dead
@@ -97,7 +133,7 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}, Brief: true}))
 	if err == nil && len(found) > 0 && found[0].DeadAt.After(until) {
-		return problem{http.StatusConflict, "Nothing was done", "The event was given up again meanwhile. Look at its error first."}
+		return problem{http.StatusConflict, "Nothing was changed", "The event has failed again since you opened the page. Review its new error first."}
 	}
 
 	return err
@@ -110,7 +146,7 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 	count, _ := strconv.Atoi(r.PostFormValue("count"))
 
 	if id == "" || since.IsZero() || until.IsZero() || count <= 0 {
-		return nil, problem{http.StatusBadRequest, "Nothing was done", "The form says neither which event nor which group."}
+		return nil, problem{http.StatusBadRequest, "Nothing was changed", "The form names no event or group."}
 	}
 
 	for e, err := range c.newest(r.Context(), until) {
@@ -152,15 +188,19 @@ func (c *console) newest(ctx context.Context, from time.Time) iter.Seq2[inbox.En
 
 // doneText says what a decision has done, which is in the address after it.
 func doneText(r *http.Request) string {
-	for _, done := range []string{requeued, discarded} {
+	for _, done := range []string{requeued, discarded, edited, cancelled, erased} {
 		n, err := strconv.ParseInt(r.FormValue(done), 10, 64)
 		if err != nil || n < 0 {
 			continue
 		}
 
+		if done == edited {
+			done = "edited and requeued"
+		}
+
 		text := events(n) + " " + done + "."
 		if n == 0 {
-			text = fmt.Sprintf("Nothing was %s: somebody else was faster.", done)
+			text = fmt.Sprintf("Nothing was %s: the state has changed since you opened the page.", done)
 		}
 
 		return text

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"embed"
@@ -9,11 +8,13 @@ import (
 	"fmt"
 	"hash/crc32"
 	"html/template"
+	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or without
@@ -21,14 +22,14 @@ import (
 //
 //	http.Handle("/inbox/", handler)
 //
-// It answers everybody who reaches it, and shows payloads, so put it behind your login. Nobody can change anything unless
-// [WithAuthorize] allows it. It returns an error if ib is nil or an option is invalid.
+// The handler does not authenticate requests, so mount it behind your login. By default it is read-only and shows payloads; see
+// [WithAuthorize] and [WithAuthorizePayloads]. New returns an error if ib is nil or an option is invalid.
 func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 	if ib == nil {
 		return nil, errors.New("console: inbox is nil")
 	}
 
-	c := &console{ib: ib, name: "Inbox", authorize: func(*http.Request) bool { return false }}
+	c := &console{ib: ib, name: "Inbox", authorizers: make(map[permission]func(*http.Request) bool)}
 
 	for i, opt := range opts {
 		if opt == nil {
@@ -52,22 +53,8 @@ type optionFunc func(c *console) error
 
 func (f optionFunc) apply(c *console) error { return f(c) }
 
-// WithAuthorize lets a request requeue and discard events, and pause consumers, if fn returns true for it. Others do not see the
-// buttons. By default the console is read-only. fn must be safe for concurrent use.
-func WithAuthorize(fn func(r *http.Request) bool) Option {
-	return optionFunc(func(c *console) error {
-		if fn == nil {
-			return errors.New("WithAuthorize: function is nil")
-		}
-
-		c.authorize = fn
-
-		return nil
-	})
-}
-
-// WithName sets the name at the top of each page, such as "billing, production", so that nobody takes one inbox for another.
-// Default "Inbox".
+// WithName sets the name at the top of each page, such as "billing, production", to tell inboxes apart.
+// The default is "Inbox".
 func WithName(name string) Option {
 	return optionFunc(func(c *console) error {
 		if name == "" {
@@ -81,9 +68,9 @@ func WithName(name string) Option {
 }
 
 type console struct {
-	ib        *inbox.Inbox
-	name      string
-	authorize func(r *http.Request) bool
+	ib          *inbox.Inbox
+	name        string
+	authorizers map[permission]func(r *http.Request) bool
 }
 
 // pageTimeout is how long a page waits for the database.
@@ -95,11 +82,14 @@ var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)
 }{
-	"":       {"Consumers", (*console).consumers},
-	"dead":   {"Dead letters", (*console).dead},
-	"events": {"Unprocessed", (*console).events},
-	"event":  {"Event", (*console).event},
-	"upkeep": {"Upkeep", (*console).upkeep},
+	"":        {"Consumers", (*console).consumers},
+	"dead":    {"Dead letters", (*console).dead},
+	"events":  {"Unprocessed", (*console).events},
+	"event":   {"Event", (*console).event},
+	"search":  {"Search dead letters", (*console).search},
+	"blocked": {"Blocked ordering keys", (*console).blocked},
+	"edit":    {"Edit and requeue", (*console).edit},
+	"upkeep":  {"Upkeep", (*console).upkeep},
 }
 
 //go:embed style.css
@@ -151,16 +141,16 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.runAction(w, r, do)
 	case isPage || isAction:
 		h.Set("Allow", map[bool]string{true: "GET, HEAD", false: "POST"}[isPage])
-		c.answerProblem(w, r, problem{http.StatusMethodNotAllowed, "Nothing was done", "This address is for another kind of request."})
+		c.answerProblem(w, r, problem{http.StatusMethodNotAllowed, "Method not allowed", "This URL does not accept the request's method."})
 	default:
-		c.answerProblem(w, r, problem{http.StatusNotFound, "There is no such page", "The address may be mistyped."})
+		c.answerProblem(w, r, problem{http.StatusNotFound, "Page not found", "Check the URL."})
 	}
 }
 
 // view is what the templates get.
 type view struct {
 	Name, Page, Title, Style string
-	MayChange                bool
+	May                      permissions
 	Done                     string // what a decision has done
 	Data                     any
 }
@@ -175,9 +165,9 @@ func (p problem) Error() string { return p.Title }
 
 // answer writes a page.
 func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v view) {
-	v.Name, v.Style, v.MayChange = c.name, styleName, c.authorize(r)
+	v.Name, v.Style, v.May = c.name, styleName, c.permissionsOf(r)
 
-	var b bytes.Buffer
+	var b strings.Builder
 	if err := templates.ExecuteTemplate(&b, v.Page+".html", v); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 
@@ -186,14 +176,21 @@ func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v v
 
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(status)
-	_, _ = b.WriteTo(w)
+	_, _ = io.WriteString(w, bridge.EscapeLines(b.String())) // html/template passes control and bidirectional characters through
 }
 
 // answerProblem writes the page that tells of an error.
 func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err error) {
+	var refused *refusedEdit
+	if errors.As(err, &refused) {
+		c.answer(w, r, refused.status, view{Page: "edit", Title: pages["edit"].title, Data: refused.page})
+
+		return
+	}
+
 	var p problem
 	if !errors.As(err, &p) {
-		p = problem{http.StatusServiceUnavailable, "The database did not answer", strings.TrimPrefix(err.Error(), "inbox: ")}
+		p = problem{http.StatusServiceUnavailable, "The database request failed", strings.TrimPrefix(err.Error(), "inbox: ")}
 	}
 
 	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})

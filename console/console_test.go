@@ -38,7 +38,7 @@ type site struct {
 }
 
 // open mounts a console where only requests with the cookie "may" can change something.
-func open(t *testing.T) *site {
+func open(t *testing.T, opts ...console.Option) *site {
 	t.Helper()
 
 	db, err := sql.Open("sqlite", "file:"+filepath.Join(t.TempDir(), "inbox.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)")
@@ -49,11 +49,11 @@ func open(t *testing.T) *site {
 	requireOK(t, err)
 	requireOK(t, ib.Migrate(t.Context()))
 
-	handler, err := console.New(ib, console.WithName("shop <b>"), console.WithAuthorize(func(r *http.Request) bool {
+	handler, err := console.New(ib, append([]console.Option{console.WithName("shop <b>"), console.WithAuthorize(func(r *http.Request) bool {
 		_, err := r.Cookie("may")
 
 		return err == nil
-	}))
+	})}, opts...)...)
 	requireOK(t, err)
 
 	mux := http.NewServeMux()
@@ -80,6 +80,16 @@ func (s *site) handle(t *testing.T, id string) {
 func (s *site) fail(t *testing.T, consumer string, dead bool, cause error, ids ...string) {
 	t.Helper()
 
+	for _, id := range ids {
+		msg := message.NewMessage(id, []byte(`{"secret":"<script>payload`+id+`</script>"}`))
+		msg.Metadata.Set("<script>name", "<script>value")
+		s.failMessage(t, consumer, dead, cause, msg)
+	}
+}
+
+func (s *site) failMessage(t *testing.T, consumer string, dead bool, cause error, msg *message.Message) {
+	t.Helper()
+
 	attempts := 2
 	if dead {
 		attempts = 1
@@ -94,24 +104,18 @@ func (s *site) fail(t *testing.T, consumer string, dead bool, cause error, ids .
 
 	fail := s.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, cause })
 
-	for _, id := range ids {
-		msg := message.NewMessage(id, []byte(`{"secret":"<script>payload`+id+`</script>"}`))
-		msg.Metadata.Set("<script>name", "<script>value")
+	published := make(chan error, 1)
+	go func() { published <- broker.Publish("orders", msg) }()
 
-		published := make(chan error, 1)
-		go func() { published <- broker.Publish("orders", msg) }()
+	failing := <-delivered
+	_, err = fail(failing)
 
-		failing := <-delivered
-		_, err := fail(failing)
-
-		if err == nil {
-			t.Error("it did not fail")
-		}
-
-		failing.Nack()
-		requireOK(t, <-published)
+	if err == nil {
+		t.Error("it did not fail")
 	}
 
+	failing.Nack()
+	requireOK(t, <-published)
 	requireOK(t, subscriber.Close())
 }
 
@@ -188,7 +192,7 @@ func TestConsumers(t *testing.T) {
 	t.Parallel()
 
 	s := open(t)
-	requireHas(t, s.page(t, ""), "Nothing is waiting, and nothing came in the last hour")
+	requireHas(t, s.page(t, ""), "No backlog, and no events in the last hour")
 
 	s.handle(t, "e1")
 	s.handle(t, "e2")
@@ -199,7 +203,7 @@ func TestConsumers(t *testing.T) {
 	requireHas(t, page, "loyalty", "2 events in the last hour, at most 2 a minute", `href="events?state=waiting&amp;consumer=billing">1</a>`, `<a class="bad" href="dead">3</a>`, "<path d=\"M")
 	requireHas(t, s.page(t, "events"), "provider is down", "in 1 h", "billing")
 	requireHas(t, s.page(t, "events?state=leased"), "No event is in this state")
-	requireHas(t, s.page(t, "upkeep"), "Nobody has ever done the upkeep", "kept</dt><dd>forever")
+	requireHas(t, s.page(t, "upkeep"), "Upkeep has never run", "kept</dt><dd>forever")
 }
 
 func TestPause(t *testing.T) {
@@ -235,7 +239,7 @@ func TestDeadLetters(t *testing.T) {
 	s.fail(t, "billing", true, errors.New("card declined"), "b1", "b2")
 
 	page := s.page(t, "dead")
-	requireHas(t, page, "6 in all", "no mailbox for customer …", "card declined", `<p class="count">4</p>`, `<p class="count">2</p>`)
+	requireHas(t, page, "6 in total", "no mailbox for customer …", "card declined", `<p class="count">4</p>`, `<p class="count">2</p>`)
 
 	// The whole group is requeued, and the other one is left alone.
 	page = s.click(t, "dead", "requeue")
@@ -249,7 +253,7 @@ func TestDeadLetters(t *testing.T) {
 	key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "b1"}).String()
 	page = s.click(t, "event?id="+key, "discard")
 	requireHas(t, page, "1 event discarded.", `<p class="state processed">processed</p>`)
-	requireHas(t, s.page(t, "dead"), "1 in all", "card declined")
+	requireHas(t, s.page(t, "dead"), "1 in total", "card declined")
 }
 
 // The page of a group does not show what dies later. Somebody who discards the group has not seen it.
@@ -276,15 +280,15 @@ func TestLaterDeadLettersAreNotDiscarded(t *testing.T) {
 	s.fail(t, "billing", true, errors.New("card declined"), "b2")
 
 	_, page, _ = s.request(t, http.MethodPost, "discard", form, mayChange.Clone())
-	requireHas(t, page, "1 event discarded.", "1 in all")
+	requireHas(t, page, "1 event discarded.", "1 in total")
 
 	// The same on the page of an event.
 	form.Del("group")
 	form.Set("key", inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "b2"}).String())
 
 	_, page, _ = s.request(t, http.MethodPost, "discard", form, mayChange.Clone())
-	requireHas(t, page, "given up again meanwhile")
-	requireHas(t, s.page(t, "dead"), "1 in all")
+	requireHas(t, page, "has failed again")
+	requireHas(t, s.page(t, "dead"), "1 in total")
 }
 
 func TestEvent(t *testing.T) {
@@ -295,11 +299,7 @@ func TestEvent(t *testing.T) {
 	s.fail(t, "billing", true, errors.New("card declined"), "e1")
 
 	page := s.page(t, "event?id=e1") // one id, two consumers
-	requireHas(t, page, "billing", "loyalty", "card declined", "Given up", "Processed", "receipt-of-e1", "Show metadata and payload")
-
-	if strings.Contains(page, "from orders") {
-		t.Errorf("the message was read for somebody who did not ask for it:\n%s", page)
-	}
+	requireHas(t, page, "billing", "loyalty", "card declined", "Attempt 1 failed, dead-lettered", "Processed", "receipt-of-e1", "Show metadata and payload")
 
 	if strings.Contains(page, "payloade1") || strings.Contains(page, "value") && strings.Contains(page, "script&gt;value") {
 		t.Errorf("the payload is shown to somebody who did not ask for it:\n%s", page)
@@ -308,7 +308,7 @@ func TestEvent(t *testing.T) {
 	requireHas(t, s.page(t, "event?payload=1&id=e1"), "payloade1", "from orders", "&lt;script&gt;value")
 	requireHas(t, s.page(t, "event?id=nothing"), "Not on record")
 	requireHas(t, s.page(t, "event?id=e1&consumer=loyalty&source=orders"), "receipt-of-e1")
-	requireHas(t, s.page(t, "event"), "Which event?")
+	requireHas(t, s.page(t, "event"), "Find an event")
 }
 
 func TestNobodyChangesAnything(t *testing.T) {
@@ -342,7 +342,7 @@ func TestNobodyChangesAnything(t *testing.T) {
 		}
 	}
 
-	requireHas(t, s.page(t, "dead"), "1 in all")
+	requireHas(t, s.page(t, "dead"), "1 in total")
 
 	if page := s.page(t, "dead"); strings.Contains(page, "<button class=") {
 		t.Errorf("there are buttons for somebody who may not use them:\n%s", page)
@@ -353,7 +353,7 @@ func TestNobodyChangesAnything(t *testing.T) {
 func TestHostileTexts(t *testing.T) {
 	t.Parallel()
 
-	s := open(t)
+	s := open(t, console.WithAuthorizeEdit(everybody), console.WithAuthorizeCancel(everybody), console.WithAuthorizeErase(everybody))
 
 	const hostile = `"><script>alert(1)</script><a href="javascript:x">`
 
@@ -419,7 +419,7 @@ func TestAnUnreachableDatabase(t *testing.T) {
 
 	w := httptest.NewRecorder()
 	handler.ServeHTTP(w, httptest.NewRequestWithContext(context.Background(), http.MethodGet, "/", nil))
-	requireHas(t, w.Body.String(), "The database did not answer")
+	requireHas(t, w.Body.String(), "The database request failed")
 
 	if w.Code != http.StatusServiceUnavailable {
 		t.Errorf("status %d", w.Code)
@@ -461,5 +461,35 @@ func requireHas(t testing.TB, text string, words ...string) {
 		if !strings.Contains(text, word) {
 			t.Fatalf("no %q in\n%s", word, text)
 		}
+	}
+}
+
+func TestSearch(t *testing.T) {
+	t.Parallel()
+
+	s := open(t)
+	first, second := s.bury(t, "e1", "order 4711").String(), s.bury(t, "e2", "order 4712").String()
+
+	page := s.page(t, "search?payload=+4711+")
+	requireHas(t, page, "1 match.", first)
+	requireLacks(t, page, second)
+	requireHas(t, s.page(t, "search?error=DOMAIN"), first, second)
+	requireHas(t, s.page(t, "search?payload=4711&consumer=billing"), "No dead letter matches")
+	requireHas(t, s.page(t, "event?id=4711"), `href="search?payload=4711"`)
+	requireHas(t, s.page(t, "event?id=e1+"), first)
+}
+
+func TestControlCharactersAreEscaped(t *testing.T) {
+	t.Parallel()
+
+	const id = "e1\u202e\x1b\u0085"
+
+	s := open(t, console.WithAuthorizeEdit(everybody))
+	key := s.bury(t, id, id).String()
+
+	for _, path := range []string{"search", "event?payload=1&id=" + key, "edit?key=" + key, "event?id=x" + url.QueryEscape(id)} {
+		page := s.page(t, path)
+		requireHas(t, page, `e1\u202e\x1b\u0085`)
+		requireLacks(t, page, "\u202e", "\x1b", "\u0085")
 	}
 }

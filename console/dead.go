@@ -34,6 +34,7 @@ type deadGroup struct {
 	First, Last time.Time // when the first and the last of them were given up
 	Until       int64     // Last, for forms
 	Rejected    bool      // all of them
+	Blocking    int64     // dead letters that block their ordering key
 	Entries     []inbox.Entry
 }
 
@@ -65,6 +66,10 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 		g.First = e.DeadAt
 		g.Rejected = g.Rejected && e.Rejected
 
+		if e.Blocking {
+			g.Blocking++
+		}
+
 		if len(g.Entries) < maxListed {
 			g.Entries = append(g.Entries, e)
 		}
@@ -81,7 +86,7 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 	if id := r.FormValue("group"); id != "" {
 		i := slices.IndexFunc(p.Groups, func(g *deadGroup) bool { return g.ID() == id })
 		if i < 0 {
-			return nil, problem{http.StatusNotFound, "No dead letters of this group", "They were requeued or discarded, or are older than those that were read."}
+			return nil, problem{http.StatusNotFound, "This group has no dead letters", "They were requeued or discarded, or have moved to an older page."}
 		}
 
 		p.Group = p.Groups[i]

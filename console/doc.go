@@ -1,8 +1,7 @@
-// Package console shows an inbox in the browser: its consumers and how many events they handle, dead letters grouped by
-// their errors, what waits, what happened to an event, and the upkeep. Those who may can requeue and discard events
-// there, and pause consumers.
+// Package console is a web interface for an inbox. It shows consumers and their backlogs, dead letters grouped by error, the
+// history of each event, and the state of background maintenance. Authorized users can requeue, edit, discard, cancel and erase
+// events, and pause consumers.
 //
-// It is an [net/http.Handler] for the service that has the inbox; the command `inbox console` runs it for any database.
-// The pages are made on the server, without scripts. Each has a file with the function that reads its data, and a template
-// of the same name.
+// [New] returns a [net/http.Handler] to mount in a service, and the command `inbox console` serves it for any database. Pages are
+// rendered on the server and use no scripts.
 package console

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -22,16 +23,23 @@ type eventPage struct {
 	ID, Consumer, Source string // what was asked for
 	Payload              bool
 	Events               []eventDetails
-	TimedOut             bool // the table was not read to its end
+	TimedOut             bool   // the table was not read to its end
+	Reload               string // the URL to load next while an attempt is imminent or running
 }
 
 // eventDetails is what is known about an event.
 type eventDetails struct {
 	inbox.Entry
-	Made     time.Time
-	Metadata []header
-	Body     string
-	Cut      bool // Body is only the beginning
+	Made               time.Time
+	Edited             bool
+	Metadata           []header
+	Body, OriginalBody body
+}
+
+// body is a payload prepared for display.
+type body struct {
+	Text string
+	Cut  bool // Text is only the beginning
 }
 
 type header struct{ Name, Value string }
@@ -41,24 +49,43 @@ const scanTimeout = 3 * time.Second
 
 func (c *console) event(ctx context.Context, r *http.Request) (any, error) {
 	p := eventPage{ID: r.FormValue("id"), Consumer: r.FormValue("consumer"), Source: r.FormValue("source"), Payload: r.FormValue("payload") != ""}
+	if p.Payload && !c.allows(r, mayReadPayloads) {
+		return nil, errForbidden
+	}
+
 	if p.ID == "" {
 		return p, nil
 	}
 
-	entries, err := c.find(ctx, p.ID, p.Consumer, p.Source, !p.Payload)
+	entries, err := c.find(ctx, p.ID, p.Consumer, p.Source)
+	if pasted := strings.TrimSpace(p.ID); len(entries) == 0 && pasted != p.ID && pasted != "" {
+		entries, err = c.find(ctx, pasted, p.Consumer, p.Source)
+	}
+
 	if p.TimedOut = errors.Is(err, errScanTimeout); err != nil && !p.TimedOut {
 		return nil, err
 	}
 
 	for _, e := range entries {
-		l := eventDetails{Entry: e, Made: e.Key.Time()}
+		l := eventDetails{Entry: e, Made: e.Key.Time(), Edited: e.Original != nil}
+		if !p.Payload { // the message was read only for its history
+			l.Message, l.Original = nil, nil
+		}
 
-		if e.Message != nil {
+		if l.Message != nil {
 			for _, name := range slices.Sorted(maps.Keys(e.Message.Metadata)) {
 				l.Metadata = append(l.Metadata, header{name, e.Message.Metadata[name]})
 			}
 
-			l.Body, l.Cut = readable(e.Message.Payload)
+			l.Body.Text, l.Body.Cut = readable(e.Message.Payload)
+		}
+
+		if l.Original != nil {
+			l.OriginalBody.Text, l.OriginalBody.Cut = readable(e.Original.Payload)
+		}
+
+		if e.State != inbox.StateDead && e.State != inbox.StateProcessed && time.Until(e.NextAttemptAt) < time.Minute {
+			p.Reload = reloadURL(r)
 		}
 
 		p.Events = append(p.Events, l)
@@ -67,11 +94,28 @@ func (c *console) event(ctx context.Context, r *http.Request) (any, error) {
 	return p, nil
 }
 
+// maxReloads limits how often an event's page reloads after an action, since no worker may be running.
+const maxReloads = 15
+
+// reloadURL returns the page's URL with one reload fewer, or "" if none is left.
+func reloadURL(r *http.Request) string {
+	query := r.URL.Query()
+
+	left, _ := strconv.Atoi(query.Get("follow"))
+	if left <= 0 {
+		return ""
+	}
+
+	query.Set("follow", strconv.Itoa(min(left, maxReloads)-1))
+
+	return "event?" + query.Encode()
+}
+
 var errScanTimeout = errors.New("the table was not read to its end")
 
 // find returns the events with an id or a key. Consumer and source are only needed if the id contains no time and the table is
-// too large to be read. If brief, messages are left out, since one may have 256 MB.
-func (c *console) find(ctx context.Context, id, consumer, source string, brief bool) (found []inbox.Entry, err error) {
+// too large to be read.
+func (c *console) find(ctx context.Context, id, consumer, source string) (found []inbox.Entry, err error) {
 	var keys []inbox.Key
 	if consumer != "" {
 		keys = append(keys, inbox.KeyOf(inbox.Event{Consumer: consumer, Source: source, ID: id}))
@@ -82,7 +126,7 @@ func (c *console) find(ctx context.Context, id, consumer, source string, brief b
 	}
 
 	if len(keys) > 0 {
-		found, err = collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys, Brief: brief}))
+		found, err = collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys}))
 		if err != nil || len(found) > 0 {
 			return found, err
 		}
@@ -110,12 +154,12 @@ func (c *console) find(ctx context.Context, id, consumer, source string, brief b
 		return nil, nil
 	}
 
-	return collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys, Brief: brief}))
+	return collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys}))
 }
 
 // keyOf reads a key as inbox.Key prints it.
 func keyOf(text string) (key inbox.Key, ok bool) {
-	digits, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+	digits, err := hex.DecodeString(strings.ReplaceAll(strings.TrimSpace(text), "-", ""))
 	copy(key[:], digits)
 
 	return key, err == nil && len(digits) == len(key)
@@ -133,17 +177,18 @@ func collect(entries func(yield func(inbox.Entry, error) bool)) (found []inbox.E
 	return found, nil
 }
 
+// maxShown is the size in bytes of the largest payload that a page shows completely.
+const maxShown = 100_000
+
 // readable returns a payload as indented JSON, as text or, if it is neither, as hex. It cuts long ones.
 func readable(payload []byte) (text string, cut bool) {
-	const most = 100_000
-
 	var indented bytes.Buffer
-	if len(payload) <= most && staysSmall(payload) && json.Indent(&indented, payload, "", "  ") == nil {
+	if len(payload) <= maxShown && staysSmall(payload) && json.Indent(&indented, payload, "", "  ") == nil {
 		return indented.String(), false
 	}
 
-	cut = len(payload) > most
-	payload = payload[:min(len(payload), most)]
+	cut = len(payload) > maxShown
+	payload = payload[:min(len(payload), maxShown)]
 
 	if valid := bytes.ToValidUTF8(payload, nil); len(payload)-len(valid) < utf8.UTFMax && !bytes.ContainsRune(valid, 0) {
 		return string(valid), cut // without a character that was cut in two

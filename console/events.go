@@ -36,9 +36,9 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 	}
 
 	p := eventsPage{State: inbox.State(r.FormValue("state")), Consumer: r.FormValue("consumer"), States: []stateCount{
-		{State: inbox.StateWaiting, Meaning: "failed, and wait for their next attempt"},
-		{State: inbox.StateLeased, Meaning: "are with a worker"},
-		{State: inbox.StateReceived, Meaning: "were not attempted yet, or put off by their handler"},
+		{State: inbox.StateWaiting, Meaning: "waiting for a retry"},
+		{State: inbox.StateLeased, Meaning: "leased by a worker"},
+		{State: inbox.StateReceived, Meaning: "received or postponed"},
 	}}
 
 	for _, s := range stats.Consumers {
@@ -63,7 +63,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 	case "":
 		p.State = inbox.StateWaiting
 	default:
-		return nil, problem{http.StatusNotFound, "There is no such list", "Unprocessed events are received, leased or waiting."}
+		return nil, problem{http.StatusNotFound, "Unknown state", "Unprocessed events are received, leased or waiting."}
 	}
 
 	if !slices.ContainsFunc(p.States, func(s stateCount) bool { return s.State == p.State && s.Count > 0 }) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // functions are for the templates.
@@ -19,7 +20,8 @@ var functions = template.FuncMap{
 			Count, Until int64
 		}{Key: l.Key, Until: l.DeadAt.UnixMicro()}
 	},
-	"duty": func(name string) string { return duties[name] },
+	"escape": bridge.Escape,
+	"duty":   func(name string) string { return duties[name] },
 }
 
 // ago returns how long ago a time was.

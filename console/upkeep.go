@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -13,8 +14,8 @@ import (
 var duties = map[string]string{
 	"purge":        "deletes events that are older than the retention",
 	"dead letters": "discards old dead letters",
-	"partitions":   "makes partitions ahead, and drops old ones",
-	"stale":        "looks for events that wait for too long",
+	"partitions":   "creates future partitions and drops expired partitions",
+	"stale":        "reports events that stay unprocessed for too long",
 }
 
 // upkeepPage has the duties of Inbox.Run, and the tables that they look after.
@@ -30,19 +31,19 @@ type partition struct{ inbox.Partition }
 func (p partition) Kept(retention time.Duration) string {
 	switch {
 	case p.To.IsZero():
-		return "holds what has no partition of its own"
+		return "default partition"
 	case p.To.After(time.Now()):
-		return "gets new events"
+		return "receives new events"
 	case p.Unprocessed:
 		return "has unprocessed events or dead letters"
 	case retention > 0 && time.Since(p.To) > retention && time.Since(p.NewestProcessed) > retention:
-		return "leaves with the next pass"
+		return "expired; the next run drops it"
 	case retention > 0 && p.NewestProcessed.After(p.To):
-		return "leaves " + until(p.NewestProcessed.Add(retention))
+		return "expires " + until(p.NewestProcessed.Add(retention))
 	case retention > 0:
-		return "leaves " + until(p.To.Add(retention))
+		return "expires " + until(p.To.Add(retention))
 	default:
-		return "is complete"
+		return "complete"
 	}
 }
 
@@ -57,6 +58,7 @@ func (c *console) upkeep(ctx context.Context, _ *http.Request) (any, error) {
 		return nil, err
 	}
 
+	stats.Retention = cmp.Or(stats.Retention, stats.RecordedRetention)
 	p := upkeepPage{Stats: stats, HasPurge: slices.ContainsFunc(stats.Upkeep, func(u inbox.UpkeepStats) bool { return u.Duty == "purge" })}
 
 	for _, f := range found {

@@ -5,7 +5,8 @@
 //
 // It begins with the orders of the last hour, of which some failed: receipts to addresses that do not exist, cards that were
 // declined, a payment provider that is down. More orders come in while it runs, and the warehouse is slow, so you can watch
-// its events wait. Requeue, discard and pause what you like; Ctrl-C ends the program, and deletes everything.
+// its events wait. Try searching the dead letters for order 48201 and correcting its mail domain. Ctrl-C ends the program and
+// deletes its data.
 //
 // Start reading in serve, which mounts the console. shop.go has the handlers, and orders.go the orders.
 package main
@@ -38,7 +39,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("console", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	listen := flags.String("listen", "localhost:8080", "`address` of the console")
-	write := flags.Bool("write", true, "let the browser requeue and discard events, and pause consumers")
+	write := flags.Bool("write", true, "let the browser change events and pause consumers")
 
 	switch err := flags.Parse(args); {
 	case errors.Is(err, flag.ErrHelp):
@@ -63,9 +64,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 
 // serve answers browsers until the context ends.
 func serve(ctx context.Context, ib *inbox.Inbox, address string, write bool, stdout io.Writer) error {
+	allowed := func(*http.Request) bool { return write } // a service would check the user's role
+
 	pages, err := console.New(ib,
 		console.WithName("Northwind Outdoor, demo"),
-		console.WithAuthorize(func(*http.Request) bool { return write }), // a service would look at who it is
+		console.WithAuthorize(allowed),
+		console.WithAuthorizeEdit(allowed),
+		console.WithAuthorizeCancel(allowed),
+		console.WithAuthorizeErase(allowed),
 	)
 	if err != nil {
 		return err

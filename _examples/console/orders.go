@@ -101,7 +101,10 @@ func publish(broker message.Publisher, topic string, o order) error {
 
 	msg := message.NewMessage(id.String(), payload)
 	msg.Metadata.Set("event_type", map[string]string{ordersTopic: "order.placed", returnsTopic: "order.returned"}[topic])
+	msg.Metadata.Set("customer", o.Customer)
 	msg.Metadata.Set("correlation_id", fmt.Sprintf("web-%x", o.Number*7919))
 
 	return broker.Publish(topic, msg)
 }
+
+func customerOf(msg *message.Message) string { return msg.Metadata.Get("customer") }

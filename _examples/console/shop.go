@@ -84,8 +84,8 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 		"billing":   {ordersTopic, s.charge, []inbox.SubscriberOption{onFailure, later}},
 		"mailer":    {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{onFailure, soon, inbox.WithMaxAttempts(3)}},
 		"warehouse": {ordersTopic, s.pick, []inbox.SubscriberOption{later, inbox.WithConcurrency(3)}},
-		"refunds":   {returnsTopic, s.refund, []inbox.SubscriberOption{onFailure, soon, inbox.WithMaxAttempts(5)}},
-		"loyalty":   {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure}},
+		"refunds":   {returnsTopic, s.refund, []inbox.SubscriberOption{inbox.WithOrderingKey(customerOf), inbox.WithStrictOrder(), soon, inbox.WithMaxAttempts(5)}},
+		"loyalty":   {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, soon, inbox.WithMaxAttempts(2)}},
 	} {
 		subscriber, err := s.inbox.Subscriber(consumer, broker, c.options...)
 		if err != nil {
@@ -160,7 +160,13 @@ func (s *shop) refund(_ context.Context, o order) error {
 	return nil
 }
 
-func (s *shop) takePointsBack(context.Context, order) error { return nil }
+func (s *shop) takePointsBack(_ context.Context, o order) error {
+	if o.Number%59 == 0 {
+		panic("negative points balance") // the event's history shows the stack trace
+	}
+
+	return nil
+}
 
 func (s *shop) sendReceipt(_ context.Context, o order) error {
 	switch {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -43,6 +44,8 @@ func start(t *testing.T) string {
 	return strings.Fields(line)[1]
 }
 
+var refusedOnPurpose = regexp.MustCompile(`/(nothing|requeue-edited)$`)
+
 // open opens a browser window, and fails the test if a page breaks its policy.
 func open(t *testing.T) context.Context {
 	t.Helper()
@@ -54,7 +57,7 @@ func open(t *testing.T) context.Context {
 	t.Cleanup(cancel)
 
 	requireOK(t, chromedp.Listen(ctx, func(ev any) {
-		if added, ok := ev.(*log.EventEntryAdded); ok && added.Entry.Level == log.EntryLevelError && !strings.HasSuffix(added.Entry.URL, "/nothing") {
+		if added, ok := ev.(*log.EventEntryAdded); ok && added.Entry.Level == log.EntryLevelError && !refusedOnPurpose.MatchString(added.Entry.URL) {
 			t.Errorf("the browser complains about %s: %s", added.Entry.URL, added.Entry.Text)
 		}
 	}))
@@ -97,33 +100,23 @@ func TestPagesFitEveryScreen(t *testing.T) {
 	pages := map[string]string{
 		"consumers": "", "dead": "dead", "group": group, "waiting": "events?state=waiting", "received": "events?state=received",
 		"letter": letter, "payload": letter + "&payload=1", "event": first("events?state=waiting", "tbody a.id"), "upkeep": "upkeep",
-		"unknown": "event?id=order-4711", "search": "event", "problem": "nothing",
+		"unknown": "event?id=order-4711", "search": "event", "problem": "nothing", "no-match": "search?payload=nothing",
+		"blocked": "blocked", "blocking": first("blocked", "tbody a.id"), "panic": first("search?error=panic", "tbody a.id"),
 	}
 
 	for _, width := range []int64{1280, 360} {
 		for _, scheme := range []string{"light", "dark"} {
-			_, err := chromedp.Call(ctx, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{
-				Width: width, Height: 800, DeviceScaleFactor: 1, Mobile: width < 500,
-			})
-			requireOK(t, err)
+			resize(ctx, t, width)
 
-			_, err = chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+			_, err := chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
 			})
 			requireOK(t, err)
 
 			for name, path := range pages {
 				do(ctx, t, chromedp.Navigate(address+path))
-
-				const overflow = `document.documentElement.scrollWidth - document.documentElement.clientWidth`
-				if n := ask(ctx, t, chromedp.Evaluate[int](overflow)); n > 0 {
-					t.Errorf("%s is %d pixels wider than a screen of %d", name, n, width)
-				}
-
-				if folder := os.Getenv("SCREENSHOTS"); folder != "" {
-					picture := ask(ctx, t, chromedp.FullScreenshot(100))
-					requireOK(t, os.WriteFile(filepath.Join(folder, fmt.Sprintf("%s-%d-%s.png", name, width, scheme)), picture, 0o600))
-				}
+				ask(ctx, t, chromedp.Evaluate[bool](`document.querySelector(".life details")?.toggleAttribute("open") ?? false`))
+				checkLayout(ctx, t, fmt.Sprintf("%s-%d-%s", name, width, scheme))
 			}
 		}
 	}

@@ -1,0 +1,156 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// editPage is the form for a dead letter's payload.
+type editPage struct {
+	inbox.Entry
+	Text     string
+	Indented bool   // Text is compact JSON that was indented
+	Obstacle string // why a browser cannot edit the payload
+
+	Refusal  string // why the submitted Text was not saved
+	CanForce bool
+	Outdated bool // the dead letter has changed, so Text is only shown for copying
+}
+
+// refusedEdit is an error that returns the form to the user, so that their text is not lost.
+type refusedEdit struct {
+	status int
+	page   editPage
+}
+
+func (e *refusedEdit) Error() string { return e.page.Refusal }
+
+func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
+	if !c.allows(r, mayEdit) {
+		return nil, errForbidden
+	}
+
+	e, err := c.entryByKey(ctx, r.FormValue("key"))
+	if err != nil {
+		return nil, err
+	}
+
+	if e.State != inbox.StateDead || e.Message == nil {
+		return nil, problem{http.StatusConflict, "This event cannot be edited", "Only a dead letter with a readable message can be edited."}
+	}
+
+	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload)}
+	if p.Obstacle == "" {
+		p.Text, p.Indented = editableText(e.Message.Payload)
+	}
+
+	return p, nil
+}
+
+func (c *console) entryByKey(ctx context.Context, text string) (inbox.Entry, error) {
+	key, ok := keyOf(text)
+	if !ok {
+		return inbox.Entry{}, errNoKey
+	}
+
+	for e, err := range c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}}) {
+		return e, err
+	}
+
+	return inbox.Entry{}, problem{http.StatusNotFound, "Not on record", "No event has this key."}
+}
+
+// editObstacle returns why a text area would hide or alter part of a payload, or "" if the payload survives it byte for byte.
+func editObstacle(payload []byte) string {
+	if len(payload) > maxShown {
+		return "is larger than " + size(maxShown)
+	}
+
+	text := string(payload)
+
+	switch crlf := strings.Count(text, "\r\n"); {
+	case bridge.EscapeLines(text) != text:
+		return "is binary or contains invisible characters"
+	case crlf > 0 && crlf != strings.Count(text, "\n"):
+		return "has mixed line endings"
+	default:
+		return ""
+	}
+}
+
+// editableText indents JSON if compacting it restores the exact bytes. It returns any other payload unchanged.
+func editableText(payload []byte) (text string, indented bool) {
+	var compact, wide bytes.Buffer
+	if json.Compact(&compact, payload) == nil && bytes.Equal(compact.Bytes(), payload) &&
+		staysSmall(payload) && json.Indent(&wide, payload, "", "  ") == nil {
+		return wide.String(), true
+	}
+
+	return string(payload), false
+}
+
+// restoreFormat undoes the indentation of editableText, and the browser's conversion of line endings to CRLF.
+func restoreFormat(text string, original []byte) []byte {
+	var compact bytes.Buffer
+	if _, indented := editableText(original); indented && json.Compact(&compact, []byte(text)) == nil {
+		return compact.Bytes()
+	}
+
+	text = strings.ReplaceAll(text, "\r\n", "\n")
+	if bytes.Contains(original, []byte("\r\n")) {
+		text = strings.ReplaceAll(text, "\n", "\r\n")
+	}
+
+	return []byte(text)
+}
+
+func (c *console) requeueEdited(r *http.Request) (string, error) {
+	if r.ParseForm() != nil || !r.PostForm.Has("payload") {
+		return "", problem{http.StatusBadRequest, "Nothing was changed", "The form is incomplete or too large."}
+	}
+
+	e, err := c.entryByKey(r.Context(), r.PostFormValue("key"))
+	if err != nil {
+		return "", err
+	}
+
+	text := r.PostFormValue("payload")
+	outdated := &refusedEdit{http.StatusConflict, editPage{
+		Entry: e, Text: text, Outdated: true, Refusal: "the event has changed since you opened this form",
+	}}
+
+	if e.State != inbox.StateDead || e.Message == nil || e.Revision != r.PostFormValue("revision") {
+		return "", outdated
+	}
+
+	payload := restoreFormat(text, e.Message.Payload)
+	p := editPage{Entry: e, Text: text, Obstacle: editObstacle(e.Message.Payload)}
+
+	switch mistake := bridge.CheckEdit(e.Message.Payload, payload); {
+	case p.Obstacle != "":
+		p.Refusal = "the payload " + p.Obstacle
+	case bytes.Equal(payload, e.Message.Payload):
+		p.Refusal = "the payload is unchanged"
+	case bridge.EscapeLines(text) != text:
+		p.Refusal = "your text contained invisible characters, which now appear below as escape sequences"
+	case mistake != nil && r.PostFormValue("force") == "":
+		p.Refusal, p.CanForce = mistake.Error(), true
+	}
+
+	if p.Refusal != "" {
+		return "", &refusedEdit{http.StatusUnprocessableEntity, p}
+	}
+
+	if err = c.ib.RequeueEdited(r.Context(), e.Key, e.Revision, payload); errors.Is(err, inbox.ErrChanged) {
+		return "", outdated
+	}
+
+	return eventAfter(e.Key, edited, 1), err
+}
