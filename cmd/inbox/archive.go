@@ -25,11 +25,11 @@ func (a *app) archive() *cobra.Command {
 		Short: "Move old events to a bucket, and search them there",
 		Long: `Move old events to a bucket, and search them there. A bucket is given as a URL:
 file:///folder, s3://bucket?region=..., gs://bucket or azblob://container.
-Credentials are taken from where the provider's own tools look for them.`,
+Credentials come from the provider's default environment variables and files.`,
 		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return usage("say what: archive export, or archive search") },
+		RunE: func(*cobra.Command, []string) error { return usage("specify a subcommand: export or search") },
 	}
-	c.PersistentFlags().StringVar(&prefix, "prefix", "", "the folder in the bucket that your services give to archive.WithPrefix")
+	c.PersistentFlags().StringVar(&prefix, "prefix", "", "the prefix that your services pass to archive.WithPrefix")
 	c.AddCommand(a.archiveExport(&prefix), a.archiveSearch(&prefix))
 
 	return c
@@ -71,7 +71,7 @@ func (a *app) archiveExport(prefix *string) *cobra.Command {
 			return a.exportOlder(c.Context(), age, args[0], *prefix)
 		},
 	}
-	c.Flags().Var((*days)(&age), "older-than", "events processed longer ago than this, such as 30d or 12h")
+	a.addPurgeFlags(c, &age)
 
 	return c
 }
@@ -110,7 +110,7 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 			}
 
 			if q.ID == "" && q.Consumer == "" && q.Source == "" && q.From.IsZero() && q.To.IsZero() {
-				return usage("say what to look for: --id, --consumer, --source, --from, --to")
+				return usage("specify at least one of --id, --consumer, --source, --from, --to")
 			}
 
 			store, err := openArchive(c.Context(), args[0], *prefix)
@@ -153,11 +153,11 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 			}
 
 			if unread != nil {
-				return fmt.Errorf("the answer may be incomplete, since not everything could be read: %w", unread)
+				return fmt.Errorf("the result may be incomplete, because some objects could not be read: %w", unread)
 			}
 
 			if !found && *prefix == "" {
-				return answerNo("nothing in the archive matches; if your services set archive.WithPrefix, give it as --prefix")
+				return answerNo("nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
 			}
 
 			if !found {

@@ -43,7 +43,8 @@ ratios rather than the rates, which depend on what else the machine is doing.`,
 			return a.measure(c.Context(), duration, flight)
 		},
 	}
-	c.Flags().DurationVar(&duration, "duration", 2*time.Second, "of each of the nine measurements")
+	duration = 2 * time.Second
+	c.Flags().Var((*durationFlag)(&duration), "duration", "length of each of the nine measurements")
 	c.Flags().IntVar(&flight, "in-flight", 16, "how many events are handled at once")
 
 	return c
@@ -68,13 +69,13 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 	db.SetMaxOpenConns(flight)
 	db.SetMaxIdleConns(flight)
 
-	defer func() { err = errors.Join(err, dropAll(context.WithoutCancel(ctx), db, table)) }()
+	defer func() { err = errors.Join(err, dropAll(context.WithoutCancel(ctx), db, dsn, table)) }()
 
 	if err := ib.Migrate(ctx); err != nil {
 		return err
 	}
 
-	effects := quoted(table + "_effects")
+	effects := quoted(dsn, table+"_effects")
 	if _, err := db.ExecContext(ctx, `CREATE TABLE `+effects+` (id text)`); err != nil {
 		return err
 	}
@@ -173,18 +174,25 @@ func handle(ctx context.Context, h message.HandlerFunc, id string) error {
 	return err
 }
 
-// quoted returns the name of a table, perhaps with its schema, as SQL has it.
-func quoted(table string) string { return `"` + strings.ReplaceAll(table, ".", `"."`) + `"` }
+// quoted quotes the name of a table, which may include its schema, for the database of a DSN.
+func quoted(dsn, table string) string {
+	quote := `"`
+	if isMySQL(dsn) {
+		quote = "`"
+	}
+
+	return quote + strings.ReplaceAll(table, ".", quote+"."+quote) + quote
+}
 
 // dropAll drops the tables of the benchmark.
-func dropAll(ctx context.Context, db *sql.DB, table string) error {
+func dropAll(ctx context.Context, db *sql.DB, dsn, table string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 
 	var errs []error
 
-	for _, suffix := range []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_effects"} {
-		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoted(table+suffix))
+	for _, suffix := range []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_effects"} {
+		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoted(dsn, table+suffix))
 		errs = append(errs, err)
 	}
 

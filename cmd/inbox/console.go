@@ -17,10 +17,16 @@ import (
 	"github.com/watermill-inbox/inbox/console"
 )
 
+// consoleActions maps the values of --allow to their options.
+var consoleActions = map[string]func(func(*http.Request) bool) console.Option{
+	"edit": console.WithAuthorizeEdit, "cancel": console.WithAuthorizeCancel, "erase": console.WithAuthorizeErase,
+}
+
 func (a *app) console() *cobra.Command {
 	var (
-		listen string
-		write  bool
+		listen  string
+		write   bool
+		allowed []string
 	)
 
 	c := &cobra.Command{
@@ -28,17 +34,28 @@ func (a *app) console() *cobra.Command {
 		Short: "Show the inbox in a browser",
 		Long: `Show the inbox in a browser, until you press Ctrl-C.
 
-The address that it prints has a secret, so that other users of the machine, and
-other sites in your browser, cannot open it. To keep it open for your team,
-mount the console in a service, behind your login: see docs/console.md.`,
+The printed URL contains a secret, so other users and other websites cannot open
+it. To share the console with a team, mount it in a service behind your login:
+see docs/console.md.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			opts := []console.Option{console.WithAuthorize(func(*http.Request) bool { return write })}
+
+			for _, name := range allowed {
+				authorize, ok := consoleActions[name]
+				if !ok {
+					return usage("--allow %q: want edit, cancel or erase", name)
+				}
+
+				opts = append(opts, authorize(func(*http.Request) bool { return true }))
+			}
+
 			ib, err := a.open(c.Context())
 			if err != nil {
 				return err
 			}
 
-			pages, err := console.New(ib, console.WithName(a.place()), console.WithAuthorize(func(*http.Request) bool { return write }))
+			pages, err := console.New(ib, append(opts, console.WithName(a.place()))...)
 			if err != nil {
 				return err
 			}
@@ -46,8 +63,9 @@ mount the console in a service, behind your login: see docs/console.md.`,
 			return a.serve(c.Context(), listen, pages)
 		},
 	}
-	c.Flags().StringVar(&listen, "listen", "localhost:8080", "the `address` to listen at; port 0 is any free one")
+	c.Flags().StringVar(&listen, "listen", "localhost:8080", "the `address` to listen on; port 0 selects a free port")
 	c.Flags().BoolVar(&write, "write", false, "allow the browser to requeue and discard events, and to pause consumers")
+	c.Flags().StringSliceVar(&allowed, "allow", nil, "allow `actions` that --write does not include: edit, cancel, erase")
 
 	return c
 }

@@ -16,17 +16,17 @@ func (a *app) copy() *cobra.Command {
 
 	c := &cobra.Command{
 		Use:   "copy",
-		Short: "Copy the inbox to another database, perhaps of another kind",
-		Long: `Copy the inbox to the database in INBOX_NEW_DSN, perhaps of another kind.
+		Short: "Copy the inbox to another database or database engine",
+		Long: `Copy the inbox to the database in INBOX_NEW_DSN, which may use another engine.
 
-Without --stopped, it copies the record of processed events. Your services may
-go on meanwhile. You can interrupt it, and repeat it for what is new.
+Without --stopped, only the records of processed events are copied, and services
+may keep running. You can interrupt the copy, and repeat it to add newer events.
 
-With --stopped, it then also copies messages that wait, and dead letters. Stop
-your services first: otherwise messages are handled in both databases.
+With --stopped, unprocessed messages and dead letters are copied too. Stop your
+services first, or these messages are handled in both databases.
 
-It only reads the old tables. The new ones must exist (inbox migrate), and have
-no unfinished events. If they have another name, set INBOX_NEW_TABLE.`,
+The source tables are only read. The target tables must exist (inbox migrate)
+and contain no unfinished events. If their name differs, set INBOX_NEW_TABLE.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			from, err := a.open(c.Context())
@@ -42,15 +42,15 @@ no unfinished events. If they have another name, set INBOX_NEW_TABLE.`,
 			return a.copyTo(c.Context(), from, to, stopped)
 		},
 	}
-	c.Flags().BoolVar(&stopped, "stopped", false, "no service uses the inbox any more: copy everything")
+	c.Flags().BoolVar(&stopped, "stopped", false, "confirm that all services are stopped, and copy everything")
 
 	return c
 }
 
 func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
-	dsn := os.Getenv("INBOX_NEW_DSN")
+	dsn := normalizeDSN(os.Getenv("INBOX_NEW_DSN"))
 	if dsn == "" {
-		return nil, usage("set INBOX_NEW_DSN, in the form of INBOX_DSN")
+		return nil, usage("set INBOX_NEW_DSN, which has the same format as INBOX_DSN")
 	}
 
 	table := cmp.Or(os.Getenv("INBOX_NEW_TABLE"), a.flags.table)

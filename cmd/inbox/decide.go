@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -11,44 +12,67 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// decision is what a command does with events: requeue or discard dead letters, or retry waiting events.
+// decision is a change that a command applies to events.
 type decision struct {
 	verb, done string
-	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
+	noun       string // describes the events in state
 	state      inbox.State
-	none       string // the answer if nothing matches
+	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
+	hint       string // follows the message that nothing was changed
 }
 
-const noneDead = "no dead letter matches"
+var (
+	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Requeue}
+	discarded = decision{
+		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Discard,
+		hint: "; for a waiting event, use inbox cancel",
+	}
+	cancelled = decision{
+		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, apply: (*inbox.Inbox).Cancel,
+		hint: "; an event cannot be cancelled while its handler runs, and a dead letter needs inbox discard",
+	}
+)
+
+func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
 
 func (a *app) requeue() *cobra.Command {
-	return a.decisionCommand(decision{"requeue", "requeued", (*inbox.Inbox).Requeue, inbox.StateDead, noneDead}, "Handle dead letters again", `
+	return a.decisionCommand(requeued, "Handle dead letters again", `
 A subscriber of their consumer and topic dispatches them, with the full number
-of attempts.`)
+of attempts. Use --limit to try a fix on a few dead letters first.`)
 }
 
 func (a *app) discard() *cobra.Command {
-	return a.decisionCommand(decision{"discard", "discarded", (*inbox.Inbox).Discard, inbox.StateDead, noneDead}, "Discard dead letters", `
+	return a.decisionCommand(discarded, "Discard dead letters", `
 Their messages are deleted. Their events stay on record as processed, so a
 redelivery is skipped.`)
+}
+
+func (a *app) cancel() *cobra.Command {
+	return a.decisionCommand(cancelled, "Cancel waiting or delayed events", `
+Their messages are deleted without being handled, which releases their ordering
+keys. Their events stay on record as processed, so a redelivery is skipped.`)
 }
 
 func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
 	var (
 		f        filter
 		all, yes bool
+		limit    int64
 	)
 
 	c := &cobra.Command{
-		Use:   d.verb + " [KEY...]",
+		Use:   d.verb + " [KEY|EVENT-ID...]",
 		Short: short,
-		Long: short + "." + long + `
+		Long: short + "." + long + "\n\n" + namesHelp + `
 
-Select them by key, with filters, or with --all. With filters and --all, this
-command only counts the matching dead letters unless you add --yes. If you
-interrupt it, some are ` + d.done + ` and the others remain as they were.`,
+With filters, --limit or --all instead, the command only counts the matches
+until you add --yes. It commits in batches, so you can interrupt it.`,
 		RunE: func(c *cobra.Command, args []string) error {
-			keys, err := selectedKeys(c, args, f.isSet() || all)
+			if c.Flags().Changed("limit") && limit < 1 {
+				return usage("--limit %d must be positive", limit)
+			}
+
+			names, err := selectedNames(c, args, &f, all || limit > 0)
 			if err != nil {
 				return err
 			}
@@ -58,49 +82,57 @@ interrupt it, some are ` + d.done + ` and the others remain as they were.`,
 				return err
 			}
 
-			if len(keys) > 0 {
-				return a.decideKeys(c.Context(), ib, d, keys)
+			if len(names) == 0 {
+				return a.decideMatching(c.Context(), ib, d, &f, limit, yes)
 			}
 
-			return a.decideMatching(c.Context(), ib, d, &f, yes)
+			events, err := a.resolveAll(c.Context(), ib, d, f.scope, names)
+			if err != nil {
+				return err
+			}
+
+			return a.decideEvents(c.Context(), ib, d, events)
 		},
 	}
-	f.addTo(c)
-	c.Flags().BoolVar(&all, "all", false, "all dead letters")
-	c.Flags().BoolVar(&yes, "yes", false, "do it instead of counting")
+	f.addTo(c, d.state)
+	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s")
+	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
+	c.Flags().BoolVar(&yes, "yes", false, d.verb+" the matches instead of counting them")
 
 	return c
 }
 
-// selectedKeys returns the keys among the arguments of a command that changes events, or none if filters or --all select them.
-func selectedKeys(c *cobra.Command, args []string, filtered bool) (keys []inbox.Key, err error) {
+// selectedNames returns the keys and event ids in the arguments, or none if flags select the events.
+func selectedNames(c *cobra.Command, args []string, f *filter, all bool) ([]string, error) {
 	if err := refuseEmpty(c); err != nil {
 		return nil, err
 	}
 
-	if (len(args) > 0) == filtered {
-		return nil, usage("say which: keys, or filters, or --all")
+	switch byFlags := all || f.searches(); {
+	case len(args) > 0 && !byFlags:
+		return readNames(args)
+	case len(args) == 0 && (byFlags || f.consumer != "" || f.source != ""):
+		return nil, nil
+	default:
+		return nil, usage("select events either by key or id, or with filters or --all")
 	}
-
-	for _, arg := range args {
-		key, ok := keyOf(arg)
-		if !ok {
-			return nil, usage("%q is not a key: inbox dead and inbox stale print them", arg)
-		}
-
-		keys = append(keys, key)
-	}
-
-	return keys, nil
-}
-
-// all lists what a decision may be about, without the messages, which nobody needs to decide.
-func (d decision) all(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbox.Entry, error] {
-	return ib.Entries(ctx, inbox.Filter{State: d.state, Brief: true})
 }
 
 func byKey(ctx context.Context, ib *inbox.Inbox, keys ...inbox.Key) ([]inbox.Entry, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+
 	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys}))
+}
+
+func keysOf(entries []inbox.Entry) []inbox.Key {
+	keys := make([]inbox.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	return keys
 }
 
 func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err error) {
@@ -115,50 +147,74 @@ func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err er
 	return found, nil
 }
 
-// decideKeys applies a decision to all of the keys, or to none if one is not that of a dead letter.
-func (a *app) decideKeys(ctx context.Context, ib *inbox.Inbox, d decision, keys []inbox.Key) error {
-	found, err := collect(ib.Entries(ctx, inbox.Filter{Keys: keys, Brief: true}))
-	if err != nil {
-		return err
+// resolveAll is resolve for decisions that apply to all named events or to none.
+func (a *app) resolveAll(ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string) ([]inbox.Entry, error) {
+	events, missing, err := a.resolve(ctx, ib, s, names)
+	if len(missing) > 0 {
+		return nil, answerNo("%s, so nothing was %s%s", d.describeMissing(missing), d.done, d.hint)
 	}
 
-	dead := make(map[inbox.Key]bool)
-	for _, e := range found {
-		dead[e.Key] = e.State == inbox.StateDead
-	}
-
-	for _, key := range keys {
-		if !dead[key] {
-			return answerNo("%s is not the key of a dead letter; nothing was %s", key, d.done)
-		}
-	}
-
-	n, err := d.apply(ib, ctx, keys...)
-	if err != nil {
-		return err
-	}
-
-	return a.printDone(d, n)
+	return events, err
 }
 
-// decideMatching applies a decision to all matching events, in batches.
-func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, yes bool) error {
+func (d decision) describeMissing(names []string) string {
+	text := fmt.Sprintf("no %s has the key or id %q", d.noun, names[0])
+	if len(names) > 1 {
+		text += fmt.Sprintf(" (%d more not found)", len(names)-1)
+	}
+
+	return text
+}
+
+// decideEvents applies a decision to named events, and fails if it has no effect on some of them.
+func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
+	n, err := d.apply(ib, ctx, keysOf(events)...)
+
+	switch left := int64(len(events)) - n; {
+	case errors.Is(err, inbox.ErrInFlight):
+		err = answerNo("%w", err)
+	case err != nil:
+		return err
+	case left > 0:
+		err = answerNo("%s could not be %s in the current state%s", plural(left, "event"), d.done, d.hint)
+	}
+
+	return errors.Join(a.printDone(d, n), err)
+}
+
+// decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive.
+func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
-	total, newest, err := d.count(ctx, ib, f, now)
+	total, newest, err := count(f.list(ctx, ib, now, true), limit)
 
 	switch {
 	case err != nil:
 		return err
 	case total == 0:
-		return answerNo("%s", d.none)
+		return d.noMatch()
+	case !yes && total == limit:
+		return answerNo("add --yes to %s the oldest %s", d.verb, plural(total, "matching "+d.noun))
+	case !yes && total == 1:
+		return answerNo("1 %s matches: add --yes to %s it", d.noun, d.verb)
 	case !yes:
-		return answerNo("%d dead letters match: add --yes to have them %s", total, d.done)
+		return answerNo("%s match: add --yes to %s them", plural(total, d.noun), d.verb)
 	}
 
+	var done int64
+
 	bar := a.progress(d.done, total)
-	done, err := d.applyMatching(ctx, ib, func(e inbox.Entry) bool {
-		return f.matches(e, now) && !e.DeadAt.After(newest) // otherwise it was not counted, or is dead again
-	}, bar.at)
+	err = inBatches(f.list(ctx, ib, now, true), total, newest, func(batch []inbox.Entry) error {
+		if limit > 0 { // the operator will want to follow these events
+			bar.end()
+			a.listOnStderr(batch)
+		}
+
+		n, err := d.apply(ib, ctx, keysOf(batch)...)
+		done += n
+		bar.at(done)
+
+		return err
+	})
 
 	bar.end()
 
@@ -167,59 +223,59 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 		fmt.Fprintf(a.err, "%d %s\n", done, d.done)
 
 		return err
-	case done == 0: // what was counted may be due meanwhile, or decided by others
-		return answerNo("%s", d.none)
+	case done == 0: // the events have changed their state since they were counted
+		return d.noMatch()
 	}
 
 	return a.printDone(d, done)
 }
 
-// applyMatching applies the decision in batches, and returns to how many events it did, also if it fails.
-func (d decision) applyMatching(ctx context.Context, ib *inbox.Inbox, matches func(inbox.Entry) bool, progress func(done int64)) (done int64, err error) {
-	var batch []inbox.Key
+// inBatches passes on at most total events. It skips dead letters after newest, which were not counted or have failed again.
+func inBatches(events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error) error {
+	const batchSize = 200
 
-	for e, err := range d.all(ctx, ib) {
+	var batch []inbox.Entry
+
+	for e, err := range events {
 		if err != nil {
-			return done, err
+			return err
 		}
 
-		if !matches(e) {
+		if e.DeadAt.After(newest) {
 			continue
 		}
 
-		if batch = append(batch, e.Key); len(batch) < 200 {
-			continue
+		batch = append(batch, e)
+
+		if total--; total == 0 {
+			break
 		}
 
-		n, err := d.apply(ib, ctx, batch...)
-		done += n
-		batch = batch[:0]
-		progress(done)
+		if len(batch) == batchSize {
+			if err := apply(batch); err != nil {
+				return err
+			}
 
-		if err != nil {
-			return done, err
+			batch = batch[:0]
 		}
 	}
 
-	n, err := d.apply(ib, ctx, batch...)
-	progress(done + n)
-
-	return done + n, err
+	return apply(batch)
 }
 
-// count returns how many events match, and when the newest dead letter of them died, by the database's clock.
-func (d decision) count(ctx context.Context, ib *inbox.Inbox, f *filter, now time.Time) (n int64, newest time.Time, err error) {
-	for e, err := range d.all(ctx, ib) {
+// count returns the number of events, up to a positive limit, and the time of the newest dead letter among them.
+func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
+	for e, err := range events {
 		if err != nil {
 			return 0, newest, err
 		}
 
-		if f.matches(e, now) {
-			n++
+		if e.DeadAt.After(newest) {
+			newest = e.DeadAt
+		}
 
-			if e.DeadAt.After(newest) {
-				newest = e.DeadAt
-			}
+		if n++; n == limit {
+			break
 		}
 	}
 
@@ -234,61 +290,4 @@ func (a *app) printDone(d decision, n int64) error {
 	_, err := fmt.Fprintf(a.out, "%d %s\n", n, d.done)
 
 	return err
-}
-
-func (a *app) forget() *cobra.Command {
-	var (
-		w   eventFlags
-		yes bool
-	)
-
-	c := &cobra.Command{
-		Use:   "forget EVENT-ID --consumer NAME [--source NAME]",
-		Short: "Forget an event, so that its next delivery is handled again",
-		Args:  cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			ev, err := w.event(args[0])
-			if err != nil {
-				return err
-			}
-
-			if ev.Consumer == "" {
-				return usage("--consumer is missing: each consumer has its own record of an event")
-			}
-
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			found, err := byKey(c.Context(), ib, inbox.KeyOf(ev))
-
-			switch {
-			case err != nil:
-				return err
-			case len(found) == 0:
-				return answerNo("%s", notFound(args[0], w, false))
-			case found[0].Message != nil:
-				return answerNo("the event is %s, and its message is only here: nobody would deliver it again; use requeue, retry or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)
-			case !yes:
-				return answerNo("the event is %s: add --yes to have it forgotten, and handled again when it is delivered again", found[0].State)
-			}
-
-			if _, err := ib.Forget(c.Context(), ev); err != nil {
-				return err
-			}
-
-			if a.flags.json {
-				return a.printJSON(map[string]int64{"forgotten": 1})
-			}
-
-			_, err = fmt.Fprintln(a.out, "forgotten")
-
-			return err
-		},
-	}
-	w.addTo(c)
-	c.Flags().BoolVar(&yes, "yes", false, "do it")
-
-	return c
 }

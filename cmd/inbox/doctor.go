@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // finding is the JSON form of a finding. Fields are never removed or renamed.
@@ -72,7 +73,7 @@ func (a *app) printFinding(f inbox.Finding) error {
 		return a.printJSON(finding(f))
 	}
 
-	_, err := fmt.Fprint(a.out, a.visible(fmt.Sprintf("%s\n  Problem: %s\n  Fix:     %s\n\n", f.Name, f.Problem, f.Fix)))
+	_, err := fmt.Fprint(a.out, bridge.EscapeLines(fmt.Sprintf("%s\n  Problem: %s\n  Fix:     %s\n\n", f.Name, f.Problem, f.Fix)))
 
 	return err
 }

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"strings"
 	"syscall"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Exit codes. Scripts and probes rely on them.
@@ -47,7 +49,7 @@ func (a *app) exitCode(ctx context.Context, command string, err error) int {
 	case err == nil:
 		return exitOK
 	case errors.As(err, &ofFile) && errors.Is(ofFile, syscall.EPIPE):
-		a.printError(errors.New("nobody reads the output any more"))
+		a.printError(errors.New("the output pipe was closed"))
 
 		return exitNo
 	case errors.As(err, &negative):
@@ -81,5 +83,5 @@ func (a *app) printError(err error) {
 		text = strings.ReplaceAll(text, secret, "***")
 	}
 
-	fmt.Fprintln(a.err, "inbox:", text)
+	fmt.Fprintln(a.err, "inbox:", bridge.Escape(text))
 }

@@ -32,7 +32,7 @@ type layout struct {
 }
 
 // readIDFile calls add for each id in a CSV file or a plain list.
-func readIDFile(file io.Reader, column string, add func(id string) error) error {
+func readIDFile(file io.Reader, findColumn func(lines []string) (layout, error), add func(id string) error) error {
 	text := bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
 
 	head, err := text.Peek(headBytes)
@@ -45,7 +45,7 @@ func readIDFile(file io.Reader, column string, add func(id string) error) error 
 		return errors.New("line 1: unknown encoding or line ends: save the file as CSV in UTF-8")
 	}
 
-	l, err := findLayout(lines[:min(len(lines), headLines)], column)
+	l, err := findColumn(lines[:min(len(lines), headLines)])
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (l layout) idOf(cells []string) (string, error) {
 
 	switch {
 	case l.headerLine == 0 && (surplus || strings.ContainsAny(strings.TrimSpace(cells[0]), delimiters+" ")):
-		return "", errors.New("this is not a single id: put a header such as event_id above the ids, or name their column with --column")
+		return "", errors.New("this is not a single id: put a header such as event_id above the ids (inbox import also takes --column)")
 	case surplus || len(cells) <= l.column:
 		return "", fmt.Errorf("the row has %d cells, but the header has %d", len(cells), l.columns)
 	}

@@ -139,8 +139,10 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (re
 }
 
 func (im importer) readFile(add func(id string) error) error {
+	findColumn := func(lines []string) (layout, error) { return findLayout(lines, im.column) }
+
 	if im.file == "-" {
-		return readIDFile(os.Stdin, im.column, add)
+		return readIDFile(os.Stdin, findColumn, add)
 	}
 
 	file, err := os.Open(im.file)
@@ -148,7 +150,7 @@ func (im importer) readFile(add func(id string) error) error {
 		return err
 	}
 
-	return errors.Join(readIDFile(file, im.column, add), file.Close())
+	return errors.Join(readIDFile(file, findColumn, add), file.Close())
 }
 
 // queryIDs calls add for each row, in a transaction that it rolls back.

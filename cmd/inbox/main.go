@@ -1,9 +1,5 @@
-// Command inbox is for people who operate services with an inbox: it shows the state of the tables, requeues and
+// Command inbox inspects and maintains the inbox of a Watermill service: it shows events and their history, edits, requeues and
 // discards dead letters, and deletes old events. `inbox help` lists its commands; docs/command-line.md has examples.
-//
-// Each command has a file of its name, but requeue, discard and forget are in decide.go, migrate in schema.go, resume in pause.go,
-// and partitions in purge.go. root.go combines them, connect.go connects to the database, output.go prints, and exit.go defines the
-// exit codes.
 package main
 
 import (

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // isTerminal reports whether w is a terminal.
@@ -22,12 +24,30 @@ func isTerminal(w io.Writer) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// printJSON prints an object as one line of JSON.
+// printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON allows.
 func (a *app) printJSON(object any) error {
-	encoder := json.NewEncoder(a.out)
+	var line strings.Builder
+
+	encoder := json.NewEncoder(&line)
 	encoder.SetEscapeHTML(false)
 
-	return encoder.Encode(object)
+	if err := encoder.Encode(object); err != nil {
+		return err
+	}
+
+	var escaped bytes.Buffer
+
+	for _, r := range line.String() {
+		if r > '~' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
+			fmt.Fprintf(&escaped, `\u%04x`, r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+
+	_, err := escaped.WriteTo(a.out)
+
+	return err
 }
 
 // width returns the width of the terminal in columns.
@@ -41,8 +61,7 @@ func (a *app) width() int {
 	return 80
 }
 
-// printTable prints rows under a head, or nothing if there are none. The last column gets the remaining width. Cells beyond the head are
-// printed on lines of their own.
+// printTable prints rows under a header, or nothing if there are no rows. Cells beyond the header are printed below their row.
 func (a *app) printTable(head string, rows [][]string) error {
 	if len(rows) == 0 {
 		return nil
@@ -53,35 +72,63 @@ func (a *app) printTable(head string, rows [][]string) error {
 	rows = append([][]string{strings.Fields(head)}, rows...)
 	last := len(rows[0]) - 1
 	widths := make([]int, last)
-	room := a.width()
 
 	for i := range widths {
 		for _, row := range rows {
-			widths[i] = max(widths[i], utf8.RuneCountInString(row[i])+gap)
+			widths[i] = max(widths[i], utf8.RuneCountInString(bridge.Escape(row[i]))+gap)
 		}
-
-		room -= widths[i]
 	}
 
 	var b strings.Builder
 
 	for _, row := range rows {
 		for i, width := range widths {
-			fmt.Fprintf(&b, "%-*s", width, row[i])
+			fmt.Fprintf(&b, "%-*s", width, bridge.Escape(row[i]))
 		}
 
-		fmt.Fprintln(&b, cut(row[last], max(room, 10)))
+		fmt.Fprintln(&b, bridge.Escape(row[last]))
 
 		for _, text := range row[last+1:] {
 			if text != "" {
-				fmt.Fprintln(&b, "   ", cut(text, a.width()-4))
+				fmt.Fprintln(&b, a.indent(bridge.Escape(text)))
 			}
 		}
 	}
 
-	_, err := fmt.Fprint(a.out, a.visible(b.String()))
+	_, err := fmt.Fprint(a.out, b.String())
 
 	return err
+}
+
+// indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped error ends in
+// its root cause. A pipe gets the whole line, for grep.
+func (a *app) indent(text string) string {
+	const (
+		margin     = "    "
+		head, tail = 100, 200
+	)
+
+	if !isTerminal(a.out) {
+		return margin + text
+	}
+
+	if runes := []rune(text); len(runes) > head+tail {
+		text = string(runes[:head]) + " … " + string(runes[len(runes)-tail:])
+	}
+
+	var lines []string
+
+	width := a.width()
+
+	for word := range strings.FieldsSeq(text) {
+		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+word) < width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, margin+word)
+		}
+	}
+
+	return strings.Join(lines, "\n")
 }
 
 // cut shortens a text to the width of a column.
@@ -94,19 +141,13 @@ func cut(s string, width int) string {
 	return string([]rune(s)[:width-1]) + "…"
 }
 
-// visible removes control characters, so that text from a message cannot control the terminal.
-func (a *app) visible(text string) string {
-	if !isTerminal(a.out) {
-		return text
+// plural returns a number with a regular noun.
+func plural(n int64, noun string) string {
+	if n != 1 {
+		noun += "s"
 	}
 
-	return strings.Map(func(r rune) rune {
-		if r == '\n' || r == '\t' || unicode.IsPrint(r) {
-			return r
-		}
-
-		return '·'
-	}, text)
+	return fmt.Sprintf("%d %s", n, noun)
 }
 
 // ago returns how long ago a time was, or how far away it is.
@@ -123,8 +164,6 @@ func ago(t time.Time) string {
 }
 
 func short(d time.Duration) string {
-	day := 24 * time.Hour
-
 	switch {
 	case d < time.Minute:
 		return d.Round(time.Second).String()
@@ -172,7 +211,11 @@ type entry struct {
 	Steps       []string          `json:"steps,omitempty"` // whose results are kept
 	MessageUUID string            `json:"message_uuid,omitempty"`
 	Metadata    map[string]string `json:"metadata,omitempty"`
-	Payload     []byte            `json:"payload,omitempty"` // in base64
+	Payload     []byte            `json:"payload,omitempty"`          // in base64
+	Original    []byte            `json:"original_payload,omitempty"` // before the first edit
+	Revision    string            `json:"revision,omitempty"`
+	Blocking    bool              `json:"blocking,omitempty"`
+	History     []historyRecord   `json:"history,omitempty"`
 }
 
 func entryOf(e inbox.Entry, payload bool) entry {
@@ -180,6 +223,11 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		Key: e.Key.String(), Consumer: e.Event.Consumer, Source: e.Event.Source, EventID: e.Event.ID, EventType: e.Event.Type,
 		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
+		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
+	}
+
+	if payload && e.Original != nil {
+		j.Original = e.Original.Payload
 	}
 
 	if e.Message != nil {

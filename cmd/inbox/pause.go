@@ -11,14 +11,14 @@ import (
 )
 
 func (a *app) pause() *cobra.Command {
-	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).Pause, "Have a consumer take no more stored events", `
-It takes effect within seconds, in all processes, and holds until inbox resume.
-Handlers that are running finish. New events are stored meanwhile.`)
+	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).Pause, "Stop dispatching a consumer's stored messages", `
+The pause reaches all processes within seconds, and lasts until inbox resume.
+Running handlers finish, and new messages are still stored.`)
 }
 
 func (a *app) resume() *cobra.Command {
-	return a.pauseOrResume("resume", "resumed", (*inbox.Inbox).Resume, "Have a paused consumer go on", `
-It handles what was stored during the pause.`)
+	return a.pauseOrResume("resume", "resumed", (*inbox.Inbox).Resume, "Resume a paused consumer", `
+The consumer then handles the messages that were stored during the pause.`)
 }
 
 func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx context.Context, consumer string) error, short, long string) *cobra.Command {
@@ -28,6 +28,8 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 		Long:  short + ".\n" + long,
 		Args:  cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			consumer := trimLineEnd(args[0])
+
 			ib, err := a.open(c.Context())
 			if err != nil {
 				return err
@@ -38,20 +40,20 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 				return err
 			}
 
-			if verb == "resume" && !slices.Contains(before.Paused, args[0]) {
-				return answerNo("%q is not paused", args[0])
+			if verb == "resume" && !slices.Contains(before.Paused, consumer) {
+				return answerNo("%q is not paused", consumer)
 			}
 
-			if err := do(ib, c.Context(), args[0]); err != nil {
+			if err := do(ib, c.Context(), consumer); err != nil {
 				return err
 			}
 
-			if verb == "pause" && !slices.ContainsFunc(before.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == args[0] }) {
-				fmt.Fprintf(a.err, "no event of %q is stored now: is that the name of a consumer?\n", args[0])
+			if verb == "pause" && !slices.ContainsFunc(before.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == consumer }) {
+				fmt.Fprintf(a.err, "warning: %q has no stored messages; check the consumer name\n", consumer)
 			}
 
 			if a.flags.json {
-				return a.printJSON(map[string]string{done: args[0]})
+				return a.printJSON(map[string]string{done: consumer})
 			}
 
 			_, err = fmt.Fprintln(a.out, done)

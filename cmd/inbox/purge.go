@@ -20,12 +20,14 @@ func (a *app) purge() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge --older-than 30d",
 		Short: "Delete old processed events",
-		Long: `Delete old processed events, with their outputs. Unprocessed events stay. If
-your services have an archive, use inbox archive export instead: this command
-knows of none, and what it deletes is in no bucket.
+		Long: `Delete old processed events and their outputs. Unprocessed events are kept.
+Nothing is archived: if your services archive events, use inbox archive export.
 
-It pauses nine tenths of the time to leave the database to your services. You
-can interrupt it at any time; what was deleted until then stays deleted.`,
+If --older-than is below the services' retention, the command asks for
+confirmation on a terminal, and prints a warning in a script.
+
+The purge sleeps 90% of the time to limit the load on the database. It commits
+in batches, so you can interrupt it at any time.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if !c.Flags().Changed("older-than") {
@@ -39,10 +41,15 @@ can interrupt it at any time; what was deleted until then stays deleted.`,
 			return a.purgeOlder(c.Context(), age)
 		},
 	}
-	c.Flags().Var((*days)(&age), "older-than", "events processed longer ago than this, such as 30d or 12h")
+	a.addPurgeFlags(c, &age)
 	c.Flags().StringVar(&bucket, "archive", "", "deprecated: use inbox archive export `BUCKET`")
 
 	return c
+}
+
+func (a *app) addPurgeFlags(c *cobra.Command, age *time.Duration) {
+	c.Flags().Var((*durationFlag)(age), "older-than", "events processed longer ago than this, such as 30d or 12h")
+	c.Flags().BoolVar(&a.flags.purgeConfirmed, "yes", false, "do not ask if --older-than is below the services' retention")
 }
 
 func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.Option) error {
@@ -53,7 +60,12 @@ func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.O
 		return err
 	}
 
+	if err := a.confirmPurge(ctx, ib, age); err != nil {
+		return err
+	}
+
 	began := time.Now()
+	bar.began = began
 	rows, err := ib.Purge(ctx, age)
 
 	bar.end()
@@ -70,7 +82,7 @@ func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.O
 func (a *app) partitions() *cobra.Command {
 	return &cobra.Command{
 		Use:   "partitions",
-		Short: "List the partitions of the ledger, and when they were last used",
+		Short: "List the inbox table's partitions and when they were last used",
 		Args:  cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ib, err := a.open(c.Context())
@@ -84,7 +96,7 @@ func (a *app) partitions() *cobra.Command {
 			}
 
 			if len(partitions) == 0 {
-				return answerNo("the ledger has no partitions")
+				return answerNo("the inbox table has no partitions")
 			}
 
 			return a.printPartitions(partitions)

@@ -1,14 +1,16 @@
 package main
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 )
 
 var retried = decision{
-	"retry", "retried", (*inbox.Inbox).Requeue, inbox.StateWaiting,
-	"none of them waits for its next attempt; if they are due and stay there, no subscriber of their consumer and topic is running",
+	verb: "retry", done: "retried", noun: "waiting event", state: inbox.StateWaiting, apply: (*inbox.Inbox).Requeue,
+	hint: "; if events are due but not handled, check that a subscriber for their consumer and topic is running",
 }
 
 func (a *app) retry() *cobra.Command {
@@ -18,15 +20,15 @@ func (a *app) retry() *cobra.Command {
 	)
 
 	c := &cobra.Command{
-		Use:   "retry KEY...",
-		Short: "Attempt waiting events now",
-		Long: `Attempt events now that failed and wait for their next attempt, for example
-after the service that they call is available again.
+		Use:   "retry [KEY|EVENT-ID...]",
+		Short: "Retry waiting events now",
+		Long: `End the backoff of failed events, for example after a service that their handler
+calls has recovered. Name the events, or use filters or --all. A named dead
+letter is requeued.
 
-Select them by key, with filters, or with --all. A key may also be that of a
-dead letter, which is then requeued.`,
+` + namesHelp,
 		RunE: func(c *cobra.Command, args []string) error {
-			keys, err := selectedKeys(c, args, f.isSet() || all)
+			names, err := selectedNames(c, args, &f, all)
 			if err != nil {
 				return err
 			}
@@ -36,24 +38,36 @@ dead letter, which is then requeued.`,
 				return err
 			}
 
-			if len(keys) == 0 {
-				return a.decideMatching(c.Context(), ib, retried, &f, true)
+			if len(names) == 0 {
+				return a.decideMatching(c.Context(), ib, retried, &f, 0, true)
 			}
 
-			n, err := ib.Requeue(c.Context(), keys...)
+			f.states = []inbox.State{inbox.StateUnprocessed, inbox.StateDead}
+
+			events, missing, err := a.resolve(c.Context(), ib, f.scope, names)
+
+			switch {
+			case err != nil:
+				return err
+			case len(events) == 0:
+				return answerNo("%s", retried.describeMissing(missing))
+			case len(missing) > 0: // no error, because waiting events may succeed at any time
+				fmt.Fprintln(a.err, "warning:", retried.describeMissing(missing))
+			}
+
+			n, err := ib.Requeue(c.Context(), keysOf(events)...)
 
 			switch {
 			case err != nil:
 				return err
 			case n == 0:
-				return answerNo("%s", retried.none)
+				return retried.noMatch()
 			}
 
 			return a.printDone(retried, n)
 		},
 	}
-	c.Flags().StringVar(&f.consumer, "consumer", "", "only events of this consumer")
-	c.Flags().StringVar(&f.contains, "error", "", "only events whose last error contains this `text`")
+	f.addTo(c, retried.state)
 	c.Flags().BoolVar(&all, "all", false, "all waiting events")
 
 	return c

@@ -14,8 +14,8 @@ import (
 type app struct {
 	out, err io.Writer
 	flags    struct {
-		dsn, dsnFile, table string
-		json                bool
+		dsn, dsnFile, table  string
+		json, purgeConfirmed bool
 	}
 
 	started bool // a command is running, so errors are not about usage
@@ -35,8 +35,9 @@ dead letters, and find out what happened to an event.
 The database is taken from --dsn, --dsn-file or INBOX_DSN, in this order:
   postgres://user:password@host/shop   host=... password=...   sqlite:/path/shop.db
   mysql://user:password@host/shop      user:password@tcp(host)/shop
-Other users of the machine can see --dsn in the list of processes, but neither
-the file nor INBOX_DSN.
+Other users of the machine can see --dsn in the process list.
+
+Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 
 ` + exitHelp,
 		Version:       version(),
@@ -49,15 +50,15 @@ the file nor INBOX_DSN.
 	}
 
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.flags.dsn, "dsn", "", "the database; visible in the list of processes, so prefer INBOX_DSN")
-	flags.StringVar(&a.flags.dsnFile, "dsn-file", "", "a `file` that contains it")
+	flags.StringVar(&a.flags.dsn, "dsn", "", "the database's DSN; visible in the process list, so prefer INBOX_DSN")
+	flags.StringVar(&a.flags.dsnFile, "dsn-file", "", "a `file` that contains the DSN")
 	flags.StringVar(&a.flags.table, "table", cmp.Or(os.Getenv("INBOX_TABLE"), "inbox"),
 		"the inbox's table, \"name\" or \"schema.name\"; also INBOX_TABLE")
 	flags.BoolVar(&a.flags.json, "json", false, "print JSON, one object per line")
 
 	root.AddCommand(
 		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.show(), a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(),
-		a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
+		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
 	)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 80"))
 	root.SetHelpCommand(&cobra.Command{

@@ -15,7 +15,7 @@ func (a *app) stale() *cobra.Command {
 		Use:   "stale",
 		Short: "List old events that are neither processed nor dead",
 		Long: `List events that were received a while ago and are neither processed nor dead.
-It shows the 1,000 oldest ones.`,
+At most the oldest 1,000 events are listed.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ib, err := a.open(c.Context())
@@ -41,7 +41,7 @@ It shows the 1,000 oldest ones.`,
 		},
 	}
 	age = 10 * time.Minute
-	c.Flags().Var((*days)(&age), "older-than", "events received longer ago than this")
+	c.Flags().Var((*durationFlag)(&age), "older-than", "events received longer ago than this")
 
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // status is the JSON form of the state. Fields are never removed or renamed.
@@ -30,6 +31,7 @@ type consumerStatus struct {
 	Dead          int64   `json:"dead"`
 	OldestSeconds float64 `json:"oldest_unprocessed_seconds"`
 	AtLeast       bool    `json:"at_least"`
+	BlockedKeys   int64   `json:"blocked_keys"`
 }
 
 type dutyStatus struct {
@@ -48,16 +50,16 @@ func (a *app) status() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show unfinished events, dead letters and the state of the upkeep",
-		Long: `Show unfinished events, dead letters and the state of the upkeep. A number with
-a + is a lower bound.
+		Long: `Show unfinished events, dead letters and the state of the upkeep (the background
+maintenance that Inbox.Run performs). A number with a + is a lower bound.
 
 For cron jobs and probes, --fail-if-stale 10m sets the exit code to 1 if an
 event has been unprocessed for longer than that, and --fail-if-dead 5 if there
 are 5 or more dead letters.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if c.Flags().Changed("watch") && watch <= 0 || failIfStale < 0 || failIfDead < 0 {
-				return usage("--watch must be positive, --fail-if-stale and --fail-if-dead must not be negative")
+			if c.Flags().Changed("watch") && watch <= 0 || failIfDead < 0 {
+				return usage("--watch must be positive, and --fail-if-dead must not be negative")
 			}
 
 			ib, err := a.open(c.Context())
@@ -85,9 +87,9 @@ are 5 or more dead letters.`,
 			}
 		},
 	}
-	c.Flags().DurationVar(&watch, "watch", 0, "repeat at this interval")
+	c.Flags().Var((*durationFlag)(&watch), "watch", "repeat at this interval")
 	c.Flags().Lookup("watch").NoOptDefVal = "2s"
-	c.Flags().DurationVar(&failIfStale, "fail-if-stale", 0, "exit with 1 if an event has been unprocessed for longer")
+	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if an event has been unprocessed for longer")
 	c.Flags().Int64Var(&failIfDead, "fail-if-dead", 0, "exit with 1 if there are this many dead letters")
 
 	return c
@@ -160,21 +162,27 @@ func (a *app) printStatus(stats inbox.Stats, again bool) error {
 		return err
 	}
 
+	for _, s := range stats.Consumers {
+		if s.BlockedKeys > 0 {
+			fmt.Fprintf(a.out, "%s has %s: inbox dead --blocking\n", bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
+		}
+	}
+
 	for _, consumer := range stats.Paused {
-		fmt.Fprintf(a.out, "%s", a.visible(fmt.Sprintf("%s is paused: inbox resume %s\n", consumer, consumer)))
+		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
 	}
 
 	fmt.Fprintln(a.out)
 
 	if len(duties) == 0 {
-		fmt.Fprintln(a.out, "No process has ever done the upkeep (Inbox.Run).")
+		fmt.Fprintln(a.out, "Upkeep has never run: call Inbox.Run in your service.")
 	}
 
 	if err := a.printTable("UPKEEP DONE FAILED", duties); err != nil {
 		return err
 	}
 
-	_, err := fmt.Fprintf(a.out, "%s\n%s in tables, %d partitions\n", a.visible(failures.String()), size(stats.Bytes), stats.Partitions)
+	_, err := fmt.Fprintf(a.out, "%s\n%s in tables, %d partitions\n", bridge.EscapeLines(failures.String()), size(stats.Bytes), stats.Partitions)
 
 	return err
 }
@@ -186,7 +194,7 @@ func statusOf(stats inbox.Stats) status {
 	}
 	for _, c := range stats.Consumers {
 		s.Consumers = append(s.Consumers, consumerStatus{
-			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast,
+			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys,
 		})
 	}
 

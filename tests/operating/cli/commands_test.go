@@ -65,7 +65,7 @@ func TestShow(t *testing.T) {
 
 		key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
 
-		for _, args := range [][]string{{"show", "e1", "--consumer=billing", "--source=orders"}, {"show", key}, {"show", "e1", "--scan"}} {
+		for _, args := range [][]string{{"show", "e1", "--consumer=billing", "--source=orders"}, {"show", key}, {"show", "e1"}, {"show", "e1", "--scan"}} {
 			out, _ := s.run(t, done, args...)
 			requireHas(t, out, key, "billing", "orders", "state         dead", "no such customer", "attempts")
 
@@ -86,13 +86,13 @@ func TestShow(t *testing.T) {
 
 		s.deliver(t, timed)
 		out, _ = s.run(t, done, "show", timed)
-		requireHas(t, out, keyOf(timed), "state         dead", "made          2025-06-24 21:05:26.272 UTC")
+		requireHas(t, out, keyOf(timed), "state         dead", "created       2025-06-24 21:05:26.272 UTC")
 
 		const early = "03000000-0000-7000-8000-000000000001" // by the clock of its producer
 
 		s.deliver(t, early)
 		out, _ = s.run(t, done, "show", early)
-		requireHas(t, out, "made          2074-07-", " UTC, in ")
+		requireHas(t, out, "created       2074-07-", " UTC, in ")
 
 		_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
 			return []*message.Message{message.NewMessage("receipt", []byte("12345"))}, nil
@@ -105,9 +105,7 @@ func TestShow(t *testing.T) {
 		_, complaint := s.run(t, negative, "show", "e2", "--consumer=billing", "--source=orders")
 		requireLine(t, complaint, `"e2"`, "not on record", "--scan")
 		_, complaint = s.run(t, negative, "show", "8c0c2f4e-3a52-4d5b-9f0e-0e6a6f3e7f11") // could be a key
-		requireLine(t, complaint, "not on record", "--consumer", "--scan")
-		_, complaint = s.run(t, usage, "show", "e1")
-		requireLine(t, complaint, "--consumer", "--scan")
+		requireLine(t, complaint, "not on record")
 
 		for _, args := range [][]string{{"e2", "--scan"}, {"0197a3c2-8f00-7000-8000-000000000002"}, {keyOf("e2")}} {
 			_, complaint = s.run(t, negative, append([]string{"show"}, args...)...)
@@ -131,7 +129,7 @@ func TestStatus(t *testing.T) {
 		got := object(t, out)
 		require.Equal(t, "fields", slices.Sorted(maps.Keys(got)), []string{"bytes", "consumers", "partitions", "paused", "upkeep"})
 		require.Equal(t, "fields of a consumer", slices.Sorted(maps.Keys(got["consumers"].([]any)[0].(map[string]any))), []string{
-			"at_least", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",
+			"at_least", "blocked_keys", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",
 		})
 
 		_, complaint := s.run(t, negative, "status", "--fail-if-dead=1")
@@ -316,7 +314,7 @@ func TestMigrate(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "refuses a period that is none", func(t *testing.T, db *testdb.DB) {
 		s := &station{DB: db}
 
-		for _, period := range []string{"0h", "-24h"} {
+		for _, period := range []string{"0h", "9000h"} {
 			for _, command := range []string{"migrate", "schema"} {
 				_, complaint := s.run(t, usage, command, "--partitioning="+period)
 				requireLine(t, complaint, "WithPartitioning("+strings.TrimSuffix(period, "h"))

@@ -72,7 +72,7 @@ func TestPause(t *testing.T) {
 
 		out, complaint := s.run(t, done, "pause", "billing")
 		requireLine(t, out, "paused")
-		requireLine(t, complaint, `no event of "billing" is stored now`)
+		requireLine(t, complaint, `"billing" has no stored messages`)
 		out, _ = s.run(t, done, "status")
 		requireHas(t, out, "billing is paused: inbox resume billing")
 		out, _ = s.run(t, done, "resume", "billing")

@@ -57,11 +57,24 @@ var recipes = map[string]recipe{
 		told: []string{"billing", keyOf("e2"), "no such customer"},
 	},
 	"Dead letters, from list to requeue": {
-		happened: withHandler,
+		happened: func(t testing.TB, db *testdb.DB) *scene {
+			t.Helper()
+
+			return withHandler(t, db, 3)
+		},
 		told: []string{
-			"no such customer", "secret payload of e1", "1 requeued", "2 dead letters match", "2 requeued", "state         processed",
+			"no such customer", "secret payload of e1", "1 requeued", "2 dead letters match", "1 requeued", "1 requeued", "state         processed",
 		},
 	},
+	"InboxKeysBlocked": {
+		happened: func(t testing.TB, db *testdb.DB) *scene {
+			t.Helper()
+
+			return withHandler(t, db, 1, inbox.WithOrderingKey(func(*message.Message) string { return "order" }), inbox.WithStrictOrder())
+		},
+		told: []string{"billing has 1 blocked ordering key", "blocks its ordering key", "1 requeued"},
+	},
+	"An erasure request":      {happened: withOldEvent, told: []string{"KEY", "1 erased"}},
 	"InboxDatabaseNotReached": {happened: withNothing, told: []string{"No unfinished events"}},
 	"InboxEventsUnprocessed": {
 		happened: func(t testing.TB, db *testdb.DB) *scene {
@@ -85,7 +98,7 @@ var recipes = map[string]recipe{
 		},
 		told: []string{"billing is paused", "resumed"},
 	},
-	"InboxUpkeepNotRunning": {happened: withOldEvent, told: []string{"No process has ever done the upkeep", "1 purged", "0 purged"}},
+	"InboxUpkeepNotRunning": {happened: withOldEvent, told: []string{"Upkeep has never run", "1 purged", "0 purged"}},
 	"InboxUpkeepFailing": {
 		happened: func(t testing.TB, db *testdb.DB) *scene {
 			t.Helper()
@@ -212,13 +225,13 @@ func (s *scene) store(t testing.TB, id string) {
 	s.Exec(t, "UPDATE "+s.Table("inbox")+" SET received_at = '2001-01-01' WHERE processed_at IS NULL AND event_id = '"+id+"'")
 }
 
-// withHandler returns a scene with three dead letters, and a handler that fails until it is fixed.
-func withHandler(t testing.TB, db *testdb.DB) *scene {
+// withHandler returns a scene with dead letters, and a handler that fails until it is fixed.
+func withHandler(t testing.TB, db *testdb.DB, letters int, opts ...inbox.SubscriberOption) *scene {
 	t.Helper()
 
 	s := withNothing(t, db)
 	channel := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
-	sub, err := s.ib.Subscriber("billing", channel, inbox.WithMaxAttempts(1))
+	sub, err := s.ib.Subscriber("billing", channel, append(opts, inbox.WithMaxAttempts(1))...)
 	require.OK(t, err)
 
 	mended := make(chan struct{})
@@ -238,13 +251,13 @@ func withHandler(t testing.TB, db *testdb.DB) *scene {
 	})
 	running.Run(t, router)
 
-	for i := range 3 {
+	for i := range letters {
 		id := fmt.Sprint("e", i+1)
 		require.OK(t, channel.Publish("orders", message.NewMessage(id, []byte("secret payload of "+id))))
 	}
 
 	dead := "SELECT count(*) FROM " + s.Table("inbox_payloads") + " WHERE dead_at IS NOT NULL"
-	require.Eventually(t, "they are dead", func() bool { return s.Int(t, dead) == 3 })
+	require.Eventually(t, "they are dead", func() bool { return s.Int(t, dead) == letters })
 
 	return s
 }

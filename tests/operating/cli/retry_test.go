@@ -15,7 +15,7 @@ func TestRetry(t *testing.T) {
 		s.store(t, "e2")
 
 		_, complaint := s.run(t, negative, "retry", "--all")
-		requireLine(t, complaint, "none of them waits")
+		requireLine(t, complaint, "no waiting event matches")
 
 		payloads, inAnHour := s.Table("inbox_payloads"), "now() + interval '1 hour'"
 		if db.Engine.Dialect == inbox.SQLite {
@@ -25,7 +25,7 @@ func TestRetry(t *testing.T) {
 		s.Exec(t, "UPDATE "+payloads+" SET attempts = 1") // they have failed, but are due already
 
 		_, complaint = s.run(t, negative, "retry", "--all")
-		requireLine(t, complaint, "none of them waits")
+		requireLine(t, complaint, "no waiting event matches")
 
 		s.Exec(t, "UPDATE "+payloads+" SET last_error = 'no paper', due_at = "+inAnHour)
 		_, _ = s.run(t, negative, "retry", "--error=no ink")

@@ -22,8 +22,9 @@ import (
 
 // screen is what a program has written to a terminal.
 type screen struct {
-	mu   sync.Mutex
-	text bytes.Buffer
+	mu       sync.Mutex
+	text     bytes.Buffer
+	keyboard io.Writer
 }
 
 func (s *screen) Write(p []byte) (int, error) {
@@ -47,7 +48,7 @@ func onTerminal(t testing.TB, c *exec.Cmd) *screen {
 	terminal, err := pty.StartWithSize(c, &pty.Winsize{Rows: 24, Cols: 80})
 	require.OK(t, err)
 
-	s := &screen{}
+	s := &screen{keyboard: terminal}
 	read := make(chan struct{})
 
 	go func() {
@@ -113,7 +114,7 @@ func TestOnATerminal(t *testing.T) {
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 discarded") })
 		requireHas(t, shown.String(), "of 1001 discarded, ", "/s, ", " left")
 
-		c = s.command("purge", "--older-than=0s")
+		c = s.command("purge", "--older-than=0s", "--yes")
 		shown = onTerminal(t, c)
 		require.OK(t, c.Wait())
 		require.Eventually(t, "it is there", func() bool { return strings.Contains(shown.String(), "1001 purged in") })
@@ -236,7 +237,7 @@ func TestOutputIntoAClosedPipe(t *testing.T) {
 			t.Error("exit code 0")
 		}
 
-		requireLine(t, complaint.String(), "nobody reads")
+		requireLine(t, complaint.String(), "pipe was closed")
 	})
 	forEachEngine(t, "does not prevent it from cleaning up", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
@@ -252,7 +253,7 @@ func TestOutputIntoAClosedPipe(t *testing.T) {
 
 		require.OK(t, writer.Close())
 		require.Equal(t, "exit code", c.ProcessState.ExitCode(), negative)
-		requireLine(t, complaint.String(), "nobody reads")
+		requireLine(t, complaint.String(), "pipe was closed")
 		require.Equal(t, "tables of the bench", s.benchTables(t), 0)
 	})
 }

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// filter selects stored messages by flags.
+type filter struct {
+	scope
+
+	errorText, payload   string
+	olderThan, newerThan time.Duration
+	blocking             bool
+}
+
+// addTo adds the flags that apply to a state.
+func (f *filter) addTo(c *cobra.Command, state inbox.State) {
+	f.states = []inbox.State{state}
+	f.scope.addTo(c)
+	c.Flags().StringVar(&f.errorText, "error", "", "only events whose last error contains this `text`")
+
+	if state != inbox.StateDead {
+		return
+	}
+
+	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains this `text`")
+	c.Flags().BoolVar(&f.blocking, "blocking", false, "only dead letters that block an ordering key")
+	c.Flags().Var((*durationFlag)(&f.olderThan), "older-than", "only events that have been dead for longer than this")
+	c.Flags().Var((*durationFlag)(&f.newerThan), "newer-than", "only events that have been dead for less than this")
+}
+
+// refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty filter would
+// match everything.
+func refuseEmpty(c *cobra.Command) error {
+	for _, name := range []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"} {
+		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
+			return usage("--%s is empty", name)
+		}
+	}
+
+	return nil
+}
+
+// searches reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
+func (f *filter) searches() bool {
+	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
+}
+
+func (f *filter) matches(e inbox.Entry, now time.Time) bool {
+	return f.contains(e) && strings.Contains(e.LastError, f.errorText) && (e.Blocking || !f.blocking) &&
+		(f.olderThan == 0 || now.Sub(e.DeadAt) > f.olderThan) &&
+		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
+}
+
+// list iterates over the events that match at the time now, oldest first. Blocking dead letters are unordered.
+func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time, brief bool) iter.Seq2[inbox.Entry, error] {
+	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: brief})
+	if f.payload != "" {
+		candidates = searchPayloads(ctx, ib, inbox.DeadLetterQuery{Consumer: f.consumer, Payload: f.payload})
+	}
+
+	return func(yield func(inbox.Entry, error) bool) {
+		for e, err := range candidates {
+			if (err != nil || f.matches(e, now)) && !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// searchPayloads searches all dead letters in bounded steps, and then yields the matches oldest first.
+func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuery) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		var found []inbox.Entry
+
+		for more := true; more; more = q.Cursor != "" {
+			page, next, err := ib.SearchDeadLetters(ctx, q)
+			if err != nil {
+				yield(inbox.Entry{}, err)
+
+				return
+			}
+
+			found, q.Cursor = append(found, page...), next
+		}
+
+		for _, e := range slices.Backward(found) {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}
+}
