@@ -145,7 +145,7 @@ func demonstrate(ctx context.Context, cfg config, stdout io.Writer) (_ *report, 
 }
 
 func introduce(w io.Writer, cfg config, file *eventFile) {
-	fmt.Fprintf(w, "%d events from %s, each delivered %d times, concurrently, out of order.\n",
+	fmt.Fprintf(w, "%d events in %s, each delivered %d times, concurrently, out of order.\n",
 		len(file.events), filepath.Base(file.name), copies)
 
 	if file.repeats > 0 {

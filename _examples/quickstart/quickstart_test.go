@@ -187,7 +187,7 @@ func TestUnusableInput(t *testing.T) {
 		"no customer":     {[]string{"-events", writeFile(t, `{"id":"1","amount_cents":1}`)}, `mine.jsonl:1: "customer" is missing or empty`},
 		"negative amount": {[]string{"-events", writeFile(t, `{"id":"1","customer":"ann","amount_cents":-1}`)}, `mine.jsonl:1: "amount_cents" is missing or not positive`},
 		"endless line":    {[]string{"-events", writeFile(t, lineA, strings.Repeat(" ", 1<<20))}, "mine.jsonl:2: bufio.Scanner: token too long"},
-		"no events":       {[]string{"-events", writeFile(t, "", "")}, "mine.jsonl: no events in it"},
+		"no events":       {[]string{"-events", writeFile(t, "", "")}, "mine.jsonl: no events in the file"},
 		"no file":         {[]string{"-events", "nowhere.jsonl"}, "nowhere.jsonl: no such file or directory"},
 		"no database":     {[]string{"-db", notADatabase}, "mine.jsonl: file is not a database"},
 		"unknown flag":    {[]string{"-colour"}, "flag provided but not defined: -colour"},

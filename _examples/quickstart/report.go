@@ -63,7 +63,7 @@ func (r *report) print(w io.Writer) {
 
 	row("events", r.events, "distinct by source and id")
 	row("deliveries", r.deliveries, "%d copies, more after nacks and the restart", copies)
-	row("handler runs", r.runs, "%d failed on purpose, %d interrupted by shutdown", r.failed, r.cutOff)
+	row("handler runs", r.runs, "%d failed on purpose, %d interrupted", r.failed, r.cutOff)
 	row("effects", r.charges, "charges, one row each")
 	row("duplicates skipped", r.skipped, "by the inbox")
 	row("outputs sent", r.sent, "%d different receipts; %d publishes failed", r.receipts, r.unsent)
