@@ -24,6 +24,12 @@ func TestMain(m *testing.M) {
 
 	running.SetParallel(12)
 
+	if !servers.CanStart { // the tests use the shared PostgreSQL server
+		leaks.Verify(m, leaks.OfBrokerClients()...)
+
+		return
+	}
+
 	stop, err := startOwnPostgres()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -47,12 +53,8 @@ func TestMain(m *testing.M) {
 
 // startOwnPostgres starts a PostgreSQL server for this package, instead of the shared one. watermill-sql's subscriber
 // delivers no message while an older transaction is open anywhere on the server, so tests of other packages could block
-// it. A build that cannot start servers uses the shared server.
+// it.
 func startOwnPostgres() (stop func() error, err error) {
-	if !servers.CanStart {
-		return func() error { return nil }, nil
-	}
-
 	dir, err := os.MkdirTemp("", "inbox-brokers-")
 	if err != nil {
 		return nil, err
