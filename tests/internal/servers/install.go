@@ -91,6 +91,9 @@ func Ensure(ctx context.Context, out io.Writer, names ...string) error {
 		}
 	}
 	installers := map[string]func(context.Context, io.Writer) error{"kafka": installKafka, "rabbitmq": installRabbitMQ, "nats": installNATS}
+	if os.Getenv(UnshardedVitess) != "" {
+		installers["mariadb"] = InstallVitess
+	}
 	for _, name := range names {
 		if install, ok := installers[name]; ok {
 			if err := install(ctx, out); err != nil {

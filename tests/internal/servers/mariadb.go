@@ -15,7 +15,8 @@ import (
 // With [MySQLVersion], it is a MySQL server.
 type MariaDB struct {
 	instance
-	given []string
+	given        []string
+	mysqlVersion string // "" for MariaDB
 }
 
 // SyncCommits is an option with which [MariaDB] syncs every commit to disk.
@@ -24,7 +25,7 @@ const SyncCommits = "--innodb-flush-log-at-trx-commit=1"
 // NewMariaDB returns a MariaDB server which keeps its data below dir. Options,
 // such as "--read-only", are added to those of the tests.
 func NewMariaDB(dir string, options ...string) *MariaDB {
-	return &MariaDB{newInstance("mariadb", dir), options}
+	return &MariaDB{newInstance("mariadb", dir), options, os.Getenv(MySQLVersion)}
 }
 
 // Addr returns a DSN. Its parameters are for the tests: several statements at
@@ -45,8 +46,8 @@ func (m *MariaDB) launch(ctx context.Context) error {
 	if err := os.MkdirAll(m.path("tmp"), 0o700); err != nil {
 		return err
 	}
-	if version := os.Getenv(MySQLVersion); version != "" {
-		return m.launchMySQL(ctx, version, args)
+	if m.mysqlVersion != "" {
+		return m.launchMySQL(ctx, m.mysqlVersion, args)
 	}
 	server, err := mariadbPath()
 	if err != nil {

@@ -66,7 +66,7 @@ var constructors = []struct {
 	open func(dir string) Server
 }{
 	{"postgres", func(dir string) Server { return NewPostgres(dir) }},
-	{"mariadb", func(dir string) Server { return NewMariaDB(dir) }},
+	{"mariadb", newSharedMariaDB},
 	{"rabbitmq", func(dir string) Server { return NewRabbitMQ(dir) }},
 	{"nats", func(dir string) Server { return NewNATS(dir) }},
 	{"kafka", func(dir string) Server { return NewKafka(dir) }},

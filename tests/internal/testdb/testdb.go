@@ -65,7 +65,7 @@ type DB struct {
 }
 
 // Table returns the qualified and quoted name of a table, for use in statements.
-func (db *DB) Table(name string) string { return fmt.Sprintf(`"%s"."%s"`, db.Schema, name) }
+func (db *DB) Table(name string) string { return db.requote(fmt.Sprintf(`"%s"."%s"`, db.Schema, name)) }
 
 // Inbox returns the name of the inbox's table, for inbox.WithTable.
 func (db *DB) Inbox() string { return db.Schema + ".inbox" }
@@ -104,6 +104,10 @@ func OpenOn(t testing.TB, e Engine, dsn string) *DB {
 	}
 
 	t.Cleanup(func() {
+		if db.IsVitess() { // vtcombo cannot drop keyspaces while it creates others
+			return
+		}
+
 		drop := "DROP SCHEMA " + schema
 		if e.Dialect == inbox.Postgres {
 			drop += " CASCADE"
@@ -158,7 +162,7 @@ var placeholder = regexp.MustCompile(`\$\d`)
 // Bind replaces $1, $2 by the engine's placeholders. They must be in order.
 func (db *DB) Bind(query string) string {
 	if db.Engine.Dialect == inbox.MySQL {
-		return placeholder.ReplaceAllString(query, "?")
+		return placeholder.ReplaceAllString(db.requote(query), "?")
 	}
 
 	return query
