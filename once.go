@@ -111,7 +111,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return nil, err
 	}
 
-	if err := keeper.Keep(context.WithoutCancel(ctx), event.Key, step, result); err != nil { // the handler can go on with the result
+	if err := keeper.Keep(context.WithoutCancel(ctx), event, step, result); err != nil { // the handler can go on with the result
 		db.Settings.Logger.Error("Inbox could not save the result of a step, so the next attempt would repeat the call; check the database", err,
 			fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step}))
 	}
@@ -125,14 +125,7 @@ func readSteps(ctx context.Context, d *worker.Delivery) (kept []store.Step, dupl
 		return nil, false, err
 	}
 
-	db := d.DB()
-	err = db.Outages.Hold(ctx, func() error {
-		return db.Read(ctx, func(tx *store.Tx) (err error) {
-			kept, err = db.Ledger.Steps(ctx, tx, d.Event().Key)
-
-			return err
-		})
-	})
+	kept, err = d.DB().ReadSteps(ctx, d.Event())
 
 	return kept, duplicate, err
 }

@@ -68,11 +68,12 @@ func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 }
 
 func (d Doctor) checkDurability(ctx context.Context) (findings []Finding, err error) {
-	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		findings, err = d.Diagnostics.DurabilityRisks(ctx, tx)
-
-		return err
-	})
+	all, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) { return d.Diagnostics.DurabilityRisks(ctx, tx) })
+	for _, finding := range all {
+		if !slices.Contains(findings, finding) { // shards tend to have the same settings
+			findings = append(findings, finding)
+		}
+	}
 
 	return findings, err
 }

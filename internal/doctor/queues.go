@@ -46,10 +46,15 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 }
 
 func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused []string, err error) {
+	overdue, err = store.Gather(ctx, d.DB, func(tx *store.Tx) ([]identity.Key, error) {
+		return d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter)
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
 	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		if overdue, err = d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter); err == nil {
-			paused, err = d.DB.Operator.Paused(ctx, tx)
-		}
+		paused, err = d.DB.Operator.Paused(ctx, tx)
 
 		return err
 	})

@@ -37,7 +37,7 @@ func (t *transaction) claim(ctx context.Context) (err error) {
 // claimTries allows for the record of a duplicate being purged before it is read.
 const claimTries = 3
 
-var errUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table?")
+var errUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
 
 func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 	if decided, err := t.claimFormer(ctx, w); decided || err != nil {

@@ -35,6 +35,11 @@ func (db *DB) poolInUse() (most int, all bool) {
 // begin begins a transaction on a connection of its own. After a restart of the server or a failover, all idle connections
 // of the pool may be useless. They are discarded one by one.
 func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*Tx, error) {
+	shard, err := db.pinnedShard(ctx, limits)
+	if err != nil {
+		return nil, err
+	}
+
 	db.prepare(ctx)
 
 	for tries := db.Pool.Stats().Idle; ; tries-- {
@@ -47,18 +52,26 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
-		tx, err := db.beginOn(ctx, conn, opts, limits)
-		if err == nil || errors.Is(err, ErrNotMigrated) || errors.Is(err, errUnprepared) || tries <= 0 || ctx.Err() != nil {
+		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
+		if !errors.Is(err, errNoTransaction) || errors.Is(err, errUnprepared) || db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
 			return tx, err
 		}
 	}
 }
 
 // beginOn begins a transaction on a connection. If that fails, it gives the connection up.
-func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions, limits *Limits) (tx *Tx, err error) {
-	tx = &Tx{Conn: conn, Tables: db.Tables, MayCommit: new(atomic.Bool), db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
+func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits) (tx *Tx, err error) {
+	tx = &Tx{Session: db.sessionOn(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
+	if limits != nil {
+		tx.ShardKey = limits.ShardKey
+	}
 
-	if err = db.detectDriver(conn); err == nil {
+	err = db.detectDriver(conn)
+	if proxied, ok := db.Engine.(Proxied); ok && err == nil {
+		opts, err = proxied.PrepareSession(ctx, tx, opts, limits)
+	}
+
+	if err == nil {
 		tx.SQL, err = conn.BeginTxx(ctx, opts)
 	}
 
@@ -69,7 +82,13 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, opts *sql.TxOptions,
 	switch meaning := db.Engine.ClassifyError(err); {
 	case err == nil:
 		return tx, nil
-	case errors.Is(err, ErrNotMigrated):
+	case errors.Is(err, ErrUnsafeSetup) && tx.SQL == nil:
+		_ = conn.Close()
+
+		tx.stopInterrupter()
+
+		return nil, err
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, ErrUnsafeSetup):
 		tx.End(err)
 
 		return nil, err
@@ -142,7 +161,8 @@ func (tx *Tx) End(err error) (lost bool) {
 		}
 
 		// Some drivers close the connection at the end of a statement's context, which is no loss.
-		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) && tx.db.isBroken(tx.Conn)
+		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
+			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
 
 		// After a failover, a new connection may reach the new server.
 		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
@@ -155,24 +175,6 @@ func (tx *Tx) End(err error) (lost bool) {
 	})
 
 	return tx.lost
-}
-
-const restoreTimeout = 2 * time.Second
-
-// restoreSession runs the statement in Restore, and reports whether the connection can be reused. The statement may commit, so
-// it only runs if the transaction is known to have ended: database/sql's own rollback may not have been sent yet.
-func (tx *Tx) restoreSession(ended bool) bool {
-	statement := tx.Restore.Load()
-	if statement == nil || !ended {
-		return statement == nil
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
-	defer cancel()
-
-	_, err := tx.Conn.ExecContext(ctx, *statement)
-
-	return err == nil
 }
 
 // isBroken reports whether a driver has given up its connection. Errors do not tell: they differ between drivers, and the

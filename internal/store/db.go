@@ -38,6 +38,9 @@ type DB struct {
 	writing         sync.Mutex             // held by the inbox's own writes if the engine has one writer
 	queueStatements QueueStatements        // unexported because they need the ordering lock
 	driver          atomic.Pointer[Driver] // nil until the first transaction
+	server          *atomic.Value          // see Session
+	cluster         *cluster               // nil without shard keys
+	shard           string                 // the name, if this is a shard of cluster
 }
 
 // Settings are those of a DB.
@@ -55,7 +58,7 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	db := &DB{
 		Engine: e, Ledger: events, Upkeep: e, queueStatements: events,
 		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s,
-		filled: make(map[string]string),
+		filled: make(map[string]string), server: new(atomic.Value),
 	}
 	for _, statement := range e.Prepared() {
 		db.filled[statement] = db.fill(statement)
@@ -65,6 +68,7 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	db.Operator = &Operator{OperatorStatements: e, db: db}
 	db.Schema = &Schema{Migrator: e, db: db}
 	db.Outages = newOutages(db)
+	db.cluster = newCluster(db, e)
 
 	return db
 }
@@ -166,6 +170,10 @@ func (db *DB) explain(err error) error {
 		return nil
 	}
 
+	if proxied, ok := db.Engine.(Proxied); ok {
+		err = proxied.Redact(err)
+	}
+
 	if cause, ok := explanations[db.Engine.ClassifyError(err)]; ok {
 		err = fmt.Errorf("%w: %w", cause, err)
 	}
@@ -174,5 +182,10 @@ func (db *DB) explain(err error) error {
 }
 
 func (db *DB) logFields() watermill.LogFields {
-	return watermill.LogFields{"table": db.Tables.Ledger.String()}
+	fields := watermill.LogFields{"table": db.Tables.Ledger.String()}
+	if db.shard != "" {
+		fields["shard"] = db.shard
+	}
+
+	return fields
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -16,10 +17,45 @@ var errHeld = fmt.Errorf("the database has been unavailable, or has rejected sta
 // Hold runs work that needs the database, and repeats it after an outage, until ctx ends or LongestHold has passed. Work that
 // runs user code returns a [Failure], which Hold unwraps.
 func (o *Outages) Hold(ctx context.Context, work func() error) error {
-	h := hold{outages: o, until: time.Now().Add(LongestHold), backoff: RetryPause}
+	return o.For(nil).Hold(ctx, work)
+}
+
+// KeyOutages are the outages that affect one shard key. Its shard is looked up only when something fails.
+type KeyOutages struct {
+	inbox *Outages
+	key   ShardKey
+}
+
+// For returns the outages of a key's shard. For a nil key, they are the outages of o's database.
+func (o *Outages) For(key ShardKey) KeyOutages { return KeyOutages{o, key} }
+
+// locate returns the outages of the key's current shard or, if the database does not name that shard, of the whole inbox.
+func (k KeyOutages) locate(ctx context.Context) *Outages {
+	if k.key == nil {
+		return k.inbox
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	shard, err := k.inbox.db.ShardOf(ctx, k.key)
+	if err != nil {
+		return k.inbox
+	}
+
+	return shard.Outages
+}
+
+// Hold is [Outages.Hold].
+func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
+	h := hold{scope: k, outages: k.inbox, until: time.Now().Add(LongestHold), backoff: RetryPause}
 
 	for {
-		if o.needsProbe.Load() {
+		if k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), func(shard *DB) bool { return shard.Outages.NeedsProbe() }) {
+			h.outages = k.locate(ctx)
+		}
+
+		if h.outages.NeedsProbe() {
 			if _, err := h.awaitRecovery(ctx); err != nil {
 				return err
 			}
@@ -39,13 +75,17 @@ func (o *Outages) Hold(ctx context.Context, work func() error) error {
 }
 
 // Excuses reports whether an attempt that has failed with a handler's error is free. It probes the database at most once.
-func (o *Outages) Excuses(ctx context.Context, err error) bool {
+func (o *Outages) Excuses(ctx context.Context, err error) bool { return o.For(nil).Excuses(ctx, err) }
+
+// Excuses is [Outages.Excuses].
+func (k KeyOutages) Excuses(ctx context.Context, err error) bool {
 	if IsExcused(err) {
 		return true
 	}
 
-	e := o.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
+	e := k.inbox.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
 	if classify(e) == probeFirst {
+		o := k.locate(ctx)
 		o.planProbe(e)
 		e.probe = o.checkHealth(ctx)
 	}
@@ -58,11 +98,16 @@ func (o *Outages) planProbe(e evidence) {
 	if e.meaning == DiskFull {
 		o.needsSpace.Store(true)
 	}
+
+	if o.db.shard != "" { // the proxy keeps statements for an unavailable shard waiting, which would use up the pool
+		o.needsProbe.Store(true)
+	}
 }
 
 // hold is the state of one call of Hold.
 type hold struct {
-	outages *Outages
+	scope   KeyOutages
+	outages *Outages // as scope has last located them
 	until   time.Time
 	reruns  int           // of user code
 	backoff time.Duration // while the probe succeeds and the server still refuses the work
@@ -80,7 +125,7 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 	case e.noTransaction && errors.Is(err, errPoolClosed): // the pool never comes back
 		return excusedError{f.Err}
 	case e.origin == FromHandler && e.timedOut: // the caller's time is up, so the next transaction waits for the probe
-		h.outages.needsProbe.Store(true)
+		h.scope.locate(ctx).needsProbe.Store(true)
 
 		return f.Err
 	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Schema.Ready(ctx) != nil:
@@ -88,6 +133,7 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 	}
 
 	if classify(e) == probeFirst {
+		h.outages = h.scope.locate(ctx)
 		h.outages.planProbe(e)
 
 		recovered, err := h.awaitRecovery(ctx)

@@ -49,6 +49,7 @@ type Event struct {
 	Former *Event // its identity before a change, see inbox.WithFormerIdentity; or nil
 
 	Fingerprint Fingerprint // of the delivered payload
+	ShardKey    ShardKey
 }
 
 // Record is what the ledger has on an event. It is zero if the event is not on record.
@@ -67,3 +68,10 @@ type Step struct {
 
 // ScanStep reads the columns name and result.
 func ScanStep(rows *sql.Rows, s *Step) error { return rows.Scan(&s.Name, &s.Result) }
+
+// SetShardKey puts the event and its former identity on the same shard.
+func (e *Event) SetShardKey(key ShardKey) {
+	if e.ShardKey = key; e.Former != nil {
+		e.Former.ShardKey = key
+	}
+}

@@ -61,7 +61,7 @@ func (o *Operator) requeue(ctx context.Context, tx *Tx, keys []identity.Key, ord
 	}
 
 	if err == nil && len(order) > 0 {
-		err = o.db.queueStatements.MakeNotDue(ctx, tx, order, o.db.Queue.bounds.of(order))
+		err = o.db.queueStatements.MakeNotDue(ctx, tx, order, tx.db.Queue.bounds.of(order))
 	}
 
 	return len(requeued), err
@@ -78,11 +78,22 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (int64, 
 
 // changeMessages runs an operator's action under the locks of the messages' ordering keys, and then makes the next message
 // of each key due. change returns the number of events that it has changed.
-func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, change func(tx *Tx, order []OrderingKey) (int, error)) (int64, error) {
+func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, change func(tx *Tx, order []OrderingKey) (int, error)) (total int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
 
+	err = o.db.EachShard(ctx, func(shard *DB) error {
+		n, err := shard.Operator.changeOnShard(ctx, keys, change)
+		total += n
+
+		return err
+	})
+
+	return total, err
+}
+
+func (o *Operator) changeOnShard(ctx context.Context, keys []identity.Key, change func(tx *Tx, order []OrderingKey) (int, error)) (int64, error) {
 	var changed int
 
 	err := o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
@@ -102,7 +113,7 @@ func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, chan
 		return o.db.Queue.makeNextDue(ctx, tx, order, active)
 	})
 	if errors.Is(err, errStoredMeanwhile) {
-		return o.changeMessages(ctx, keys, change)
+		return o.changeOnShard(ctx, keys, change)
 	}
 
 	if err != nil {
@@ -116,6 +127,17 @@ func (o *Operator) changeMessages(ctx context.Context, keys []identity.Key, chan
 // handling the event, so the lock of the ordering key comes afterwards: others need it. All others take it first, and if that
 // ends in a deadlock, one of them begins again.
 func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
+	err = o.db.EachShard(ctx, func(shard *DB) error {
+		found, err := shard.Operator.forgetOnShard(ctx, key)
+		known = known || found
+
+		return err
+	})
+
+	return known, err
+}
+
+func (o *Operator) forgetOnShard(ctx context.Context, key identity.Key) (known bool, err error) {
 	err = o.db.Queue.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
 		order, err := o.db.queueStatements.OrderingKeys(ctx, tx, []identity.Key{key})
 		if err != nil {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -39,8 +40,13 @@ func newOutages(db *DB) *Outages {
 	return &Outages{db: db, probing: make(chan struct{}, 1), backoff: firstProbeBackoff}
 }
 
-// IsUnavailable reports whether the last probe has failed.
-func (o *Outages) IsUnavailable() bool { return o.unavailable.Load() }
+// IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
+func (o *Outages) IsUnavailable() bool {
+	return o.unavailable.Load() || slices.ContainsFunc(o.db.KnownShards(), func(shard *DB) bool { return shard.Outages.unavailable.Load() })
+}
+
+// NeedsProbe reports whether work waits for a successful probe.
+func (o *Outages) NeedsProbe() bool { return o.needsProbe.Load() }
 
 // SinceOutage returns how long ago every process noticed the end of the last outage. Without an outage, that is many years.
 func (o *Outages) SinceOutage() time.Duration {
@@ -156,7 +162,11 @@ func (o *Outages) markUnavailable(err error) {
 	o.needsProbe.Store(true)
 	o.unavailable.Store(true)
 
-	if o.mayLog() {
+	switch {
+	case !o.mayLog():
+	case o.db.shard != "":
+		o.db.Settings.Logger.Error("Inbox cannot write to a shard, and is holding that shard's messages; check its primary tablet", err, o.db.logFields())
+	default:
 		o.db.Settings.Logger.Error("Inbox cannot reach or write to its database, and is holding all messages; check the database and the connection string", err, o.db.logFields())
 	}
 }

@@ -34,17 +34,28 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	defer cancel()
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
-		err := o.tryWriting(ctx, kind)
-		if errors.Is(err, errPoolClosed) || errors.Is(err, ErrPoolInUse) && ctx.Err() != nil { // the server was never asked
+		err := o.probeOnce(ctx, kind)
+		if errors.Is(err, ErrUnsafeSetup) || errors.Is(err, errPoolClosed) || errors.Is(err, ErrPoolInUse) && ctx.Err() != nil { // the server was never asked
 			return nil
 		}
 
 		// After a restart or failover, every idle connection may be useless. Each try discards the connection that it used.
 		stale := errors.As(err, new(*Failure)) || o.db.Engine.ClassifyError(err) == Outage
-		if !stale || tries <= 0 || ctx.Err() != nil {
+		if !stale || o.db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
 			return err
 		}
 	}
+}
+
+// probeOnce counts a sharded inbox as available if it can list its shards. The outage of a shard ends when the shard is replaced.
+func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
+	if o.db.IsSharded() {
+		if _, err := o.db.cluster.readTopology(ctx, 0); err != nil || o.db.hasShards() || o.db.IsRetired() {
+			return err
+		}
+	}
+
+	return o.tryWriting(ctx, kind)
 }
 
 // CheckWritable is the probe for readiness checks. Another transaction's lock does not make the inbox unready.
@@ -108,7 +119,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		}
 	}
 
-	if _, err := o.db.queueStatements.StoreEvents(ctx, tx, []Event{{Event: event, Key: key}}); err != nil {
+	if _, err := o.db.queueStatements.StoreEvents(ctx, tx, []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}); err != nil {
 		return err
 	}
 

@@ -262,6 +262,7 @@ type Fetched struct {
 // Leased is a message that was leased.
 type Leased struct {
 	Token
+	ShardKey    ShardKey
 	OrderingKey OrderingKey
 	Seq         int64 // its position in the order of storing; 0 if it was requeued, on engines with bounds
 	Attempts    int

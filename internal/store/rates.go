@@ -23,6 +23,12 @@ type Rate struct {
 // the others of each are estimated from how long it took until there were so many, which is right to a few per cent if they come
 // evenly, and may be wrong by far if not.
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
+	rates := make(map[string]*Rate)
+
+	return rates, o.db.EachShard(ctx, func(shard *DB) error { return shard.Operator.addRates(ctx, rates) })
+}
+
+func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 	var (
 		limit  int
 		spans  = make([]Span, Minutes)
@@ -53,17 +59,19 @@ func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	rates, full := make(map[string]*Rate), lastOfFull(counts, limit)
+	full := lastOfFull(counts, limit)
 
 	for _, c := range counts {
 		r := rates[c.Consumer]
 		if r == nil {
-			r = &Rate{Estimated: len(full) > 0} // a consumer may also be missing in what was read
+			r = new(Rate)
 			rates[c.Consumer] = r
 		}
+
+		r.Estimated = r.Estimated || len(full) > 0 // a consumer may also be missing in what was read
 
 		if last, ok := full[spanPart{c.Span, c.Timed}]; ok {
 			span := spans[c.Span]
@@ -73,7 +81,7 @@ func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 		r.Minutes[c.Span] += c.Events
 	}
 
-	return rates, nil
+	return nil
 }
 
 // spanPart is the part of a span that has a limit of its own.

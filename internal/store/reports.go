@@ -55,45 +55,6 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 	return nil
 }
 
-// Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false. If brief,
-// it leaves out their messages.
-func (o *Operator) Each(ctx context.Context, l Listing, after Position, brief bool, yield func(Entry) bool) error {
-	size := 20 // since a message may have 256 MB
-	if brief {
-		size = 1000
-	}
-
-	for {
-		var (
-			page    []Position
-			entries []Entry
-		)
-
-		err := o.db.Read(ctx, func(tx *Tx) (err error) {
-			if page, err = o.Page(ctx, tx, l, after, size); err == nil {
-				entries, err = o.entriesOf(ctx, tx, keysOf(page), !brief)
-			}
-
-			return err
-		})
-		if err != nil {
-			return err
-		}
-
-		for _, e := range entries {
-			if !yield(e) {
-				return nil
-			}
-		}
-
-		if len(page) < size {
-			return nil
-		}
-
-		after = page[size-1]
-	}
-}
-
 func keysOf(positions []Position) []identity.Key {
 	keys := make([]identity.Key, len(positions))
 	for i, p := range positions {
@@ -106,11 +67,8 @@ func keysOf(positions []Position) []identity.Key {
 // Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are messages if
 // brief.
 func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
-	err = o.db.Read(ctx, func(tx *Tx) (err error) {
-		entries, err = o.entriesOf(ctx, tx, keys, !brief)
-
-		return err
-	})
+	entries, err = Gather(ctx, o.db, func(tx *Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
+	sortByPlace(entries, placesOf(keys))
 
 	return entries, err
 }
@@ -119,13 +77,13 @@ func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (e
 func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
-	err = o.db.Read(ctx, func(tx *Tx) error {
+	entries, err = Gather(ctx, o.db, func(tx *Tx) ([]Entry, error) {
 		keys, err := o.Search(ctx, tx, identity.Printable(id), lowest, highest)
-		if err == nil {
-			entries, err = o.entriesOf(ctx, tx, keys, !brief)
+		if err != nil {
+			return nil, err
 		}
 
-		return err
+		return o.entriesOf(ctx, tx, keys, !brief)
 	})
 
 	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
@@ -138,15 +96,24 @@ func (o *Operator) entriesOf(ctx context.Context, tx *Tx, keys []identity.Key, m
 		return nil, nil
 	}
 
+	place := placesOf(keys)
+	entries, err := o.Entries(ctx, tx, slices.Collect(maps.Keys(place)), messages) // each once
+	sortByPlace(entries, place)
+
+	return entries, err
+}
+
+func placesOf(keys []identity.Key) map[identity.Key]int {
 	place := make(map[identity.Key]int, len(keys))
 	for i, key := range keys {
 		place[key] = i
 	}
 
-	entries, err := o.Entries(ctx, tx, slices.Collect(maps.Keys(place)), messages) // each once
-	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(place[a.Key], place[b.Key]) })
+	return place
+}
 
-	return entries, err
+func sortByPlace(entries []Entry, place map[identity.Key]int) {
+	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(place[a.Key], place[b.Key]) })
 }
 
 // ConsumerStats has the fields of inbox.ConsumerStats, which documents them.
@@ -205,6 +172,43 @@ type Size struct {
 
 // Report counts messages, and tells about the upkeep and the size of the tables.
 func (o *Operator) Report(ctx context.Context) (r Report, err error) {
+	if !o.db.hasShards() {
+		return o.reportShard(ctx)
+	}
+
+	err = o.db.EachShard(ctx, func(shard *DB) error {
+		part, err := shard.Operator.reportShard(ctx)
+		r.add(part)
+
+		return err
+	})
+
+	return r, err
+}
+
+// add adds the report of a shard. Only the home shard has duties and pauses.
+func (r *Report) add(part Report) {
+	r.Duties, r.Paused = append(r.Duties, part.Duties...), append(r.Paused, part.Paused...)
+	r.Size.Bytes += part.Size.Bytes
+
+	for _, c := range part.Consumers {
+		i, found := slices.BinarySearchFunc(r.Consumers, c, func(a, b ConsumerStats) int { return cmp.Compare(a.Consumer, b.Consumer) })
+		if !found {
+			r.Consumers = slices.Insert(r.Consumers, i, ConsumerStats{Consumer: c.Consumer})
+		}
+
+		sum := &r.Consumers[i]
+		sum.Received += c.Received
+		sum.Leased += c.Leased
+		sum.Waiting += c.Waiting
+		sum.Dead += c.Dead
+		sum.BlockedKeys += c.BlockedKeys
+		sum.OldestUnprocessed = max(sum.OldestUnprocessed, c.OldestUnprocessed)
+		sum.AtLeast = sum.AtLeast || c.AtLeast
+	}
+}
+
+func (o *Operator) reportShard(ctx context.Context) (r Report, err error) {
 	err = o.db.Read(ctx, func(tx *Tx) (err error) {
 		if r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
 			return err
@@ -260,14 +264,17 @@ func (o *Operator) countBlockedKeys(ctx context.Context, tx *Tx, consumers []Con
 
 // Details returns the encoded outputs of an event, and the results of its steps.
 func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []Step, err error) {
-	err = o.db.Read(ctx, func(tx *Tx) error {
+	steps, err = Gather(ctx, o.db, func(tx *Tx) ([]Step, error) {
 		r, err := o.db.Ledger.Record(ctx, tx, key, true)
-		if err == nil {
-			outputs = r.Outputs
-			steps, err = o.db.Ledger.Steps(ctx, tx, key)
+		if err != nil {
+			return nil, err
 		}
 
-		return err
+		if r.Known {
+			outputs = r.Outputs
+		}
+
+		return o.db.Ledger.Steps(ctx, tx, key)
 	})
 
 	return outputs, steps, err

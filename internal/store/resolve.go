@@ -35,6 +35,17 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key) (int64, e
 // EraseAll deletes the messages, outputs and steps of events, and records the events as processed. It returns how many were
 // on record, and the keys that it has left alone because their messages are in use.
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
+	err = o.db.EachShard(ctx, func(shard *DB) error {
+		erased, left, err := shard.Operator.eraseOnShard(ctx, keys)
+		n, busy = n+erased, append(busy, left...)
+
+		return err
+	})
+
+	return n, busy, err
+}
+
+func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
 	n, err = o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, tx, keys, order, false)
 		if err != nil {

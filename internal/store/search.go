@@ -42,6 +42,31 @@ const (
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
 // continue. That position is zero if all dead letters have been scanned.
 func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from Position) (found []Entry, next Position, err error) {
+	var matches []listed
+
+	err = o.db.EachShard(ctx, func(shard *DB) error {
+		more, reached, err := shard.Operator.searchShard(ctx, s, from)
+		if matches = append(matches, more...); reached.compare(next) > 0 {
+			next = reached // all shards are scanned down to here
+		}
+
+		return err
+	})
+
+	slices.SortFunc(matches, func(a, b listed) int { return b.position.compare(a.position) })
+
+	if matches = slices.DeleteFunc(matches, func(m listed) bool { return m.position.compare(next) < 0 }); len(matches) > s.Limit {
+		matches, next = matches[:s.Limit], matches[s.Limit-1].position
+	}
+
+	for _, m := range matches {
+		found = append(found, m.entry)
+	}
+
+	return found, next, err
+}
+
+func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (found []listed, next Position, err error) {
 	err = o.db.Read(ctx, func(tx *Tx) error {
 		found, next = nil, from
 
@@ -62,7 +87,7 @@ func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from Positio
 				}
 
 				if e, ok := matches[c.Key]; ok {
-					found = append(found, e)
+					found = append(found, listed{c.Position, e})
 				}
 
 				next, size = c.Position, size+c.BytesRead

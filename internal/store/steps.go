@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/jmoiron/sqlx"
-
-	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // reserveTimeout is how long a step waits for a connection of its own while its handler holds another one. If all handlers do
@@ -52,13 +50,13 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 const keepTimeout = 30 * time.Second
 
 // Keep keeps the result of a step.
-func (k *StepKeeper) Keep(ctx context.Context, key identity.Key, step string, result []byte) error {
-	attempt := func(run func(ctx context.Context, fn func(tx *Tx) error) error) error {
+func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result []byte) error {
+	attempt := func(run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error) error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 		defer cancel()
 
-		return run(ctx, func(tx *Tx) error {
-			return k.db.Ledger.KeepStep(ctx, tx, key, step, append([]byte{}, result...)) // never NULL
+		return run(ctx, Limits{Writes: true, ShardKey: event.ShardKey}, func(tx *Tx) error {
+			return k.db.Ledger.KeepStep(ctx, tx, event.Key, step, append([]byte{}, result...)) // never NULL
 		})
 	}
 
@@ -71,12 +69,12 @@ func (k *StepKeeper) Keep(ctx context.Context, key identity.Key, step string, re
 		}
 	}
 
-	return k.db.Outages.Hold(ctx, func() error { return attempt(k.db.Write) })
+	return k.db.Outages.For(event.ShardKey).Hold(ctx, func() error { return attempt(k.db.Within) })
 }
 
 // writeOnConn runs a transaction on the connection, and then returns that to the pool.
-func (k *StepKeeper) writeOnConn(ctx context.Context, fn func(tx *Tx) error) error {
-	tx, err := k.db.beginOn(ctx, k.conn, readCommitted, &Limits{Writes: true})
+func (k *StepKeeper) writeOnConn(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
+	tx, err := k.db.beginOn(ctx, k.conn, "", readCommitted, &l)
 	if err != nil {
 		return err
 	}
@@ -89,4 +87,19 @@ func (k *StepKeeper) Close() {
 	if k.conn != nil {
 		_ = k.conn.Close()
 	}
+}
+
+// ReadSteps returns the kept results of an event, in a transaction of its own. It waits for the end of an outage.
+func (db *DB) ReadSteps(ctx context.Context, event Event) (kept []Step, err error) {
+	read := func(tx *Tx) (err error) {
+		kept, err = db.Ledger.Steps(ctx, tx, event.Key)
+
+		return err
+	}
+
+	err = db.Outages.For(event.ShardKey).Hold(ctx, func() error {
+		return db.Retry(func() error { return db.inTx(ctx, Limits{ShardKey: event.ShardKey}, read) }, nil)
+	})
+
+	return kept, err
 }

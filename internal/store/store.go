@@ -55,7 +55,8 @@ type Dialect interface {
 
 // Limits are those of the inbox's own transactions.
 type Limits struct {
-	Writes bool // it will write, which some engines must know from the beginning
+	Writes   bool     // it will write, which some engines must know from the beginning
+	ShardKey ShardKey // makes it a routed transaction
 
 	// These are for the upkeep. If both are zero, the role's settings apply; otherwise zero is no limit.
 	Lock      time.Duration // for waiting for a lock

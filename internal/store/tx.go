@@ -17,11 +17,13 @@ import (
 
 // Tx is a transaction on a connection of its own.
 type Tx struct {
-	SQL    *sqlx.Tx
-	Conn   *sqlx.Conn
-	Tables Tables
+	Session
 
-	Batch bool // it is for several events
+	SQL *sqlx.Tx
+
+	Batch    bool     // it is for several events
+	ShardKey ShardKey // of a routed transaction, or nil
+	Shard    string   // of a pinned transaction, or ""
 
 	// Only the engine sets these.
 
@@ -33,8 +35,8 @@ type Tx struct {
 	// the claim, which may lower it.
 	LockTimeout time.Duration
 
-	// Restore is a statement that End runs after the transaction, to undo a session setting.
-	Restore atomic.Pointer[string]
+	// Inline writes the arguments into a statement that is not prepared, so that the driver does not prepare it either. It may be nil.
+	Inline func(statement string, args []any) (string, error)
 
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
 	Replicated bool
@@ -44,6 +46,7 @@ type Tx struct {
 	MayCommit *atomic.Bool
 
 	db              *DB
+	restore         atomic.Pointer[restoration]
 	raw             sync.Mutex // held by Raw
 	stopInterrupter func()
 	committing      sync.Mutex // held by Commit, which may use the connection after the transaction; guards committed
@@ -58,8 +61,8 @@ func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else {
-		result, err = tx.SQL.ExecContext(ctx, tx.db.sqlOf(statement), args...)
+	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		result, err = tx.SQL.ExecContext(ctx, statement, args...)
 	}
 
 	if err != nil {
@@ -86,8 +89,8 @@ func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else {
-		rows, err = tx.SQL.QueryContext(ctx, tx.db.sqlOf(statement), args...)
+	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		rows, err = tx.SQL.QueryContext(ctx, statement, args...)
 	}
 
 	if err != nil {
@@ -242,11 +245,22 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 }
 
 func (tx *Tx) prepared(statement string) *sql.Stmt {
-	if stmts := tx.db.prepared.Load(); stmts != nil {
+	if stmts := tx.db.prepared.Load(); stmts != nil && tx.Shard == "" {
 		return (*stmts)[statement]
 	}
 
 	return nil
+}
+
+// unprepared returns the SQL and the arguments to send for a statement that is not prepared.
+func (tx *Tx) unprepared(statement string, args []any) (string, []any, error) {
+	if tx.Inline == nil {
+		return tx.db.sqlOf(statement), args, nil
+	}
+
+	inlined, err := tx.Inline(tx.db.sqlOf(statement), args)
+
+	return inlined, nil, err
 }
 
 // statementContext returns the context for a prepared statement. That of the transaction limits it, too.

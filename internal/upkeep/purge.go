@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -19,6 +21,8 @@ const (
 	maxPurged = 2000
 	maxDead   = 20
 )
+
+var purgeLimits = store.Limits{Lock: lockWait}
 
 // purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
 // retention.
@@ -47,12 +51,13 @@ func (u *Upkeep) purgeOld(ctx context.Context) error {
 // purging is one pass over the old rows of the ledger.
 type purging struct {
 	upkeep   *Upkeep
+	shard    *store.DB
 	began    time.Time
 	interval time.Duration // in which the pass should be done
 	cutoff   store.Time    // rows that were processed earlier are deleted
 	until    identity.Key  // events that were made later can hardly be old enough
 	oldest   time.Time     // of the events that the pass has seen
-	rows     int64
+	rows     *atomic.Int64 // deleted on all shards
 }
 
 // clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future are behind all others in
@@ -68,18 +73,39 @@ func cutoff(now store.Time, age time.Duration) store.Time {
 // purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips partitions
 // that will be dropped as a whole.
 func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
-	p := &purging{upkeep: u, began: time.Now(), interval: interval}
-	p.until = identity.FirstKeyAt(p.began.Add(clockSkew - age))
+	var deleted atomic.Int64
 
 	defer func() {
-		if p.rows > 0 {
-			u.Purged(context.WithoutCancel(ctx), p.rows)
+		if rows = deleted.Load(); rows > 0 {
+			u.Purged(context.WithoutCancel(ctx), rows)
 		}
 	}()
 
+	shards, err := u.DB.Shards(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	var group errgroup.Group // in parallel, so that purging scales with the shards
+
+	for _, shard := range shards {
+		p := &purging{upkeep: u, shard: shard, began: time.Now(), interval: interval, rows: &deleted}
+		p.until = identity.FirstKeyAt(p.began.Add(clockSkew - age))
+
+		group.Go(func() error { return guard(func() error { return p.run(ctx, age, dropping) }) })
+	}
+
+	err = group.Wait()
+
+	return deleted.Load(), err
+}
+
+func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (err error) {
+	u, shard := p.upkeep, p.shard
+
 	var tables []store.Table
 
-	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
 		now, err := u.DB.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
@@ -91,7 +117,7 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 		return err
 	})
 	if err != nil {
-		return 0, err
+		return err
 	}
 
 	future := identity.FirstKeyAt(p.began.Add(clockSkew))
@@ -104,14 +130,14 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 	}
 
 	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
-		err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) (err error) {
+		err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
 			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
 
 			return err
 		})
 	}
 
-	return p.rows, err
+	return err
 }
 
 // purgeTimed deletes rows of events with a time, the oldest first, from a key on. Unprocessed ones, and those that were processed
@@ -156,7 +182,14 @@ func (p *purging) reportProgress(last identity.Key) {
 		share = min(float64(last.Time().Sub(p.oldest))/float64(all), 1)
 	}
 
-	p.upkeep.Purging(p.rows, max(share, 0))
+	p.tell(max(share, 0))
+}
+
+func (p *purging) tell(read float64) {
+	p.upkeep.reporting.Lock()
+	defer p.upkeep.reporting.Unlock()
+
+	p.upkeep.Purging(p.rows.Load(), read)
 }
 
 // purgeUntimed deletes rows of events without a time, in the order in which they were processed.
@@ -178,7 +211,7 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 			return err
 		}
 
-		p.upkeep.Purging(p.rows, 0)
+		p.tell(0)
 
 		if len(found) < maxPurged {
 			return nil
@@ -192,10 +225,10 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error)) error {
 	start := time.Now()
 
-	rows, err := p.upkeep.archiveAndDelete(ctx, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
+	rows, err := p.upkeep.archiveAndDelete(ctx, p.shard, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
 		return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
 	})
-	p.rows += rows
+	p.rows.Add(rows)
 
 	share := p.upkeep.PurgingShare
 	if share == 0 {
@@ -210,11 +243,12 @@ func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identit
 // archiveAndDelete deletes what find returns, and returns how much that was. With an archive this takes two transactions, so that
 // none is open and no lock is held while the archive works. What has changed meanwhile stays.
 func (u *Upkeep) archiveAndDelete(
-	ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
+	ctx context.Context, shard *store.DB,
+	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
 ) (n int64, err error) {
 	var entries []store.Entry
 
-	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
 		n = 0
 
 		keys, err := find(tx)
@@ -245,7 +279,7 @@ func (u *Upkeep) archiveAndDelete(
 		keys[i] = e.Key
 	}
 
-	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) (err error) {
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
 		n, err = remove(tx, keys)
 
 		return err
@@ -282,6 +316,10 @@ func (u *Upkeep) callArchive(ctx context.Context, entries []store.Entry) error {
 // discardDead discards dead letters that are older than their retention, after which their events count as processed.
 // It leaves dead letters that block their ordering key, so it makes no other message due.
 func (u *Upkeep) discardDead(ctx context.Context) error {
+	return u.DB.EachShard(ctx, func(shard *store.DB) error { return u.discardDeadOn(ctx, shard) })
+}
+
+func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 	var from store.Position // it goes on from there, since an archive may leave some
 
 	for {
@@ -291,7 +329,7 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 			dead   []store.Position
 		)
 
-		_, err := u.archiveAndDelete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+		_, err := u.archiveAndDelete(ctx, shard, func(tx *store.Tx) (keys []identity.Key, err error) {
 			now, err := u.DB.Upkeep.Clock(ctx, tx)
 			if err != nil {
 				return nil, err

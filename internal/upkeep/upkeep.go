@@ -34,6 +34,7 @@ type Upkeep struct {
 	// Archive gets rows before they are deleted. They stay if it returns an error. It may be nil.
 	Archive   func(ctx context.Context, entries []store.Entry) error
 	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
+	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
 
 	// The functions below are told what happened. None is nil.
 

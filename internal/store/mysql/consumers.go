@@ -14,6 +14,10 @@ func (Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (stri
 		return "", err
 	}
 
+	if tx.Shard != "" { // DATABASE() would include the shard
+		return serverOf(tx).keyspace.name, nil
+	}
+
 	return store.Get[string](ctx, tx, `SELECT COALESCE(DATABASE(), '')`)
 }
 

@@ -24,12 +24,16 @@ var meanings = map[store.Meaning][]uint64{
 }
 
 // ClassifyError goes by the number of the error.
-func (Engine) ClassifyError(err error) store.Meaning {
+func (e Engine) ClassifyError(err error) store.Meaning {
 	n := number(err)
 	for meaning, numbers := range meanings {
 		if slices.Contains(numbers, n) {
 			return meaning
 		}
+	}
+
+	if e.IsBackendLost(err) {
+		return store.Outage
 	}
 
 	return store.Other

@@ -1,4 +1,4 @@
-// Package mysql keeps the inbox in MariaDB or MySQL. It has all SQL that the inbox sends there.
+// Package mysql keeps the inbox in MariaDB, MySQL or Vitess. It has all SQL that the inbox sends there.
 package mysql
 
 import (
@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,7 +18,10 @@ import (
 // Engine is MariaDB 10.6 or newer, or MySQL 8.0.19 or newer.
 type Engine struct{}
 
-var _ store.Engine = Engine{}
+var (
+	_ store.Engine  = Engine{}
+	_ store.Proxied = Engine{}
+)
 
 // Name returns "mysql".
 func (Engine) Name() string { return "mysql" }
@@ -30,15 +34,17 @@ func (Engine) DefaultSchema() string { return "" }
 //   - tables r of an argument that is a JSON array, see list. STRAIGHT_JOIN reads such a table first, in the order of the list.
 //     Without it, the optimizer may read a whole table instead. So it may for EXISTS, which is why there are subqueries that
 //     return a value;
-//   - messages p that are in a list of tokens;
+//   - messages p that are in a list of tokens, or of rows;
 //   - an index for each of these joins. The optimizer reads a table with a few rows whole, or one that had few when it last
 //     counted them, and the statement would wait for every event that is being handled there.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
 	"{numbers}", listTable(`n BIGINT PATH '$[0]'`),
+	"{rows}", listTable(`n BIGINT PATH '$[0]'[[, k CHAR(32) PATH '$[1]']]`)+`
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = r.n[[ AND p.key = UNHEX(r.k)]]`,
 	"{events}", listTable(`k CHAR(32) PATH '$[0]', consumer VARCHAR(255) PATH '$[1]', source VARCHAR(255) PATH '$[2]',
-		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]', fingerprint INT PATH '$[5]'`),
+		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]', fingerprint INT PATH '$[5]'[[, shard_key VARCHAR(510) PATH '$[6]']]`),
 	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
 		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
@@ -56,8 +62,15 @@ func listTable(columns string) string {
 
 // Fill replaces shorthands and the names of tables, and quotes names with backticks, which every sql_mode understands. So
 // the statements here have names in double quotes where these are reserved words, and texts in single ones.
-func (Engine) Fill(t store.Tables, statement string) string {
-	return strings.ReplaceAll(t.Fill(shorthands.Replace(statement)), `"`, "`")
+func (Engine) Fill(t store.Tables, statement string) string { return fill(t, statement, "") }
+
+// shardedPart matches a part of a statement that only [Sharded] keeps, such as [[, shard_key]].
+var shardedPart = regexp.MustCompile(`\[\[(.*?)\]\]`)
+
+func fill(t store.Tables, statement, shardedPartTemplate string) string {
+	statement = shardedPart.ReplaceAllString(shorthands.Replace(statement), shardedPartTemplate)
+
+	return strings.ReplaceAll(t.Fill(statement), `"`, "`")
 }
 
 // Prepared returns the statements of handlers and workers.
@@ -77,22 +90,23 @@ func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// SetUpTx does nothing. Statements that should not wait for long run in briefly.
-func (Engine) SetUpTx(context.Context, *store.Tx, *store.Limits) error { return nil }
-
-// briefly runs statements that wait for a lock for a second at most. The setting belongs to the connection, so it is
-// restored, or the connection is given up.
+// briefly runs statements that wait for a lock for a second at most.
 func briefly(ctx context.Context, tx *store.Tx, fn func() error) error {
-	tx.Altered.Store(true)
+	return withSetting(ctx, tx, `SET @inbox_lock_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = 1`,
+		`SET @@innodb_lock_wait_timeout = @inbox_lock_wait`, fn)
+}
 
-	_, err := tx.Exec(ctx, `SET @inbox_lock_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = 1`)
-	if err != nil {
+// withSetting changes the session for fn. If the session cannot be restored, the connection is given up.
+func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
+	altered := tx.Altered.Swap(true)
+
+	if _, err := tx.Exec(ctx, set); err != nil {
 		return err
 	}
 
-	err = fn()
-	_, restoring := tx.Exec(ctx, `SET @@innodb_lock_wait_timeout = @inbox_lock_wait`)
-	tx.Altered.Store(restoring != nil)
+	err := fn()
+	_, restoring := tx.Exec(ctx, restore)
+	tx.Altered.Store(altered || restoring != nil)
 
 	return errors.Join(err, restoring)
 }
@@ -133,6 +147,17 @@ func list[T any](rows []T, row func(T) []any) string {
 
 func numberList[N ~int | ~int64](numbers []N) string {
 	return list(numbers, func(n N) []any { return []any{n} })
+}
+
+// rowID identifies a stored message. On sharded tables, seq alone does not.
+type rowID struct {
+	seq int64
+	key identity.Key
+}
+
+// rowList returns the argument for {rows}.
+func rowList(rows []rowID) string {
+	return list(rows, func(r rowID) []any { return []any{r.seq, r.key.Hex()} })
 }
 
 func keyList(keys []identity.Key) string {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -19,14 +20,14 @@ const (
 	releaseMark = `RELEASE SAVEPOINT inbox_claimed`
 	noSavepoint = 1305
 
-	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?`
+	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
 )
 
 var errRolledBack = fmt.Errorf("the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w", sql.ErrTxDone)
 
 // guard prepares a transaction that has claimed events for their handlers.
 func guard(ctx context.Context, tx *store.Tx) error {
-	err := disableAutocommit(ctx, tx)
+	err := confineWrites(ctx, tx)
 	if err == nil && tx.Batch {
 		_, err = tx.Exec(ctx, setMark)
 	}
@@ -34,8 +35,8 @@ func guard(ctx context.Context, tx *store.Tx) error {
 	return err
 }
 
-// disableAutocommit turns autocommit off until the connection returns to the pool.
-func disableAutocommit(ctx context.Context, tx *store.Tx) (err error) {
+// confineWrites turns autocommit off, and on Vitess forbids writes to a second shard, until the connection returns to the pool.
+func confineWrites(ctx context.Context, tx *store.Tx) (err error) {
 	flags, known := statusFlags(tx)
 
 	enabled := flags&flagAutocommit != 0
@@ -43,27 +44,39 @@ func disableAutocommit(ctx context.Context, tx *store.Tx) (err error) {
 		enabled, err = store.Get[bool](ctx, tx, `SELECT @@autocommit`)
 	}
 
-	if err != nil || !enabled {
+	var set, restore []string
+
+	if enabled {
+		set, restore = append(set, `autocommit = 0`), append(restore, `autocommit = 1`)
+	}
+
+	if k := serverOf(tx).keyspace; k != nil { // even an unsharded keyspace has other keyspaces beside it
+		set, restore = append(set, `transaction_mode = 'single'`), append(restore, `transaction_mode = '`+k.transactionMode+`'`)
+	}
+
+	if err != nil || len(set) == 0 {
 		return err
 	}
 
-	restore := `SET autocommit = 1`
-	tx.Restore.Store(&restore)
+	tx.RestoreWith(`SET ` + strings.Join(restore, ", "))
 
-	_, err = tx.Exec(ctx, `SET autocommit = 0`)
+	_, err = tx.Exec(ctx, `SET `+strings.Join(set, ", "))
 
 	return err
 }
 
 // IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these writes
 // belong to the event, so the transaction counts as open.
-func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
+func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
 	if flags, known := statusFlags(tx); known && flags&flagInTransaction == 0 {
 		return false, nil
 	}
 
 	if tx.Batch {
-		return isBatchOpen(ctx, tx, claimed)
+		// vtgate accepts the release of any savepoint while a new transaction has not reached a shard.
+		if open, err := isBatchOpen(ctx, tx, claimed); !open || !thorough || !isVitess(tx) {
+			return open, err
+		}
 	}
 
 	err := checkStamp(ctx, tx, claimed)
@@ -92,10 +105,14 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 
 // checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may have written it.
 func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
-	found, err := store.Get[string](ctx, tx, stampOf, claimed[:])
-	if err == nil && found != tx.Stamp {
+	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, claimed[:])...)
+
+	switch {
+	case err != nil || found == tx.Stamp:
+		return err
+	case isVitess(tx):
+		return fmt.Errorf("%w; Vitess also rolls back after a write to a second shard or keyspace", errRolledBack)
+	default:
 		return errRolledBack
 	}
-
-	return err
 }

@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -14,9 +15,10 @@ import (
 // with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides other errors.
 const (
 	// claimOne waits if the row exists but is not committed yet.
-	claimOne  = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch) VALUES (?, ?, ?, ?, ?, ?, {now}, ?)`
-	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch)
-		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED) FROM {events}`
+	claimOne = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
+		VALUES (?, ?, ?, ?, ?, ?, {now}, ?[[, ?]])`
+	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
+		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]] FROM {events}`
 	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at REPEATABLE READ.
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
@@ -39,7 +41,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (cl
 	c := columns(events[0])
 	c[0] = events[0].Key[:]
 
-	ok, err := runClaim(ctx, tx, claimOne, append(c, stamp(tx))...)
+	ok, err := runClaim(ctx, tx, claimOne, routed(tx, append(c, stamp(tx))...)...)
 	if number(err) == duplicate {
 		err = nil
 	}
@@ -64,13 +66,24 @@ func columns(e store.Event) []any {
 	}
 }
 
+// eventList returns the argument for {events}. A shard key is in hexadecimal, because it may have any bytes.
+func eventList(events []store.Event) string {
+	return list(events, func(e store.Event) []any {
+		if e.ShardKey == nil {
+			return columns(e)
+		}
+
+		return append(columns(e), fmt.Sprintf("%x", fmt.Sprint(e.ShardKey)))
+	})
+}
+
 // insertEvents runs a statement that inserts events, and fails if one of them is on record, without those that the other statement
 // finds. It returns the keys of those that were inserted.
 func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find, insert string, args ...any) (store.Keys, error) {
 	added := make(store.Keys)
 
 	for len(events) > 0 {
-		rows := list(events, columns)
+		rows := eventList(events)
 
 		_, err := tx.Exec(ctx, insert, append(slices.Clone(args), rows)...)
 		if number(err) != duplicate {
@@ -171,7 +184,8 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return tx.Record(ctx, known, key[:])
 }
 
-const storeOutputs = `REPLACE INTO {outputs} ("key", messages) SELECT l.key, CONVERT(? USING binary) FROM {ledger} AS l WHERE l.key = ?`
+const storeOutputs = `REPLACE INTO {outputs} ("key", messages[[, shard_key]])
+	SELECT l.key, CONVERT(? USING binary)[[, l.shard_key]] FROM {ledger} AS l WHERE l.key = ?`
 
 // StoreOutputs stores the outputs of an event that is on record.
 func (e Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {

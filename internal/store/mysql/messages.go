@@ -19,8 +19,8 @@ func tokenColumns(t store.Token) []any { return []any{t.Key.Hex(), t.Owner.Hex()
 const (
 	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
 
-	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint)
-		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint FROM {events}`
+	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint[[, shard_key]])
+		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint[[, UNHEX(r.shard_key)]] FROM {events}`
 	unfinished = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key) IS NOT NULL)
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
@@ -29,7 +29,7 @@ const (
 // StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that is
 // processing one of the others.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, err error) {
-	known, err := tx.Keys(ctx, onRecord, list(events, columns))
+	known, err := tx.Keys(ctx, onRecord, eventList(events))
 	if err != nil || len(known) == len(events) {
 		return nil, err
 	}
@@ -50,12 +50,13 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 
 // storeMessages takes the texts from the list and the messages from one binary value. With CAST instead of CONVERT, MariaDB
 // counts characters of an argument, and not bytes. The list has its rows in order.
-const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message)
+const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message[[, shard_key]])
 	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
 		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
 		CASE WHEN r.leased THEN CAST(? AS BINARY(16)) END, CASE WHEN r.leased THEN CAST(? AS SIGNED) END, r.leased,
 		CASE WHEN r.refused <> '' THEN {now} END, r.refused <> '', NULLIF(r.refused, ''),
 		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END, SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
+		[[, (SELECT l.shard_key FROM {ledger} AS l WHERE l.key = UNHEX(r.k))]]
 	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]', delay BIGINT PATH '$[3]',
 		refused VARCHAR(2000) PATH '$[4]', start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
 	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
@@ -99,8 +100,13 @@ func insertMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l sto
 // packet, which would look like an outage.
 func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
 	bytes, err = store.Get[int](ctx, tx, `SELECT @@max_allowed_packet`)
+	setting = "max_allowed_packet"
 
-	return bytes - bytes/16, "max_allowed_packet", err
+	if isVitess(tx) { // a literal can have twice the size of its value
+		bytes, setting = min(bytes, maxVitessPacket)/2, setting+", of which Vitess uses half, and at most 8 MiB"
+	}
+
+	return bytes - bytes/16, setting, err
 }
 
 // fits returns an error if a value is larger than the server takes.
@@ -125,7 +131,7 @@ const (
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
 	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
 		THEN CONCAT('` + store.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
-	leaseFetched = `UPDATE {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n
+	leaseFetched = `UPDATE {rows}
 		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
@@ -141,42 +147,45 @@ var (
 			(SELECT ` + micros("l.received_at") + ` FROM {ledger} AS l WHERE l.key = p.key),
 			COALESCE((SELECT l.processed_at IS NOT NULL FROM {ledger} AS l WHERE l.key = p.key), false),
 			COALESCE((SELECT true FROM {outputs} AS o WHERE o.key = p.key), false), ` + micros("p.due_at") + `, ` + micros("{now}") + `
-		FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
+		FROM {rows} WHERE p.due_at <= {now} LIMIT ? FOR UPDATE SKIP LOCKED`
 )
 
 // Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
 func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (f store.Fetched, err error) {
 	var (
 		outage = l.Outage.Microseconds()
-		seqs   []int64
+		locked []rowID
 	)
 
 	scan := func(rows *sql.Rows) error {
 		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
 		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
-		f.Messages, seqs = append(f.Messages, m), append(seqs, f.Last.Seq)
+		f.Messages, locked = append(f.Messages, m), append(locked, rowID{f.Last.Seq, m.Key})
 
 		return err
 	}
 
-	for size := limit; len(seqs) < limit; size *= 2 {
+	for size := limit; len(locked) < limit; size *= 2 {
 		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queue[:], int64(from.Due), int64(from.Due), from.Seq, size)
 		if err != nil {
 			return f, err
 		}
 
-		var candidates []int64
+		var candidates []rowID
 
 		for _, p := range found {
 			from = store.Cursor{Due: p.At, Seq: p.Seq}
 
-			if !slices.Contains(seqs, p.Seq) { // a message appears twice if another worker rescheduled it just before it was locked
-				candidates = append(candidates, p.Seq)
+			if row := (rowID{p.Seq, p.Key}); !slices.Contains(locked, row) { // a message appears twice if another worker rescheduled it just before it was locked
+				candidates = append(candidates, row)
 			}
 		}
 
 		if len(candidates) > 0 {
-			if err := tx.Each(ctx, scan, lockDue, outage, outage, numberList(candidates), limit-len(seqs)); err != nil {
+			err := streaming(ctx, tx, func() error {
+				return tx.Each(ctx, scan, lockDue, outage, outage, rowList(candidates), limit-len(locked))
+			})
+			if err != nil {
 				return f, err
 			}
 		}
@@ -186,13 +195,13 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l s
 		}
 	}
 
-	if len(seqs) == 0 {
+	if len(locked) == 0 {
 		f.Now, err = e.Clock(ctx, tx)
 
 		return f, err
 	}
 
-	_, err = tx.Exec(ctx, leaseFetched, numberList(seqs), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
+	_, err = tx.Exec(ctx, leaseFetched, rowList(locked), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
 
 	return f, err
 }

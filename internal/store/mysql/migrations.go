@@ -5,6 +5,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -41,6 +42,12 @@ const (
 
 // ApplyStatement accepts that a concurrent migration has just added the same column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	if isVitess(tx) {
+		if statement = adaptToVitess(statement); statement == "" {
+			return nil
+		}
+	}
+
 	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists && number(err) != columnExists {
 		return err
 	}
@@ -48,13 +55,33 @@ func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string
 	return nil
 }
 
+var conditionalDDL = regexp.MustCompile(`(?s)SET @inbox_ddl = .*'DO 0', '(.*)'\)$`)
+
+// adaptToVitess returns the statement to run instead of a migration's statement, or "". Vitess cannot prepare DDL, so conditional
+// DDL runs without its condition. Its databases are keyspaces, which SQL cannot create.
+func adaptToVitess(statement string) string {
+	if match := conditionalDDL.FindStringSubmatch(statement); match != nil {
+		return match[1]
+	}
+
+	if strings.HasSuffix(statement, "inbox_ddl") || strings.HasPrefix(statement, "CREATE DATABASE") {
+		return ""
+	}
+
+	return statement
+}
+
 // LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers before
 // anything is created.
 func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
+	if isVitess(tx) {
+		return nil
+	}
+
 	engines, err := store.Get[int](ctx, tx, `SELECT COUNT(*) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$')) AS r
 		JOIN information_schema.ENGINES AS e ON e.SUPPORT IN ('YES', 'DEFAULT') WHERE e.ENGINE = 'InnoDB'`)
 	if err != nil || engines == 0 {
-		err = errors.Join(errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB"), err)
+		err = errors.Join(errUnsupported, err)
 	}
 
 	return err

@@ -151,6 +151,16 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
+	err = streaming(ctx, tx, func() (err error) {
+		entries, err = readEntries(ctx, tx, keys, messages)
+
+		return err
+	})
+
+	return entries, err
+}
+
+func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]store.Entry, error) {
 	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
 			COALESCE(p.last_error, ''),
@@ -230,18 +240,23 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 	return store.Rows(ctx, tx, store.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
 			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
 				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
-		FROM (SELECT COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
+		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
 				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting, COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
 				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
 				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END), COUNT(*) - COUNT(m.due_at)) > ? AS cut
 			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
-		STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(c.oldest, c.lowest) STRAIGHT_JOIN {ledger} AS l ON l.key = p.key
+		STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(c.oldest, c.lowest)
+			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
+		STRAIGHT_JOIN {ledger} AS l ON l.key = p.key
 		GROUP BY l.consumer ORDER BY l.consumer`, args...)
 }
 
 // Size asks the catalog, whose figures are estimates.
 func (Engine) Size(ctx context.Context, tx *store.Tx) (s store.Size, err error) {
 	t := tx.Tables
+	if isVitess(tx) { // the database behind a keyspace has another name
+		t.Ledger.Schema = ""
+	}
 
 	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT CAST(COALESCE(SUM(t.DATA_LENGTH + t.INDEX_LENGTH), 0) AS SIGNED) FROM information_schema.TABLES AS t
 		WHERE t.TABLE_SCHEMA = COALESCE(NULLIF(?, ''), DATABASE()) AND t.TABLE_NAME IN (?, ?, ?, ?)`,

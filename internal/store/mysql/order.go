@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -30,14 +31,14 @@ func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string,
 type head struct {
 	key      store.OrderingKey
 	requeued bool
-	seq      int64
+	row      rowID
 	due      bool // or leased
 	blocked  bool // by a dead letter of its key
 }
 
 const (
 	// headQuery takes its numbers as literals: a correlated subquery would not start its index scan at the bound.
-	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.due_at IS NOT NULL,
+	headQuery = `(SELECT p.ordering_key, p.requeued, p.seq, p.key, p.due_at IS NOT NULL,
 			(SELECT true FROM {payloads} AS b FORCE INDEX (blocking) WHERE b.not_before = ` + never + ` AND b.ordering_key = p.ordering_key LIMIT 1) IS NOT NULL
 		FROM {payloads} AS p FORCE INDEX (key_order)
 		WHERE p.ordering_key = %d AND p.dead_at IS NULL AND p.requeued = %t %s ORDER BY p.seq LIMIT 1)`
@@ -56,7 +57,7 @@ func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, boun
 
 	for chunk := range slices.Chunk(queries, maxHeadQueries) {
 		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, h *head) error {
-			return rows.Scan(&h.key, &h.requeued, &h.seq, &h.due, &h.blocked)
+			return rows.Scan(&h.key, &h.requeued, &h.row.seq, &h.row.key, &h.due, &h.blocked)
 		}, strings.Join(chunk, " UNION ALL "))
 		if err != nil {
 			return nil, err
@@ -70,7 +71,7 @@ func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, boun
 
 const (
 	hasDue  = `SELECT true FROM {payloads} AS p FORCE INDEX (turn) WHERE p.ordering_key = ? AND p.dead_at IS NULL AND p.due_at IS NOT NULL LIMIT 1`
-	makeDue = `UPDATE {numbers} STRAIGHT_JOIN {payloads} AS p ON p.seq = r.n SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
+	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
 // MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new bounds.
@@ -84,7 +85,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 
 	for _, h := range heads {
 		if !h.requeued {
-			newBounds[h.key] = h.seq
+			newBounds[h.key] = h.row.seq
 		}
 
 		if !first[h.key].requeued {
@@ -92,7 +93,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 		}
 	}
 
-	var next []int64
+	var next []rowID
 
 	for _, h := range first {
 		busy := h.due || h.blocked
@@ -103,13 +104,13 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 		}
 
 		if !busy {
-			next = append(next, h.seq)
+			next = append(next, h.row)
 		}
 	}
 
 	if len(next) > 0 {
-		slices.Sort(next)
-		_, err = tx.Exec(ctx, makeDue, numberList(next))
+		slices.SortFunc(next, func(a, b rowID) int { return cmp.Compare(a.seq, b.seq) })
+		_, err = tx.Exec(ctx, makeDue, rowList(next))
 	}
 
 	return newBounds, err

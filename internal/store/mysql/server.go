@@ -1,0 +1,56 @@
+package mysql
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// server describes the server of an inbox.
+type server struct {
+	isMariaDB bool
+	keyspace  *keyspace // nil unless the server is Vitess
+}
+
+var errUnsupported = errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB")
+
+// inspectServer asks MariaDB and MySQL once per inbox. It asks Vitess again after keyspaceTTL.
+func inspectServer(ctx context.Context, s store.Session) (found server, err error) {
+	found, known := s.Server.Load().(server)
+	if known && (found.keyspace == nil || time.Since(found.keyspace.readAt) < keyspaceTTL) {
+		return found, nil
+	}
+
+	var version, comment string
+	if err := s.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment); err != nil {
+		if number(err) == 0 && s.Conn.PingContext(ctx) == nil {
+			err = errors.Join(errUnsupported, err)
+		}
+
+		return found, err
+	}
+
+	found = server{isMariaDB: strings.Contains(version, "MariaDB")}
+
+	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") { // vtgate's version can be configured
+		if found.keyspace, err = inspectKeyspace(ctx, s); err != nil {
+			return found, err
+		}
+	}
+
+	s.Server.Store(found)
+
+	return found, nil
+}
+
+// serverOf returns the description that PrepareSession has stored.
+func serverOf(tx *store.Tx) server {
+	found, _ := tx.Server.Load().(server)
+
+	return found
+}
+
+func isVitess(tx *store.Tx) bool { return serverOf(tx).keyspace != nil }

@@ -1,0 +1,210 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Sharded is the engine for tables with the column shard_key. Pinned transactions run the statements of [Engine]. Routed
+// transactions have one event and run the statements in this file, which name the shard key and which vtgate can plan.
+type Sharded struct {
+	Engine
+
+	TextKeys bool // shard keys are strings instead of int64
+}
+
+var (
+	_ store.Engine  = Sharded{}
+	_ store.Sharder = Sharded{}
+)
+
+// MaxShardKeyBytes is the size of the column for text keys.
+const MaxShardKeyBytes = 255
+
+// HomeKey returns zero, which is the column's default in the tables for the upkeep and the migrations.
+func (e Sharded) HomeKey() store.ShardKey {
+	if e.TextKeys {
+		return "0"
+	}
+
+	return int64(0)
+}
+
+// Fill keeps the parts of a statement that are for sharded tables.
+func (Sharded) Fill(t store.Tables, statement string) string { return fill(t, statement, "$1") }
+
+// routed appends the shard key, if the transaction has one, to the arguments of a statement.
+func routed(tx *store.Tx, args ...any) []any {
+	switch key := tx.ShardKey.(type) {
+	case nil:
+		return args
+	case string:
+		return append(args, []byte(key))
+	default:
+		return append(args, key)
+	}
+}
+
+const (
+	routedOwned  = `SELECT "key" FROM {payloads} WHERE "key" = ? AND owner = ? AND lease = ? AND shard_key = ?`
+	routedLock   = routedOwned + ` FOR UPDATE`
+	routedClaim  = `UPDATE {ledger} SET processed_at = {now}, batch = ? WHERE "key" = ? AND processed_at IS NULL AND shard_key = ?`
+	routedDelete = `DELETE FROM {payloads} WHERE "key" = ? AND shard_key = ?`
+	routedKnown  = known + ` AND l.shard_key = ?`
+	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
+		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
+	routedOutputs = `INSERT INTO {outputs} ("key", messages, shard_key) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE messages = VALUES(messages)`
+)
+
+// Prepared returns the frequent writes of routed transactions. For queries, see inlineArguments.
+func (Sharded) Prepared() []string {
+	return []string{claimOne, routedClaim, routedDelete, routedOutputs}
+}
+
+// ClaimLeased locks the message, and then records its event as processed.
+func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
+	t := tokens[0]
+
+	claimed, err := tx.Keys(ctx, routedLock, routed(tx, t.Key[:], t.Owner[:], t.Number)...)
+	if err == nil && claimed[t.Key] {
+		claimed[t.Key], err = runClaim(ctx, tx, routedClaim, routed(tx, stamp(tx), t.Key[:])...)
+	}
+
+	return claimed, err
+}
+
+// ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds its event
+// processed.
+func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
+	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...)
+	if err != nil || stored[key] {
+		return false, err
+	}
+
+	return runClaim(ctx, tx, routedClaim, routed(tx, stamp(tx), key[:])...)
+}
+
+// Owned returns the keys of messages that are leased with these tokens.
+func (e Sharded) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
+	if tx.ShardKey == nil {
+		return e.Engine.Owned(ctx, tx, tokens)
+	}
+
+	return tx.Keys(ctx, routedOwned, routed(tx, tokens[0].Key[:], tokens[0].Owner[:], tokens[0].Number)...)
+}
+
+// Record returns the record of an event.
+func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
+	switch {
+	case tx.ShardKey == nil:
+		return e.Engine.Record(ctx, tx, key, outputs)
+	case outputs:
+		return tx.Record(ctx, routedRecord, routed(tx, key[:])...)
+	default:
+		return tx.Record(ctx, routedKnown, routed(tx, key[:])...)
+	}
+}
+
+// StoreOutputs leaves it to IsOpen to check that a routed transaction still has its claim.
+func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {
+	if tx.ShardKey == nil {
+		return e.Engine.StoreOutputs(ctx, tx, key, messages)
+	}
+
+	err := e.fits(ctx, tx, messages)
+	if err == nil {
+		_, err = tx.Exec(ctx, routedOutputs, routed(tx, key[:], messages)...)
+	}
+
+	return err == nil, err
+}
+
+// DeleteMessages deletes the message of a routed transaction.
+func (Sharded) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, routedDelete, routed(tx, keys[0][:])...)
+
+	return err
+}
+
+// Steps returns the results of an event's steps.
+func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]store.Step, error) {
+	if tx.ShardKey == nil {
+		return e.Engine.Steps(ctx, tx, key)
+	}
+
+	return store.Rows(ctx, tx, store.ScanStep, `SELECT step, result FROM {steps} WHERE "key" = ? AND shard_key = ? ORDER BY made_at`, routed(tx, key[:])...)
+}
+
+// KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
+func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	if err := e.fits(ctx, tx, result); err != nil {
+		return err
+	}
+
+	values := `VALUES (?, ?, ?, ?)`
+	if tx.ShardKey == nil {
+		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
+	}
+
+	_, err := tx.Exec(ctx, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
+	if number(err) == duplicate {
+		return nil
+	}
+
+	return err
+}
+
+// Fetch also reads the shard keys of the messages.
+func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (store.Fetched, error) {
+	f, err := e.Engine.Fetch(ctx, tx, queue, l, from, limit)
+	if err != nil || len(f.Messages) == 0 {
+		return f, err
+	}
+
+	shardKeys := make(map[identity.Key]store.ShardKey)
+
+	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
+		var (
+			key     identity.Key
+			text    string
+			integer int64
+		)
+
+		if e.TextKeys {
+			err = rows.Scan(&key, &text)
+			shardKeys[key] = text
+		} else {
+			err = rows.Scan(&key, &integer)
+			shardKeys[key] = integer
+		}
+
+		return err
+	}, `SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`,
+		list(f.Messages, func(m store.Leased) []any { return []any{m.Key.Hex()} }))
+
+	for i, m := range f.Messages {
+		f.Messages[i].ShardKey = shardKeys[m.Key]
+	}
+
+	return f, err
+}
+
+// LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed would be
+// on a shard to which their shard key does not belong. The names include the server, because resharding replays the transactions
+// of several shards on one server.
+func (Sharded) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
+	const name = `CONCAT('order ', r.n, ' of ', @@server_id)`
+
+	err := tx.ExecEach(ctx, []string{
+		`INSERT INTO {upkeep} (duty) SELECT ` + name + ` FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`,
+		`DELETE u FROM {numbers} STRAIGHT_JOIN {upkeep} AS u FORCE INDEX (PRIMARY) ON u.duty = ` + name,
+	}, numberList(locks))
+	if err != nil {
+		return "", err
+	}
+
+	return store.Get[string](ctx, tx, serverRun)
+}

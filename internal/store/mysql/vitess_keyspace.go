@@ -1,0 +1,200 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// keyspace describes the Vitess keyspace that has the inbox's tables. vtgate answers the statements in this file without a shard.
+type keyspace struct {
+	name            string
+	target          string // the database in the DSN, such as "shop" or "shop@primary"
+	transactionMode string
+	sharded         bool
+	vindex          string // of all the inbox's tables; "" unless they have the same vindex on shard_key
+	readAt          time.Time
+	isolation       atomic.Pointer[string] // the sessions' default, once a shard has told it
+
+	appliesSettings, firstShardFailed atomic.Bool // see SetUpTx and avoidReservation
+}
+
+// keyspaceTTL is how long it takes to notice a change of the VSchema.
+const keyspaceTTL = 5 * time.Second
+
+func unsafeSetup(format string, args ...any) error {
+	return fmt.Errorf("%w: %s (see docs/scale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...))
+}
+
+func inspectKeyspace(ctx context.Context, s store.Session) (*keyspace, error) {
+	session, err := queryTexts(ctx, s, `SELECT DATABASE(), @@transaction_mode`)
+	if err != nil {
+		return nil, err
+	}
+
+	k := &keyspace{target: session[0][0], transactionMode: strings.ToLower(session[0][1]), readAt: time.Now()}
+	if strings.ContainsAny(k.target, ":[/") {
+		return nil, unsafeSetup("the database in the DSN is %q, so resharding would separate events from their records: "+
+			"name the keyspace without a shard, and use inbox.WithShardKey", k.target)
+	}
+
+	connected, _, _ := strings.Cut(k.target, "@")
+	k.name = cmp.Or(s.Tables.Ledger.Schema, connected)
+
+	all, err := queryTexts(ctx, s, `SHOW VSCHEMA KEYSPACES`)
+	if err != nil {
+		return nil, err
+	}
+
+	// If the DSN names no keyspace, the tables may be in any keyspace.
+	k.sharded = slices.ContainsFunc(all, func(row []string) bool { return (row[0] == k.name || k.name == "") && row[1] == "true" })
+	if k.sharded && k.name != "" {
+		k.vindex, err = findVindex(ctx, s, k.name)
+	}
+
+	return k, err
+}
+
+// findVindex returns the vindex by which all tables are sharded on shard_key, or "".
+func findVindex(ctx context.Context, s store.Session, keyspace string) (vindex string, err error) {
+	for _, table := range s.Tables.All() {
+		rows, err := queryTexts(ctx, s, `SHOW VSCHEMA VINDEXES ON `+quote(keyspace)+`.`+quote(table))
+		if err != nil && !isAbsent(err) {
+			return "", err
+		}
+
+		if len(rows) != 1 || rows[0][0] != "shard_key" || vindex != "" && rows[0][1] != vindex {
+			return "", nil
+		}
+
+		vindex = rows[0][1]
+	}
+
+	return vindex, nil
+}
+
+// check fails unless a claim and its effect are certain to commit together.
+func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
+	switch {
+	case k.sharded && !hasShardKey:
+		return unsafeSetup("the Vitess keyspace %q is sharded, so a claim and its effect could commit on different shards: "+
+			"use inbox.WithShardKey, or --shard-key with inbox migrate", k.name)
+	case hasShardKey && (k.name == "" || strings.TrimSuffix(k.target, "@primary") != k.name):
+		return unsafeSetup("the database in the DSN is %q, but WithShardKey needs the keyspace of the inbox's tables", k.target)
+	case k.sharded && k.transactionMode != "single":
+		return unsafeSetup("transaction_mode is %q, so a transaction could commit on only some of its shards: "+
+			"start vtgate with --transaction-mode=single, or add transaction_mode=single to the DSN", k.transactionMode)
+	case k.sharded && k.vindex == "":
+		return unsafeSetup("the VSchema of keyspace %q must give the tables %s one and the same vindex, on the column shard_key: "+
+			"add the output of inbox schema --shard-key", k.name, strings.Join(t.All(), ", "))
+	default:
+		return nil
+	}
+}
+
+// checkedKeyspace returns nil if the server is not Vitess.
+func checkedKeyspace(ctx context.Context, s store.Session, hasShardKey bool) (*keyspace, error) {
+	found, err := inspectServer(ctx, s)
+	if err != nil || found.keyspace == nil {
+		return nil, err
+	}
+
+	if err := found.keyspace.check(s.Tables, hasShardKey); err != nil {
+		return nil, err
+	}
+
+	return found.keyspace, nil
+}
+
+// ListShards returns one shard without a name if the server is not Vitess.
+func (Sharded) ListShards(ctx context.Context, s store.Session) (names []string, err error) {
+	k, err := checkedKeyspace(ctx, s, true)
+	if k == nil {
+		return []string{""}, err
+	}
+
+	rows, err := queryTexts(ctx, s, `SHOW VITESS_SHARDS`)
+	for _, row := range rows {
+		if name, ok := strings.CutPrefix(row[0], k.name+"/"); ok {
+			names = append(names, name)
+		}
+	}
+
+	if err == nil && len(names) == 0 {
+		err = fmt.Errorf("the keyspace %q has no shards", k.name)
+	}
+
+	return names, err
+}
+
+// LocateKeys queries the vindex, see https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
+func (Sharded) LocateKeys(ctx context.Context, s store.Session, keys []store.ShardKey) ([]string, error) {
+	k, err := checkedKeyspace(ctx, s, true)
+	if k == nil {
+		return make([]string, len(keys)), err
+	}
+
+	args := make([]any, len(keys))
+	for i, key := range keys {
+		args[i] = key
+	}
+
+	rows, err := queryTexts(ctx, s, `SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`, args...)
+	if err != nil {
+		return nil, err
+	}
+
+	shards := make(map[string]string)
+	for _, row := range rows {
+		shards[row[0]] = row[1]
+	}
+
+	names := make([]string, len(keys))
+	for i, key := range keys {
+		if names[i] = shards[fmt.Sprint(key)]; names[i] == "" {
+			return nil, unsafeSetup("the vindex %q maps a shard key of type %T to no shard", k.vindex, key)
+		}
+	}
+
+	return names, nil
+}
+
+// queryTexts returns all rows of a query. NULL is "".
+func queryTexts(ctx context.Context, s store.Session, query string, args ...any) (texts [][]string, err error) {
+	rows, err := s.Conn.QueryxContext(ctx, query, args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+
+	for rows.Next() {
+		values, err := rows.SliceScan()
+		if err != nil {
+			return nil, err
+		}
+
+		row := make([]string, len(values))
+
+		for i, value := range values {
+			var text sql.NullString
+			if err := text.Scan(value); err != nil {
+				return nil, err
+			}
+
+			row[i] = text.String
+		}
+
+		texts = append(texts, row)
+	}
+
+	return texts, rows.Err()
+}
+
+func quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }

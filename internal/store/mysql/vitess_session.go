@@ -1,0 +1,210 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// PrepareSession refuses a sharded keyspace.
+func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+	k, err := checkedKeyspace(ctx, tx.Session, false)
+	if k == nil {
+		return opts, err
+	}
+
+	return k.prepareIsolation(ctx, tx, opts, limits)
+}
+
+// PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without planning them.
+func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+	k, err := checkedKeyspace(ctx, tx.Session, true)
+	if k == nil {
+		return opts, err
+	}
+
+	tx.Inline = inlineArguments
+
+	switch {
+	case tx.ShardKey != nil: // a single statement about steps; setting its isolation level would need the first shard
+		return &sql.TxOptions{}, nil
+	case tx.Shard != "":
+		if err := k.avoidReservation(ctx, tx); err != nil {
+			return nil, err
+		}
+
+		tx.RestoreWith(k.unpin())
+
+		if _, err := tx.Conn.ExecContext(ctx, k.pin(tx.Shard)); err != nil {
+			return nil, err
+		}
+	}
+
+	return k.prepareIsolation(ctx, tx, opts, limits)
+}
+
+func (k *keyspace) pin(shard string) string { return `USE ` + quote(k.name+":"+shard) }
+
+func (k *keyspace) unpin() string { return `USE ` + quote(k.target) }
+
+// prepareIsolation keeps a transaction's isolation level from the pool's other users: Vitess applies it to the whole session.
+func (k *keyspace) prepareIsolation(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+	if opts == nil || opts.Isolation == sql.LevelDefault {
+		return opts, nil
+	}
+
+	name := k.isolation.Load()
+	if name == nil {
+		name = new(string)
+		if err := tx.Conn.QueryRowContext(ctx, `SELECT @@transaction_isolation`).Scan(name); err != nil {
+			return nil, err
+		}
+
+		k.isolation.Store(name)
+	}
+
+	level, err := store.ParseIsolation(*name)
+	if err != nil {
+		return nil, err
+	}
+
+	if onlyReads(limits) && (level == sql.LevelRepeatableRead || level == sql.LevelReadCommitted) { // a snapshot suits a transaction that only reads
+		return &sql.TxOptions{}, nil
+	}
+
+	if level != opts.Isolation {
+		tx.RestoreWith(`SET transaction_isolation = '` + *name + `'`)
+	}
+
+	return opts, nil
+}
+
+// avoidReservation prepares a session for SET while it is pinned. If a session's first setting is made while it is pinned, the tablet
+// reserves a connection for it, and from then on every transaction on another shard counts as spanning two. So the first setting
+// is made unpinned. That needs the keyspace's first shard; while that shard is down, the connection is used only once.
+func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
+	var hasSettings sql.NullBool
+
+	if err := tx.Conn.QueryRowContext(ctx, `SELECT @inbox_has_settings`).Scan(&hasSettings); err != nil {
+		return err
+	}
+
+	if !hasSettings.Bool && !k.firstShardFailed.Load() {
+		// vtgate ignores a setting that changes nothing, so this changes a variable and changes it back.
+		_, err := tx.Conn.ExecContext(ctx, `SET /*vt+ QUERY_TIMEOUT_MS=1000 */ innodb_lock_wait_timeout = @@innodb_lock_wait_timeout + 1`)
+		if err == nil {
+			_, err = tx.Conn.ExecContext(ctx, `SET innodb_lock_wait_timeout = @@innodb_lock_wait_timeout - 1, @inbox_has_settings = 1`)
+		}
+
+		hasSettings.Bool = err == nil
+		k.firstShardFailed.Store(err != nil)
+	}
+
+	tx.Altered.Store(!hasSettings.Bool)
+
+	return nil
+}
+
+// SetUpTx checks now and then that Vitess applies the isolation level of the inbox's own transactions.
+func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) error {
+	k := serverOf(tx).keyspace
+	if k == nil || onlyReads(limits) || limits == nil || tx.ShardKey != nil || k.appliesSettings.Load() {
+		return nil
+	}
+
+	level, err := store.Get[string](ctx, tx, `SELECT @@transaction_isolation`)
+	if err == nil && level != "READ-COMMITTED" {
+		err = unsafeSetup("vtgate ignores the isolation level READ COMMITTED: start it with --enable-system-settings")
+	}
+
+	k.appliesSettings.Store(err == nil)
+
+	return err
+}
+
+func onlyReads(limits *store.Limits) bool { return limits != nil && *limits == store.Limits{} }
+
+// inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and other
+// sessions prepare a SELECT on the first shard, which then joins the transaction. Hexadecimal literals need no escaping.
+func inlineArguments(statement string, args []any) (string, error) {
+	parts := strings.Split(statement, "?")
+	if len(parts) != len(args)+1 {
+		return "", fmt.Errorf("the statement has %d placeholders and %d arguments", len(parts)-1, len(args))
+	}
+
+	inlined := []byte(parts[0])
+
+	for i, arg := range args {
+		value, err := driver.DefaultParameterConverter.ConvertValue(arg)
+		if err != nil {
+			return "", err
+		}
+
+		switch value.(type) {
+		case int64, bool:
+			inlined = fmt.Append(inlined, value)
+		case string:
+			inlined = fmt.Appendf(inlined, "_utf8mb4 X'%x'", value)
+		case []byte:
+			inlined = fmt.Appendf(inlined, "X'%x'", value)
+		default:
+			return "", fmt.Errorf("argument %d has the unsupported type %T", i+1, arg)
+		}
+
+		inlined = append(inlined, parts[i+1]...)
+	}
+
+	return string(inlined), nil
+}
+
+// maxVitessPacket is the default of --grpc-max-message-size, which limits a statement and a result that is not streamed.
+const maxVitessPacket = 16 << 20
+
+// streaming runs queries whose results may exceed maxVitessPacket.
+func streaming(ctx context.Context, tx *store.Tx, fn func() error) error {
+	if !isVitess(tx) {
+		return fn()
+	}
+
+	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`, `SET workload = @inbox_workload`, fn)
+}
+
+// IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a statement that
+// it cannot plan or that writes to a second shard.
+func (e Engine) IsBackendLost(err error) bool {
+	switch number(err) {
+	case 2002, 2003, 2006, 2013: // the tablet's connection to MySQL
+		return true
+	case 1053, 1105, 1290, 1317:
+		text := e.Redact(err).Error()
+		has := func(part string) bool { return strings.Contains(text, part) }
+
+		return has("VT15001") || has("VT09032") || has(".primary: ") && !has("code = InvalidArgument")
+	default:
+		return false
+	}
+}
+
+// Redact cuts an error where a tablet begins to quote the statement.
+func (Engine) Redact(err error) error {
+	for _, mark := range []string{`: Sql: "`, ` during query: `} {
+		if text, _, found := strings.Cut(err.Error(), mark); found {
+			err = redactedError{errors.New(text), err}
+		}
+	}
+
+	return err
+}
+
+type redactedError struct {
+	error
+
+	cause error
+}
+
+func (e redactedError) Unwrap() error { return e.cause }

@@ -1,0 +1,297 @@
+package store
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A sharded inbox has two kinds of transactions:
+//
+//   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds the shard.
+//     Handlers run in routed transactions.
+//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. [DB.Shards] returns a DB
+//     for each shard, with its own outages. The inbox's DB pins its transactions to the home shard, which has the rows that
+//     belong to no event.
+//
+// An inbox without shard keys is its own only shard.
+
+// ShardKey is an int64 or a string that decides which shard has an event's rows. It is nil without sharding.
+type ShardKey driver.Value
+
+// Sharder is an engine whose rows have shard keys.
+type Sharder interface {
+	// HomeKey returns the shard key of the rows that belong to no event.
+	HomeKey() ShardKey
+	// ListShards returns the names of the shards that serve. A name always stands for the same shard keys.
+	ListShards(ctx context.Context, s Session) ([]string, error)
+	// LocateKeys returns the name of each key's shard. Like ListShards, it works while shards are down.
+	LocateKeys(ctx context.Context, s Session, keys []ShardKey) ([]string, error)
+}
+
+var (
+	// ErrNoShardKey means that the function of inbox.WithShardKey has found no usable key.
+	ErrNoShardKey = errors.New("message has no shard key")
+	// ErrResharded means that work has to be divided among the current shards again.
+	ErrResharded = errors.New("the shards have changed")
+)
+
+// topologyTTL is how long a list of shards is used. An outdated list is safe, because a replaced shard refuses all statements.
+const topologyTTL = time.Second
+
+// cluster keeps track of the shards of an inbox.
+type cluster struct {
+	root     *DB
+	engine   Engine
+	sharder  Sharder
+	updating sync.Mutex // held while topology is replaced
+	topology atomic.Pointer[topology]
+}
+
+type topology struct {
+	shards []*DB
+	home   string
+	readAt time.Time
+}
+
+func (t *topology) find(name string) *DB {
+	if i := slices.IndexFunc(t.shards, func(db *DB) bool { return db.shard == name }); i >= 0 {
+		return t.shards[i]
+	}
+
+	return nil
+}
+
+// newCluster returns nil unless the engine is a [Sharder].
+func newCluster(root *DB, e Engine) *cluster {
+	sharder, ok := e.(Sharder)
+	if !ok {
+		return nil
+	}
+
+	c := &cluster{root: root, engine: e, sharder: sharder}
+	c.topology.Store(new(topology))
+
+	return c
+}
+
+// readTopology returns a topology that is not older than maxAge.
+func (c *cluster) readTopology(ctx context.Context, maxAge time.Duration) (*topology, error) {
+	if t := c.topology.Load(); time.Since(t.readAt) < maxAge {
+		return t, nil
+	}
+
+	var names, home []string
+
+	start := time.Now()
+
+	err := c.root.inSession(ctx, func(s Session) (err error) {
+		names, err = c.sharder.ListShards(ctx, s)
+		if home = names; err == nil && len(names) > 1 {
+			home, err = c.sharder.LocateKeys(ctx, s, []ShardKey{c.sharder.HomeKey()})
+		}
+
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return c.update(names, home[0], start), nil
+}
+
+// update keeps the DBs of the shards that still serve.
+func (c *cluster) update(names []string, home string, readAt time.Time) *topology {
+	c.updating.Lock()
+	defer c.updating.Unlock()
+
+	old := c.topology.Load()
+	if old.readAt.After(readAt) {
+		return old
+	}
+
+	t := &topology{home: home, readAt: readAt}
+
+	for _, name := range names {
+		shard := old.find(name)
+		if shard == nil {
+			settings := c.root.Settings
+			settings.Unprepared = true // only routed transactions use prepared statements
+
+			shard = New(c.root.Pool.DB, c.engine, c.root.Tables, settings)
+			shard.cluster, shard.shard, shard.server = c, name, c.root.server
+		}
+
+		t.shards = append(t.shards, shard)
+	}
+
+	c.topology.Store(t)
+
+	return t
+}
+
+// IsSharded reports whether events have shard keys.
+func (db *DB) IsSharded() bool { return db.cluster != nil }
+
+// HomeKey returns the shard key of rows that belong to no event, or nil without sharding.
+func (db *DB) HomeKey() ShardKey {
+	if !db.IsSharded() {
+		return nil
+	}
+
+	return db.cluster.sharder.HomeKey()
+}
+
+// hasShards reports whether db is a sharded inbox as a whole.
+func (db *DB) hasShards() bool { return db.cluster != nil && db.cluster.root == db }
+
+// IsRetired reports whether db is a shard that resharding has replaced.
+func (db *DB) IsRetired() bool {
+	return db.IsSharded() && !db.hasShards() && !slices.Contains(db.cluster.topology.Load().shards, db)
+}
+
+// KnownShards is Shards without asking the database.
+func (db *DB) KnownShards() []*DB {
+	if !db.hasShards() {
+		return []*DB{db}
+	}
+
+	return db.cluster.topology.Load().shards
+}
+
+// Shards returns the shards that serve, including those that are down. The caller must not change the slice.
+func (db *DB) Shards(ctx context.Context) ([]*DB, error) {
+	if db.hasShards() {
+		if _, err := db.cluster.readTopology(ctx, topologyTTL); err != nil {
+			return nil, err
+		}
+	}
+
+	return db.KnownShards(), nil
+}
+
+// EachShard calls fn for one shard after another, also after an error.
+func (db *DB) EachShard(ctx context.Context, fn func(shard *DB) error) error {
+	if !db.hasShards() {
+		return fn(db)
+	}
+
+	shards, err := db.Shards(ctx)
+	for _, shard := range shards {
+		err = errors.Join(err, fn(shard))
+	}
+
+	return err
+}
+
+// AnyShard calls fn until it succeeds for a shard. Shards that seem to be down come last.
+func (db *DB) AnyShard(ctx context.Context, fn func(shard *DB) error) error {
+	shards, err := db.Shards(ctx)
+
+	var up, down []*DB
+
+	for _, shard := range shards {
+		if shard.Outages.NeedsProbe() {
+			down = append(down, shard)
+		} else {
+			up = append(up, shard)
+		}
+	}
+
+	for _, shard := range append(up, down...) {
+		if err = fn(shard); err == nil {
+			break
+		}
+	}
+
+	return err
+}
+
+// Gather reads each shard in a transaction of its own, and concatenates the results.
+func Gather[T any](ctx context.Context, db *DB, read func(tx *Tx) ([]T, error)) (all []T, err error) {
+	err = db.EachShard(ctx, func(shard *DB) error {
+		var found []T
+
+		err := shard.Read(ctx, func(tx *Tx) (err error) {
+			found, err = read(tx)
+
+			return err
+		})
+		all = append(all, found...)
+
+		return err
+	})
+
+	return all, err
+}
+
+// Locate returns the shard of each key.
+func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
+	shards, err := db.Shards(ctx)
+	if err != nil || len(shards) == 1 {
+		return slices.Repeat(shards, len(keys)), err
+	}
+
+	var names []string
+
+	err = db.inSession(ctx, func(s Session) (err error) {
+		names, err = db.cluster.sharder.LocateKeys(ctx, s, keys)
+
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	located, t := make([]*DB, len(keys)), db.cluster.topology.Load()
+
+	for i, name := range names {
+		if located[i] = t.find(name); located[i] == nil { // Hold probes, which lists the shards again
+			return nil, fmt.Errorf("%w: shard %q is new", errNoTransaction, name)
+		}
+	}
+
+	return located, nil
+}
+
+// ShardOf returns the shard that has all keys, or ErrResharded.
+func (db *DB) ShardOf(ctx context.Context, keys ...ShardKey) (*DB, error) {
+	if !db.hasShards() {
+		return db, nil
+	}
+
+	shards, err := db.Locate(ctx, keys)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(slices.Compact(shards)) > 1 {
+		return nil, ErrResharded
+	}
+
+	return shards[0], nil
+}
+
+// pinnedShard returns the shard to which a transaction is pinned, or "".
+func (db *DB) pinnedShard(ctx context.Context, limits *Limits) (string, error) {
+	switch {
+	case !db.IsSharded() || limits == nil || limits.ShardKey != nil:
+		return "", nil
+	case db.IsRetired():
+		return "", ErrResharded
+	case !db.hasShards():
+		return db.shard, nil
+	}
+
+	t, err := db.cluster.readTopology(ctx, topologyTTL)
+	if err != nil {
+		return "", err
+	}
+
+	return t.home, nil
+}
