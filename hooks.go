@@ -233,7 +233,13 @@ func (ib *Inbox) reportDuplicate(ctx context.Context, ev Event) {
 
 // guard calls a function of the user after the transaction has ended, when a panic must not fail the message any more.
 func (ib *Inbox) guard(ev Event, what string, fn func()) {
+	returned := false
+
 	defer func() {
+		if returned { // recover has a large frame, and would grow the stack of every message's goroutine
+			return
+		}
+
 		if r := recover(); r != nil {
 			ib.logger.Error("Inbox "+what+" panicked; fix it. The event is not affected", fmt.Errorf("panic: %v", r), fieldsOf(ev).Add(watermill.LogFields{
 				"stack": string(debug.Stack()),
@@ -242,6 +248,8 @@ func (ib *Inbox) guard(ev Event, what string, fn func()) {
 	}()
 
 	fn()
+
+	returned = true
 }
 
 func fieldsOf(ev Event) watermill.LogFields { return identity.Event(ev).LogFields() }
