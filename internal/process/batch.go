@@ -167,7 +167,7 @@ func (b *Batches) withdraw(m *member) bool {
 func (b *Batches) fillSlotsLocked() {
 	for len(b.waiting) > 0 {
 		slots, size := b.plan()
-		if b.slotsInUse >= slots {
+		if b.slotsInUse >= slots || b.awaitsMore(slots, size) {
 			return
 		}
 
@@ -191,6 +191,14 @@ func (b *Batches) fillSlotsLocked() {
 			members[0].turn <- turn{slot: s}
 		}
 	}
+}
+
+// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. The successors of a
+// large batch arrive gradually, and the first few would occupy its slot.
+func (b *Batches) awaitsMore(slots, size int) bool {
+	busy := b.slotsInUse >= max(2, slots/2)
+
+	return busy && !b.waiting[0].alone && len(b.waiting) < min(size, len(b.running)/b.slotsInUse)*3/4-1
 }
 
 // take removes what comes next from the queue: an event that must be alone, or a batch of up to size other events.
@@ -347,9 +355,12 @@ func (b *Batches) start(s *slot, members []*member) {
 	r := &batch{batches: b, members: members, slot: s, timeout: b.chooseLockTimeout(len(members))}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 
-	for _, m := range members {
-		work := *m.work
-		r.works = append(r.works, &work)
+	copies := make([]Work, len(members))
+	r.works = make([]*Work, len(members))
+
+	for i, m := range members {
+		copies[i] = *m.work
+		r.works[i] = &copies[i]
 	}
 
 	s.timer = time.AfterFunc(slotTimeout, r.giveUp)

@@ -56,6 +56,10 @@ func (c *contention) noteOutlasted(timeout time.Duration) { c.floor = max(c.floo
 
 // chooseLockTimeout returns the lock timeout for a batch that has just got its slot. The caller holds the mutex.
 func (b *Batches) chooseLockTimeout(size int) time.Duration {
+	if _, limited := b.p.DB.Engine.(batchLimiter); !limited {
+		return 0
+	}
+
 	expected := b.scheduler.sizer.expectedDuration(size)
 	if b.collects.Load() {
 		return b.contention.forBatchFunc(expected)
@@ -66,21 +70,12 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 	return b.contention.forHandlers(expected, otherEvents > otherTransactions)
 }
 
-// limitLockWaits sets the lock timeout of a batch.
-func (t *transaction) limitLockWaits(ctx context.Context, timeout time.Duration) (err error) {
-	if limiter, ok := t.p.DB.Engine.(batchLimiter); ok && timeout > 0 {
-		t.lockTimeout, err = limiter.SetLockTimeout(ctx, t.tx, timeout)
-	}
-
-	return err
-}
-
 // withinLockTimeout calls a function that runs the user's code, and fails if the lock timeout may have expired meanwhile.
 func (t *transaction) withinLockTimeout(fn func() error) error {
 	start := time.Now()
 
 	err := fn()
-	if err == nil && t.lockTimeout > 0 && time.Since(start) >= t.lockTimeout {
+	if err == nil && t.tx.LockTimeout > 0 && time.Since(start) >= t.tx.LockTimeout {
 		return errMayHaveTimedOut
 	}
 
@@ -91,7 +86,7 @@ func (t *transaction) withinLockTimeout(fn func() error) error {
 // the commit would be too late.
 func (t *transaction) checkBeforeCommit(ctx context.Context, w *Work) error {
 	limiter, ok := t.p.DB.Engine.(batchLimiter)
-	if !ok || t.lockTimeout == 0 {
+	if !ok || t.tx.LockTimeout == 0 {
 		return t.check(ctx, w, t.tx.Batch)
 	}
 

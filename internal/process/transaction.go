@@ -25,9 +25,8 @@ type transaction struct {
 	session     *session.Session
 	steps       stopwatch
 	usage       usage
-	lockTimeout time.Duration // set by the inbox for the user's statements, or 0
-	ranFunction bool          // a function of the user has run, and may be the cause of errors
-	deleted     []*Work       // whose stored messages are gone if it commits
+	ranFunction bool    // a function of the user has run, and may be the cause of errors
+	deleted     []*Work // whose stored messages are gone if it commits
 	collections []*collection
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
 	ordered     bool        // it has several messages of one ordering key
@@ -65,6 +64,8 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 }
 
 func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (err error) {
+	t.tx.LockTimeout = progress.lockTimeout()
+
 	if err = t.claim(ctx); err != nil {
 		return err
 	}
@@ -78,12 +79,6 @@ func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (er
 
 		if w.result.State != claimed {
 			continue
-		}
-
-		if ran == 0 {
-			if err = t.limitLockWaits(ctx, progress.lockTimeout()); err != nil {
-				return err
-			}
 		}
 
 		if err = progress.beforeRun(w); err != nil {

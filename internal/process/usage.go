@@ -13,10 +13,9 @@ const maxHold = time.Second
 
 var errOversized = errors.New("the batch would take too long or have too many subtransactions")
 
-// batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive.
+// batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive. Its claims apply
+// [store.Tx].LockTimeout.
 type batchLimiter interface {
-	// SetLockTimeout limits each wait for a lock until the transaction ends. It returns the limit, which may be less than requested.
-	SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) (time.Duration, error)
 	// RunDeferred runs the triggers that would otherwise run in the commit, and reports whether the claims still stand.
 	RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error)
 }

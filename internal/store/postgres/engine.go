@@ -109,19 +109,29 @@ var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // lists returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not text.
 func lists[T any](rows []T, columns int, row func(T) []string) []any {
-	values := make([][]string, columns)
+	literals := make([]strings.Builder, columns)
 
-	for _, r := range rows {
+	for n, r := range rows {
 		for i, value := range row(r) {
-			values[i] = append(values[i], escaped.Replace(value))
+			separator := `","`
+			if n == 0 {
+				const longestGuess, punctuation = 64, 4
+
+				separator = `{"`
+				literals[i].Grow(len(rows) * (min(len(value), longestGuess) + punctuation))
+			}
+
+			literals[i].WriteString(separator)
+			literals[i].WriteString(escaped.Replace(value))
 		}
 	}
 
 	args := make([]any, columns)
-	for i, column := range values {
+	for i := range literals {
 		args[i] = "{}"
 		if len(rows) > 0 {
-			args[i] = `{"` + strings.Join(column, `","`) + `"}`
+			literals[i].WriteString(`"}`)
+			args[i] = literals[i].String()
 		}
 	}
 

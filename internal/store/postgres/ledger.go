@@ -1,10 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/binary"
 	"strconv"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -26,14 +28,14 @@ const (
 		)`
 	restoreLockWait = `COALESCE(left(set_config('lock_timeout', (SELECT setting FROM limited), true), 0), '')`
 
-	claimMany = `WITH ` + limitLockWait + `, claimed AS (
+	claimMany = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $7::integer), claimed AS (
 			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint, now()
 			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[]) AS e (key, consumer, source, id, type, fingerprint)
 			WHERE (SELECT setting FROM limited) IS NOT NULL
 			ON CONFLICT (key) DO NOTHING RETURNING key
 		)
-		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + ` FROM claimed`
+		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
 
 	// stamp is the transaction's id. The rows that it wrote have it in xmin, cut to 32 bits.
 	stamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
@@ -42,7 +44,7 @@ const (
 // Claim records events as processed, unless they are on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if tx.Batch {
-		return keysAndStamp(ctx, tx, claimMany, lists(events, 6, columns)...)
+		return claimBatch(ctx, tx, claimMany, lists(events, 6, columns))
 	}
 
 	c := columns(events[0])
@@ -56,6 +58,31 @@ func columns(e store.Event) []string {
 		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
 		strconv.Itoa(int(e.Fingerprint)),
 	}
+}
+
+// claimBatch runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is the requested timeout.
+func claimBatch(ctx context.Context, tx *store.Tx, statement string, args []any) (claimed store.Keys, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
+		var (
+			keys           []byte
+			stamp, timeout string
+		)
+
+		if err = rows.Scan(&keys, &stamp, &timeout); err != nil {
+			return err
+		}
+
+		tx.Stamp = cmp.Or(stamp, tx.Stamp)
+		if tx.LockTimeout, err = time.ParseDuration(timeout); err != nil {
+			return err
+		}
+
+		claimed = make(store.Keys, len(keys)/len(identity.Key{}))
+
+		return claimed.Add(keys)
+	}, statement, append(args, tx.LockTimeout.Milliseconds())...)
+
+	return claimed, err
 }
 
 // keysAndStamp runs a statement that returns keys and the stamp of the transaction, if it has written something.
@@ -86,13 +113,13 @@ const (
 		)
 		UPDATE {ledger} SET processed_at = now() WHERE key = (SELECT key FROM owned) AND key = $1 AND {unprocessed} AND {limit_idle} = ''`
 
-	claimManyLeased = `WITH owned AS MATERIALIZED (
+	claimManyLeased = `WITH requested (lock_timeout) AS (SELECT $4::integer), owned AS MATERIALIZED (
 			SELECT p.key FROM {payloads} AS p WHERE {owned} ORDER BY p.key FOR UPDATE
 		), processed AS (
 			UPDATE {ledger} SET processed_at = now()
 			WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM owned)) IS TRUE AND {unprocessed} RETURNING key
 		)
-		SELECT {keys}, ` + stamp + ` || ` + restorePlanner + ` || {limit_idle} FROM processed`
+		SELECT {keys}, ` + stamp + ` || ` + restorePlanner + ` || {limit_idle}, ` + setLockTimeout + ` FROM processed`
 
 	// useIndexesOnce makes the planner use indexes for the next statement of a handlers' transaction: a plan made for a small table
 	// could read all of a large one. And it must know the keys: a plan for any keys locks all partitions until the transaction ends.
@@ -118,7 +145,7 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 		return nil, err
 	}
 
-	return keysAndStamp(ctx, tx, claimManyLeased, tokenList(tokens)...)
+	return claimBatch(ctx, tx, claimManyLeased, tokenList(tokens))
 }
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.

@@ -3,25 +3,15 @@ package postgres
 import (
 	"context"
 	"database/sql/driver"
-	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// setLockTimeout stays below deadlock_timeout, so that a batch normally gives way before the server chooses another transaction
-// as a deadlock's victim.
-const setLockTimeout = `SELECT set_config('lock_timeout',
-	least($1::integer, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)`
-
-// SetLockTimeout limits each wait for a lock until the transaction ends. It returns the limit, which may be less than requested.
-func (Engine) SetLockTimeout(ctx context.Context, tx *store.Tx, timeout time.Duration) (time.Duration, error) {
-	setting, err := store.Get[string](ctx, tx, setLockTimeout, timeout.Milliseconds())
-	if err != nil {
-		return 0, err
-	}
-
-	return time.ParseDuration(setting)
-}
+// setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It stays below
+// deadlock_timeout, so that a batch normally gives way before the server chooses another transaction as a deadlock's victim.
+const setLockTimeout = `COALESCE((SELECT set_config('lock_timeout',
+		least(lock_timeout, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)
+	FROM requested WHERE lock_timeout > 0), '0')`
 
 // RunDeferred runs the triggers that would otherwise run in the commit. Like a thorough IsOpen, it reports whether this is still
 // the transaction that has claimed the events.
