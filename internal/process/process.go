@@ -136,7 +136,7 @@ func (p *Processor) Process(w *Work, b *Batches) Result {
 
 // attemptUntilFinal returns when the event's state is final, or with an error.
 func (p *Processor) attemptUntilFinal(w *Work, b *Batches) error {
-	return p.DB.Outages.Hold(w.Context, func() error {
+	return p.DB.Outages.For(w.ShardKey).Hold(w.Context, func() error {
 		if b == nil || w.Parent != nil || w.TimeoutErr() != nil { // a handler inside another one must not wait for a slot that the other holds
 			return p.alone(w)
 		}

@@ -53,7 +53,7 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 		return nil, t.failure(ctx, works[0].Wrap(ctx, "beginning a transaction for", err), false)
 	}
 
-	t.tx.Batch = len(works) > 1
+	t.tx.Batch, t.tx.ShardKey = len(works) > 1, works[0].ShardKey
 	t.session = session.New(ctx, t.tx, p.DB.Engine, p.Options)
 
 	if ctx.Done() != nil { // a handler that takes too long may wait for something that needs this connection
