@@ -453,9 +453,9 @@ func (r *batch) end(err error) {
 
 	o := observation{usage: r.works[0].transaction.usage, ending: b.endingOf(err), size: len(r.works), inFlight: b.inFlight()}
 	if errors.Is(err, errMayHaveTimedOut) {
-		b.contention.noteOutlasted(r.timeout)
+		b.contention.noteOutlasted(r.slot.admission.at, r.timeout)
 	} else if o.ending == conflicted {
-		b.contention.noteConflict()
+		b.contention.noteConflict(time.Now())
 	}
 
 	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the

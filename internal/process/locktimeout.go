@@ -23,15 +23,17 @@ var errMayHaveTimedOut = errors.New("a call outlasted the batch's lock timeout, 
 // contention chooses the lock timeout for the batches of one handler. A short timeout resolves deadlocks quickly, and a long
 // timeout lets a batch survive a slow call or a pause of the process. contention is not safe for concurrent use.
 type contention struct {
-	hadConflict bool
-	floor       time.Duration
+	lastConflict time.Time
+	floor        time.Duration
 }
 
 func newContention() contention { return contention{floor: firstLockTimeout} }
 
 // forHandlers returns the timeout for a batch with an expected duration. It suffices to wait for a similar batch.
 func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool) time.Duration {
-	if !c.hadConflict && !besideOtherBatches {
+	if !c.lastConflict.IsZero() {
+		expected = min(expected, targetHold) // more is due to lock waits, which a longer timeout would prolong
+	} else if !besideOtherBatches {
 		return maxLockTimeout
 	}
 
@@ -49,10 +51,15 @@ func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
 }
 
 // noteConflict records an error of the server about a lock.
-func (c *contention) noteConflict() { c.hadConflict, c.floor = true, minLockTimeout }
+func (c *contention) noteConflict(now time.Time) { c.lastConflict, c.floor = now, minLockTimeout }
 
-// noteOutlasted records that a call has outlasted a timeout without an error.
-func (c *contention) noteOutlasted(timeout time.Duration) { c.floor = max(c.floor, 2*timeout) }
+// noteOutlasted records that a call has outlasted a timeout without an error. That says nothing about the timeout if
+// another batch has had a conflict since this batch began.
+func (c *contention) noteOutlasted(began time.Time, timeout time.Duration) {
+	if began.After(c.lastConflict) {
+		c.floor = max(c.floor, 2*timeout)
+	}
+}
 
 // chooseLockTimeout returns the lock timeout for a batch that has just got its slot. The caller holds the mutex.
 func (b *Batches) chooseLockTimeout(size int) time.Duration {

@@ -8,7 +8,7 @@ import (
 func TestLockTimeoutFollowsContention(t *testing.T) {
 	t.Parallel()
 
-	c := newContention()
+	c, now := newContention(), time.Now()
 	requireTimeouts := func(when string, expected time.Duration, want [3]time.Duration) {
 		t.Helper()
 
@@ -19,12 +19,13 @@ func TestLockTimeoutFollowsContention(t *testing.T) {
 	}
 
 	requireTimeouts("at first", 0, [...]time.Duration{maxLockTimeout, firstLockTimeout, 0})
-	c.noteConflict()
+	c.noteConflict(now)
+	c.noteOutlasted(now.Add(-time.Second), firstLockTimeout) // in the same deadlock
 	requireTimeouts("after a conflict", 0, [...]time.Duration{minLockTimeout, minLockTimeout, minLockTimeout})
 	requireTimeouts("for a full batch", targetHold, [...]time.Duration{2 * targetHold, 2 * targetHold, 2 * targetHold})
 
 	for range 5 {
-		c.noteOutlasted(c.forHandlers(0, true))
+		c.noteOutlasted(now.Add(time.Second), c.forHandlers(0, true))
 	}
 
 	requireTimeouts("after slow calls", 0, [...]time.Duration{maxLockTimeout, maxLockTimeout, 0})

@@ -18,9 +18,12 @@ const (
 	// cautiousSize is the batch size for trials after batching has proved slower.
 	cautiousSize = 4
 
-	// A period is the unit of measurement. It has a minimum duration and a minimum number of transactions.
+	// A period is the unit of measurement. It has a minimum duration and a minimum number of transactions. Batches tend to
+	// finish in waves, so it also consists of whole rounds, with one transaction per slot.
 	periodDuration     = 100 * time.Millisecond
 	periodTransactions = 8
+	// maxSettling bounds the wait for the previous strategy's transactions after a switch.
+	maxSettling = 2 * time.Second
 
 	// trialBudget is the share of throughput that the trials of a slower strategy should cost.
 	trialBudget   = 0.01
@@ -72,32 +75,31 @@ type scheduler struct {
 	records                       [strategies]record
 	period                        tally // of the active strategy
 	periodStart                   time.Duration
+	round                         int // the slots in use when the period began
 
-	// unsettled counts down the first transactions after a switch, which are not measured. They queue for locks behind
-	// transactions of the previous strategy, so batches would look faster than they are, and single events slower.
-	unsettled int
+	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks, and
+	// one round of new transactions have ended.
+	settling bool
+
+	trialStart, trialDuration time.Duration // of the last trial, including its settling
 
 	// busyTime advances while transactions run. Periods and pauses use it, or else each burst would begin with trials.
-	busyTime time.Duration
-
-	// sharedTime advances by 1/running per second. It divides elapsed time among concurrent transactions, so that
-	// throughput can be attributed to strategies whose transactions overlap.
-	sharedTime float64
-	running    int
-	advancedAt time.Time
+	busyTime     time.Duration
+	running      int
+	runningUnder [strategies]int
+	advancedAt   time.Time
 }
 
 // tally sums up observations.
 type tally struct {
 	transactions, batches, finished, inFlight int
-	seconds                                   float64 // of shared time
+	seconds                                   float64 // of busy time
 }
 
-func (t *tally) add(o observation, seconds float64) {
+func (t *tally) add(o observation) {
 	t.transactions++
 	t.finished += o.finished
 	t.inFlight += o.inFlight
-	t.seconds += seconds
 
 	if o.size > 1 {
 		t.batches++
@@ -108,7 +110,7 @@ func (t *tally) rate() float64 { return float64(t.finished) / max(t.seconds, 1e-
 
 // record is a strategy's result in the current comparison, and the time of its next trial.
 type record struct {
-	tally tally
+	rate  float64
 	pause time.Duration
 	due   time.Duration // in busy time
 
@@ -124,14 +126,12 @@ func (r *record) isDue(busyTime time.Duration, rate float64) bool {
 
 // admission identifies a running transaction to the scheduler.
 type admission struct {
-	strategy   strategy
-	measured   bool
-	at         time.Time
-	sharedTime float64
+	strategy strategy
+	at       time.Time
 }
 
 func newScheduler(maxSize int) *scheduler {
-	return &scheduler{sizer: sizer{maxSize: maxSize, conflictLimit: float64(maxSize)}}
+	return &scheduler{round: 1, sizer: sizer{maxSize: maxSize, conflictLimit: float64(maxSize)}}
 }
 
 // plan returns how many transactions may run, and how many events the next transaction may take.
@@ -177,35 +177,37 @@ func (s *scheduler) savesLittle(size int) bool {
 func (s *scheduler) begin(now time.Time) admission {
 	s.advance(now)
 	s.running++
+	s.runningUnder[s.active]++
 
-	measured := s.unsettled == 0
-	s.unsettled = max(0, s.unsettled-1)
-
-	return admission{strategy: s.active, measured: measured, at: now, sharedTime: s.sharedTime}
+	return admission{strategy: s.active, at: now}
 }
 
 // end records the end of a transaction.
 func (s *scheduler) end(now time.Time, a admission, o observation) {
 	s.advance(now)
 	s.running--
+	s.runningUnder[a.strategy]--
 	s.observed = true
 
 	s.learn(now, a, o)
 
-	if !a.measured {
+	if a.strategy == s.active || !s.settling {
+		s.period.add(o)
+	}
+
+	elapsed, ended := s.busyTime-s.periodStart, s.period.transactions
+
+	switch {
+	case s.settling && (s.runningUnder[s.active] == s.running && ended > s.running || elapsed > maxSettling):
+		s.settling = false
+	case !s.settling && elapsed >= periodDuration && ended >= periodTransactions && ended%s.round == 0:
+		s.period.seconds = elapsed.Seconds()
+		s.endPeriod()
+	default:
 		return
 	}
 
-	s.records[a.strategy].tally.add(o, s.sharedTime-a.sharedTime)
-
-	if a.strategy == s.active {
-		s.period.add(o, s.sharedTime-a.sharedTime)
-	}
-
-	if s.period.transactions >= periodTransactions && s.busyTime-s.periodStart >= periodDuration {
-		s.endPeriod()
-		s.period, s.periodStart = tally{}, s.busyTime
-	}
+	s.period, s.periodStart, s.round = tally{}, s.busyTime, s.running+1
 }
 
 // learn updates the batch size. It also serves for a transaction that finishes after end has written it off.
@@ -217,7 +219,6 @@ func (s *scheduler) learn(now time.Time, a admission, o observation) {
 func (s *scheduler) advance(now time.Time) {
 	if s.running > 0 {
 		s.busyTime += now.Sub(s.advancedAt)
-		s.sharedTime += now.Sub(s.advancedAt).Seconds() / float64(s.running)
 	}
 
 	s.advancedAt = now
@@ -227,7 +228,8 @@ func (s *scheduler) endPeriod() {
 	s.sizer.relax(s.period.batches > 0)
 
 	switch {
-	case s.active != s.incumbent: // the verdict waits a period for the trial's slowest transactions
+	case s.active != s.incumbent:
+		s.records[s.active].rate, s.trialDuration = s.period.rate(), s.busyTime-s.trialStart
 		s.activate(s.incumbent)
 	case s.challenger != s.incumbent:
 		s.adopt(s.judgeTrial())
@@ -244,11 +246,7 @@ func (s *scheduler) adopt(winner strategy) {
 }
 
 func (s *scheduler) activate(next strategy) {
-	if next != s.active && (next == single || s.active == single) {
-		s.unsettled = s.running
-	}
-
-	s.active = next
+	s.active, s.settling = next, next != s.active
 }
 
 // isPromising reports whether a strategy could be the best for the load of the last period.
@@ -281,7 +279,7 @@ func (s *scheduler) startDueTrial() {
 
 	for _, candidate := range [...]strategy{wide, single, narrow} {
 		if candidate != s.incumbent && s.isPromising(candidate) && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
-			s.records[s.incumbent].tally, s.records[candidate].tally = s.period, tally{}
+			s.records[s.incumbent].rate, s.trialStart = s.period.rate(), s.busyTime
 			s.challenger = candidate
 			s.activate(candidate)
 
@@ -293,6 +291,7 @@ func (s *scheduler) startDueTrial() {
 // judgeTrial returns the faster strategy, and schedules the next trial of the slower strategy.
 func (s *scheduler) judgeTrial() strategy {
 	incumbent, challenger := &s.records[s.incumbent], &s.records[s.challenger]
+	incumbent.rate = (incumbent.rate + s.period.rate()) / 2
 
 	toBeat, score := s.score(s.incumbent), s.score(s.challenger)
 	if score >= toBeat {
@@ -301,11 +300,14 @@ func (s *scheduler) judgeTrial() strategy {
 		return s.challenger
 	}
 
-	lost := challenger.tally.seconds * (1 - score/toBeat)
+	lost := s.trialDuration.Seconds() * (1 - score/toBeat)
 	affordable := time.Duration(lost / trialBudget * float64(time.Second))
 	challenger.pause = min(max(minTrialPause, affordable, 2*challenger.pause), maxTrialPause[s.challenger])
 	challenger.due = s.busyTime + challenger.pause
-	challenger.repaid, challenger.lostTo = s.busyTime+min(affordable, maxCostlyTrialPause), toBeat
+
+	if s.challenger != single { // a wrong verdict must not keep batching slower than no batching for long
+		challenger.repaid, challenger.lostTo = s.busyTime+min(affordable, maxCostlyTrialPause), toBeat
+	}
 
 	return s.incumbent
 }
@@ -313,7 +315,7 @@ func (s *scheduler) judgeTrial() strategy {
 // score returns a strategy's throughput. Below saturation all strategies keep up, and wide has the lowest latency, so
 // wide wins a tie.
 func (s *scheduler) score(of strategy) float64 {
-	rate := s.records[of].tally.rate()
+	rate := s.records[of].rate
 	if of == wide {
 		return 1.03 * rate
 	}

@@ -18,7 +18,8 @@ const (
 	// snapshots of all sessions, and replicas.
 	maxSubtransactions = 63
 
-	conflictShrink = 0.7 // of the batch that had a conflict, so that the victims of one deadlock count once
+	conflictShrink = 0.7 // of the batch that had a conflict
+	victimShrink   = 0.9 // for each further victim of a deadlock
 	conflictGrowth = 1.1 // per period
 )
 
@@ -50,7 +51,7 @@ func (s *sizer) observe(under strategy, o observation) {
 
 	switch o.ending {
 	case conflicted:
-		s.conflictLimit = max(2, min(s.conflictLimit, conflictShrink*float64(o.size)))
+		s.conflictLimit = max(2, min(victimShrink*s.conflictLimit, conflictShrink*float64(o.size)))
 
 		fallthrough
 	case failed:

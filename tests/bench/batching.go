@@ -60,12 +60,12 @@ func (b bench) compareWorkloads(ctx context.Context, driver string, rtt time.Dur
 		return err
 	}
 
-	_, ping, err := repeat(21, func() error { return db.PingContext(ctx) })
-	if err != nil {
+	ping := each(poolSize/2, b.duration/4, func(ctx context.Context, _ string) error { return db.PingContext(ctx) })
+	if err := firstOf(ping(ctx, b.meter), ping(ctx, b.meter)); err != nil { // the first run opens the connections
 		return err
 	}
 
-	fmt.Printf("\n%s with %s added: a round trip takes %.2f ms\n", driver, rtt, ping)
+	fmt.Printf("\n%s with %s added: a round trip takes %.2f ms\n", driver, rtt, 1000*poolSize/2/b.meter.sample.rate)
 
 	for _, w := range workloads {
 		if !slices.Contains(b.handlers, w.name) {
