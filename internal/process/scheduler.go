@@ -266,8 +266,8 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
 
 		return s.incumbent == single || hasBatches && (areSmall || couldWin)
-	default:
-		return true
+	default: // without a queue, wide forms no batches, and would win a tie that says nothing about the next burst
+		return s.incumbent != single || p.inFlight > 2*s.connections*p.transactions
 	}
 }
 

@@ -26,7 +26,7 @@ type workload struct {
 
 // transact returns what happens to a transaction of size events while running transactions are open.
 func (w workload) transact(random *rand.Rand, size, running int, repeated bool) observation {
-	o := observation{size: size, finished: size, inFlight: simulatedInFlight, repeated: repeated}
+	o := observation{size: size, finished: size, repeated: repeated}
 	o.subtransactions, o.fastestCall = w.savepoints, w.roundTrip*time.Duration(w.statements)
 
 	for o.calls < size && o.ending == committed {
@@ -73,8 +73,9 @@ type simulation struct {
 	now       time.Time
 	rowFree   time.Time     // when all open transactions have released the hot row
 	open      []simulatedTx // ordered by their end
-	taken     int           // events in open transactions
-	repeats   int           // events that wait to run alone
+	inFlight  int
+	taken     int // events in open transactions
+	repeats   int // events that wait to run alone
 }
 
 type simulatedTx struct {
@@ -90,12 +91,12 @@ type simulationResult struct {
 }
 
 func newSimulation() *simulation {
-	return &simulation{scheduler: newScheduler(256), random: rand.New(rand.NewPCG(1, 2))}
+	return &simulation{scheduler: newScheduler(256), inFlight: simulatedInFlight, random: rand.New(rand.NewPCG(1, 2))}
 }
 
 func (s *simulation) fillSlots(w workload) {
-	for s.taken < simulatedInFlight {
-		slots, size := s.scheduler.plan(simulatedConnections, simulatedInFlight)
+	for s.taken < s.inFlight {
+		slots, size := s.scheduler.plan(simulatedConnections, s.inFlight)
 		if len(s.open) >= slots {
 			break
 		}
@@ -106,7 +107,9 @@ func (s *simulation) fillSlots(w workload) {
 			s.repeats--
 		}
 
-		o := w.transact(s.random, min(size, simulatedInFlight/slots, simulatedInFlight-s.taken), slots, repeated)
+		o := w.transact(s.random, min(size, max(1, s.inFlight/slots), s.inFlight-s.taken), slots, repeated)
+		o.inFlight = s.inFlight
+
 		if w.hotRow {
 			s.queueForRow(w, &o)
 		}
@@ -220,5 +223,18 @@ func TestSchedulerStaysBelow64Subtransactions(t *testing.T) {
 	w := workload{roundTrip: 100 * time.Microsecond, statements: 1, savepoints: 2}
 	if r := newSimulation().run(w, time.Second); r.largest != 31 {
 		t.Errorf("the largest batch had %d events, want 31", r.largest)
+	}
+}
+
+func TestSchedulerRemembersThroughALullThatBatchingIsSlower(t *testing.T) {
+	t.Parallel()
+
+	s, w := newSimulation(), simulatedWorkloads["hot row"].workload
+	s.run(w, 5*time.Second)
+	s.inFlight = 2
+	s.run(w, 20*time.Second)
+
+	if s.scheduler.incumbent != single {
+		t.Errorf("the next burst would begin with strategy %d", s.scheduler.incumbent)
 	}
 }
