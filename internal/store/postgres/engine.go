@@ -121,8 +121,8 @@ func lists[T any](rows []T, columns int, row func(T) []string) []any {
 				literals[i].Grow(len(rows) * (min(len(value), longestGuess) + punctuation))
 			}
 
-			literals[i].WriteString(separator)
-			literals[i].WriteString(escaped.Replace(value))
+			_, _ = literals[i].WriteString(separator)
+			_, _ = literals[i].WriteString(escaped.Replace(value))
 		}
 	}
 
@@ -130,7 +130,7 @@ func lists[T any](rows []T, columns int, row func(T) []string) []any {
 	for i := range literals {
 		args[i] = "{}"
 		if len(rows) > 0 {
-			literals[i].WriteString(`"}`)
+			_, _ = literals[i].WriteString(`"}`)
 			args[i] = literals[i].String()
 		}
 	}
