@@ -56,6 +56,10 @@ func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 		err = d.DB.Schema.Ready(ctx)
 	}
 
+	if d.DB.Engine.ClassifyError(err) == store.Misconfigured { // checkDurability names the setting
+		return findings, nil
+	}
+
 	if d.isForbidden(err) {
 		return append(findings, Finding{
 			Name:    privileges,

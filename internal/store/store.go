@@ -68,16 +68,17 @@ type Meaning uint8
 
 // The meanings of errors.
 const (
-	Other      Meaning = iota
-	Conflict           // a serialization failure, a deadlock or a busy database: the transaction may succeed when it is repeated
-	Locked             // the statement gave up waiting for a lock
-	Canceled           // the statement took too long
-	Outage             // the server failed for reasons that have nothing to do with the statement
-	Missing            // a table or a column does not exist
-	Forbidden          // the role lacks a privilege
-	Rerouted           // the row belongs to a partition that was made while the statement was waiting
-	DiskFull           // the server has no space left
-	Unprepared         // the connection has other prepared statements than the driver believes
+	Other         Meaning = iota
+	Conflict              // a serialization failure, a deadlock or a busy database: the transaction may succeed when it is repeated
+	Locked                // the statement gave up waiting for a lock
+	Canceled              // the statement took too long
+	Outage                // the server failed for reasons that have nothing to do with the statement
+	Missing               // a table or a column does not exist
+	Forbidden             // the role lacks a privilege
+	Rerouted              // the row belongs to a partition that was made while the statement was waiting
+	DiskFull              // the server has no space left
+	Unprepared            // the connection has other prepared statements than the driver believes
+	Misconfigured         // a setting that [Diagnostics] reports makes the server refuse the statement
 )
 
 // IsStandard reports whether a level is one of the SQL standard, or the database's default.

@@ -10,11 +10,12 @@ import (
 
 // Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
 var meanings = map[store.Meaning][]uint64{
-	store.Conflict:  {1020, 1213, 3101},             // changed since the last read; a deadlock, also as Galera's refusal; group replication's
-	store.Locked:    {1205, 3572},                   // only the statement was rolled back
-	store.Missing:   {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
-	store.Forbidden: {1142, 1143},                   // a table or a column
-	store.DiskFull:  {1021, 1026, 1030, 1114},
+	store.Conflict:      {1020, 1213, 3101},             // changed since the last read; a deadlock, also as Galera's refusal; group replication's
+	store.Locked:        {1205, 3572},                   // only the statement was rolled back
+	store.Missing:       {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
+	store.Forbidden:     {1142, 1143},                   // a table or a column
+	store.DiskFull:      {1021, 1026, 1030, 1114},
+	store.Misconfigured: {1665}, // binlog_format
 	store.Outage: {
 		1290, 1792, 1836, // read-only, as after a failover
 		1037, 1041, // no memory
