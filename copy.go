@@ -12,6 +12,10 @@ import (
 //
 // Both inboxes must be migrated (see [Inbox.Migrate]), and the destination must have no unfinished events.
 func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(events int64)) error {
+	if ib.db.IsSharded() || to.db.IsSharded() {
+		return errShardedCopy
+	}
+
 	if progress == nil {
 		progress = func(int64) {}
 	}
@@ -30,6 +34,10 @@ func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(eve
 // their later work, and messages are handled in both databases. CopyUnfinished returns an error if a lease is still
 // active.
 func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, err error) {
+	if ib.db.IsSharded() || to.db.IsSharded() {
+		return 0, errShardedCopy
+	}
+
 	if events, err = ib.db.Operator.CopyUnfinished(ctx, to.db); err != nil {
 		return 0, fmt.Errorf("inbox: copying unfinished events: %w", err)
 	}

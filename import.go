@@ -27,6 +27,10 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 		return 0, errors.New("inbox: Import: events is nil")
 	}
 
+	if ib.db.IsSharded() {
+		return 0, errShardedImport
+	}
+
 	var (
 		batch []store.Event
 		read  int64

@@ -118,6 +118,8 @@ type config struct {
 
 	formerIdentity func(*message.Message, Event) (Event, bool) // or nil
 
+	shardKey func(*message.Message) (store.ShardKey, error) // or nil
+
 	rowSecurity bool // see WithRowLevelSecurity
 
 	hooks  Hooks
@@ -178,6 +180,10 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 		c.batching = 1 // only the claim of a lone event includes the former identity
 	}
 
+	if err := c.configureSharding(); err != nil {
+		return nil, err
+	}
+
 	c.tables = c.tables.In(e.DefaultSchema())
 
 	return c, nil
@@ -235,7 +241,7 @@ const (
 	// to the connection's busy_timeout, which the inbox sets to 5 s if it is 0.
 	SQLite
 	// MySQL is MariaDB 10.6 or newer, or MySQL 8.0.19 or newer, with github.com/go-sql-driver/mysql. Tables that are named
-	// without a schema are in the database that the connection uses.
+	// without a schema are in the database that the connection uses. It is also the dialect for Vitess, see [WithShardKey].
 	MySQL
 )
 

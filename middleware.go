@@ -121,7 +121,10 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 
 	event := ev.withKey()
 	event.Fingerprint = store.FingerprintOf(msg.Payload)
-	event.Former, err = ib.findFormer(msg, event.Event)
+
+	if event.Former, err = ib.findFormer(msg, event.Event); err == nil {
+		err = ib.setShardKey(&event, msg)
+	}
 
 	return event, err
 }

@@ -32,7 +32,8 @@ func (c *config) layout() store.Layout {
 
 // Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
 // can be run repeatedly, and Migrate has nothing to do after it. It fails on tables of the legacy format, see
-// docs/upgrading.md. Of the options, only [WithTable], [WithPartitioning] and [WithRowLevelSecurity] make a difference.
+// docs/upgrading.md. Of the options, only [WithTable], [WithPartitioning], [WithRowLevelSecurity] and [WithShardKey]
+// make a difference.
 func Schema(dialect Dialect, opts ...Option) (string, error) {
 	versions, err := SchemaVersions(dialect, opts...)
 
@@ -77,13 +78,15 @@ func SchemaVersions(dialect Dialect, opts ...Option) ([]SchemaVersion, error) {
 // [ErrNotMigrated], the database's error, or an error that names the missing privileges and row-level security policies.
 //
 // It is meant for readiness probes, and costs two short transactions that leave no rows. It waits for a free connection
-// of the pool; limit that with ctx.
+// of the pool; limit that with ctx. With [WithShardKey], the inbox is ready as long as one shard is.
 func (ib *Inbox) Ready(ctx context.Context) error {
-	err := ib.db.Schema.Ready(ctx)
-	if err == nil {
-		err = ib.db.Outages.CheckWritable(ctx)
-	}
+	err := ib.db.AnyShard(ctx, func(shard *store.DB) error {
+		if err := shard.Schema.Ready(ctx); err != nil {
+			return err
+		}
 
+		return shard.Outages.CheckWritable(ctx)
+	})
 	if err != nil {
 		return fmt.Errorf("inbox: %s is not ready: %w", ib.tables.Ledger, err)
 	}

@@ -254,9 +254,10 @@ func (ib *Inbox) workerHost() worker.Host {
 
 			return identity.Event(ev), err
 		},
-		Former:  ib.findFormer,
-		TooOld:  ib.tooOld,
-		Process: ib.processAndReport,
-		Hooks:   ib.workerHooks(),
+		Former:      ib.findFormer,
+		SetShardKey: ib.setShardKey,
+		TooOld:      ib.tooOld,
+		Process:     ib.processAndReport,
+		Hooks:       ib.workerHooks(),
 	}
 }

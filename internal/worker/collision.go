@@ -23,7 +23,7 @@ func (s *subscription) ackStored(a store.Arrival) {
 		}
 
 		if a.Fingerprint.Differs(a.Recorded) {
-			s.answerCollision(msg, a.Event.Event)
+			s.answerCollision(msg, a.Event)
 		} else {
 			msg.Ack()
 		}
@@ -33,15 +33,15 @@ func (s *subscription) ackStored(a store.Arrival) {
 // ackUnstored acks the broker's message of a delivery that was dispatched without being stored first.
 func (s *subscription) ackUnstored(d *Delivery) {
 	if d.collides.Load() {
-		s.answerCollision(d.arrived, d.event.Event)
+		s.answerCollision(d.arrived, d.event)
 	} else {
 		d.arrived.Ack()
 	}
 }
 
 // answerCollision reports a collision, and acks its message unless the message should be kept and cannot be stored.
-func (s *subscription) answerCollision(msg *message.Message, ev identity.Event) {
-	s.host.Hooks.Collision(msg.Context(), ev)
+func (s *subscription) answerCollision(msg *message.Message, ev store.Event) {
+	s.host.Hooks.Collision(msg.Context(), ev.Event)
 
 	if s.settings.KeepCollisions {
 		s.answer(msg, s.keepCollision(msg, ev))
@@ -52,14 +52,14 @@ func (s *subscription) answerCollision(msg *message.Message, ev identity.Event) 
 
 // keepCollision stores a dead letter whose id depends on the payload, so that its redeliveries are duplicates. The id decides
 // the key: do not change its form.
-func (s *subscription) keepCollision(msg *message.Message, ev identity.Event) error {
+func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
 	if err := s.sizeLimit.check(msg); err != nil {
 		return err
 	}
 
 	hash := sha256.Sum256(msg.Payload)
 	ev.ID += "#" + hex.EncodeToString(hash[:8])
-	a := store.Arrival{Event: store.Event{Event: ev, Key: identity.KeyOf(ev)}, Message: msg, Refused: ErrCollision}
+	a := store.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: ErrCollision}
 
 	isNew, err := s.storeDead(a)
 	if isNew {
@@ -71,8 +71,8 @@ func (s *subscription) keepCollision(msg *message.Message, ev identity.Event) er
 
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.
 func (s *subscription) storeDead(a store.Arrival) (isNew bool, err error) {
-	err = s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) error {
-		stored, _, err := s.host.DB.Queue.Store(ctx, s.topic, &store.Lease{}, []store.Arrival{a})
+	err = hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
+		stored, _, err := shard.Queue.Store(ctx, s.topic, &store.Lease{}, []store.Arrival{a})
 		isNew = err == nil && stored[0] == store.StoredDead
 
 		return err

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -116,13 +117,25 @@ func (r *postponing) success() {
 // completeAll writes completions until there are no more, together with those that are waiting. If a message occurs twice,
 // because its lease was lost and it was leased again, the second one starts the next batch.
 func (s *subscription) completeAll() {
+	var group sync.WaitGroup
+	defer group.Wait()
+
+	shards := newLanes(s.host.DB, &group, eventOfCompletion, s.completeBatch)
+	submit := func(batch []completion) {
+		if s.host.DB.IsSharded() { // a shard that is down must not keep slots from the other shards
+			time.AfterFunc(slowCompletion, func() { s.freeSlots(batch) })
+		}
+
+		shards.submit(s.life.working, batch)
+	}
+
 	for first := range s.completions {
 		batch, seen := []completion{first}, map[identity.Key]bool{first.Key: true}
 
 		for len(batch) < maxBatch && len(s.completions) > 0 {
 			c := <-s.completions
 			if seen[c.Key] {
-				s.completeBatch(batch)
+				submit(batch)
 
 				batch = nil
 				clear(seen)
@@ -132,41 +145,62 @@ func (s *subscription) completeAll() {
 			batch = append(batch, c)
 		}
 
-		s.completeBatch(batch)
+		submit(batch)
 	}
+}
+
+const slowCompletion = 2 * time.Second
+
+// freeSlots releases the slots that the deliveries still have.
+func (s *subscription) freeSlots(batch []completion) {
+	slots := 0
+
+	for _, c := range batch {
+		if c.delivery.hasSlot() && !c.delivery.freed.Swap(true) {
+			slots++
+		}
+	}
+
+	s.releaseSlots(slots)
 }
 
 // completeBatch writes completions, and repeats that until it succeeds. If it has not when the subscription gives up
 // waiting, the leases expire.
 func (s *subscription) completeBatch(batch []completion) {
-	completions, slots := make([]store.Completion, len(batch)), 0
-
+	completions := make([]store.Completion, len(batch))
 	for i, c := range batch {
 		completions[i] = c.Completion
-
-		if c.delivery.hasSlot() {
-			slots++
-		}
 	}
 
-	defer s.releaseSlots(slots)
+	defer s.freeSlots(batch)
 
 	for pause := store.RetryPause; ; pause = min(2*pause, time.Second) {
 		start := s.host.Processor.Timed.Now()
 
-		var owned store.Keys
+		var (
+			owned   store.Keys
+			backlog *backlog
+		)
 
-		err := s.hold(s.life.working, s.life.working, func(ctx context.Context) (err error) {
-			owned, err = s.host.DB.Queue.Complete(ctx, completions)
+		err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), func(ctx context.Context, shard *store.DB) (err error) {
+			backlog = s.backlogOf(shard)
+			owned, err = shard.Queue.Complete(ctx, completions)
 
 			return err
 		})
+		if errors.Is(err, store.ErrResharded) {
+			s.completeBatch(batch[:len(batch)/2])
+			s.completeBatch(batch[len(batch)/2:])
+
+			return
+		}
+
 		reportStep(s, process.StepComplete, start, err, batch, func(c completion) (identity.Event, context.Context) { return c.delivery.eventAndContext() })
 
 		if err == nil {
 			for _, c := range batch {
 				s.leases.forget(c.delivery)
-				s.followUp(c, owned[c.Key])
+				s.followUp(backlog, c, owned[c.Key])
 			}
 
 			return
@@ -189,7 +223,7 @@ func (s *subscription) completeBatch(batch []completion) {
 }
 
 // followUp tells what has become of a message, and has the next one fetched when it is due.
-func (s *subscription) followUp(c completion, owned bool) {
+func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	d := c.delivery
 	committed := c.stage == processed || c.stage == publishing
 
@@ -202,7 +236,7 @@ func (s *subscription) followUp(c completion, owned bool) {
 	}
 
 	if c.OrderingKey != 0 {
-		s.backlog.wakeUp() // the next message of its ordering key may be due
+		b.wakeUp() // the next message of its ordering key may be due
 	}
 
 	switch c.Outcome {
@@ -216,7 +250,7 @@ func (s *subscription) followUp(c completion, owned bool) {
 			s.host.Hooks.Processed(d.ctx, d.event.Event)
 		}
 	case store.Retry, store.Postponed:
-		s.backlog.wakeIn(c.Delay)
+		b.wakeIn(c.Delay)
 	case store.Dead, store.Exhausted, store.Rejected:
 		if c.Blocks {
 			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.event.LogFields())

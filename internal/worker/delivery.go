@@ -29,6 +29,7 @@ type Delivery struct {
 	delayEnd time.Time         // zero without a delay
 	watchdog *process.Watchdog // nil without WithHandlerTimeout
 	recorded atomic.Bool       // the outcome is in the database, or was given up
+	freed    atomic.Bool       // its slot was released
 	collides atomic.Bool       // the event is on record with another payload
 
 	storing sync.Mutex // held while the message is being stored during its attempt; taken before mu
@@ -127,7 +128,7 @@ var (
 
 // newLeasedDelivery returns a delivery for a stored message whose lease began at start or later.
 func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg *message.Message, start time.Time) *Delivery {
-	d := s.newDelivery(s.life.messages, store.Event{Event: ev, Key: l.Key}, msg)
+	d := s.newDelivery(s.life.messages, store.Event{Event: ev, Key: l.Key, ShardKey: l.ShardKey}, msg)
 	d.lease = &held{
 		Token: l.Token, orderingKey: l.OrderingKey, seq: l.Seq, attempts: l.Attempts, crashes: parseCrashRecord(l.LastError),
 		unpublished: l.Processed && l.Outputs, end: start.Add(s.settings.Lease),
@@ -425,7 +426,7 @@ func (d *Delivery) isExcused() bool {
 	err := cmp.Or(d.timeoutErr(), d.err)
 	d.mu.Unlock()
 
-	return d.sub.host.DB.Outages.Excuses(d.sub.life.messages, err)
+	return d.sub.host.DB.Outages.For(d.event.ShardKey).Excuses(d.sub.life.messages, err)
 }
 
 func (d *Delivery) hasSlot() bool { return d.arrived == nil }

@@ -10,7 +10,8 @@
 // The parts, their goroutines, and what guards their state:
 //
 //	receiver (receive.go, store.go)   one goroutine per subscription to the broker, and two that store
-//	backlog (fetch.go)                one that fetches; only it uses the cursor; backlog.mu
+//	backlog (backlog.go, fetch.go)    one per shard that fetches; only it uses the cursor; backlogs.mu, backlog.mu
+//	lanes (lanes.go)                  with shard keys, one per shard that stores, renews or completes; lanes.mu
 //	dispatch.go                       one that sends messages to the reader, and one per message that a handler has
 //	leases (lease.go)                 one that looks for leases that end, and one that renews them; leases.mu
 //	complete.go                       one that records outcomes; postponing.mu

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -20,59 +18,8 @@ import (
 // maxFetch limits the messages that are fetched in one transaction.
 const maxFetch = 512
 
-// backlog is what a subscription knows about the messages in the table.
-type backlog struct {
-	behind atomic.Bool   // some may be due
-	wake   chan struct{} // has a token when they are to be fetched
-
-	mu      sync.Mutex // guards the timer
-	timer   *time.Timer
-	wakesAt time.Time // zero: the timer is not running
-}
-
-// wakeUp makes the subscription look for due messages.
-func (b *backlog) wakeUp() {
-	select {
-	case b.wake <- struct{}{}:
-	default: // it is already going to
-	}
-}
-
-// wakeIn is wakeUp after a pause. Only the earliest one counts: the watch finds what becomes due later.
-func (b *backlog) wakeIn(pause time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	at := time.Now().Add(pause)
-	if !b.wakesAt.IsZero() && b.wakesAt.Before(at) {
-		return
-	}
-
-	if b.timer != nil {
-		b.timer.Stop()
-	}
-
-	b.wakesAt = at
-	b.timer = time.AfterFunc(pause, func() {
-		b.mu.Lock()
-		b.wakesAt = time.Time{}
-		b.mu.Unlock()
-
-		b.wakeUp()
-	})
-}
-
-func (b *backlog) stopTimer() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	if b.timer != nil {
-		b.timer.Stop()
-	}
-}
-
-// fetchAll leases due messages whenever there are free slots, until the subscription ends.
-func (s *subscription) fetchAll() {
+// fetchAll leases due messages whenever there are free slots, until the subscription ends or the shard is replaced.
+func (s *subscription) fetchAll(b *backlog) {
 	var (
 		pause  = store.RetryPause
 		cursor cursor
@@ -82,33 +29,33 @@ func (s *subscription) fetchAll() {
 		select {
 		case <-s.life.receiving.Done():
 			return
-		case <-s.backlog.wake:
+		case <-b.wake:
 		}
 
 		// From now on, new messages go through the table, until no older ones are due there.
-		s.backlog.behind.Store(true)
+		b.behind.Store(true)
 
-		for s.backlog.behind.Load() && !s.life.isEnding() {
+		for b.behind.Load() && !s.life.isEnding() {
 			var (
 				slots      int
 				deliveries []*Delivery
 			)
 
-			err := s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) (err error) {
-				if slots = s.takeSlots(maxFetch); slots == 0 {
+			err := hold(s.life.receiving, s.life.messages, b.shard, nil, func(ctx context.Context, _ *store.DB) (err error) {
+				if slots = s.takeSlots(s.fetchLimit()); slots == 0 {
 					return nil
 				}
 
-				deliveries, err = s.fetch(ctx, &cursor, slots)
+				deliveries, err = s.fetch(ctx, b, &cursor, slots)
 
 				return err
 			})
 
-			if isolated := s.dispatchFetched(deliveries); isolated {
+			if isolated := s.dispatchFetched(b, deliveries); isolated {
 				cursor.rewind() // returned messages are before its position
 			}
 
-			if s.life.isEnding() {
+			if s.life.isEnding() || b.shard.IsRetired() {
 				return
 			}
 
@@ -129,8 +76,17 @@ func (s *subscription) fetchAll() {
 	}
 }
 
+// fetchLimit leaves slots for the other shards, because a fetch from a shard that has just gone down takes long to fail.
+func (s *subscription) fetchLimit() int {
+	if len(s.host.DB.KnownShards()) > 1 {
+		return min(maxFetch, (s.settings.Concurrency+1)/2)
+	}
+
+	return maxFetch
+}
+
 // fetch leases up to n messages, for which slots are reserved, and returns the deliveries that need a handler.
-func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) (deliveries []*Delivery, err error) {
+func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n int) (deliveries []*Delivery, err error) {
 	from := cursor.next(time.Now())
 
 	var (
@@ -138,9 +94,11 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) (delive
 		start   time.Time // before the leases began
 	)
 
-	err = s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
+	err = b.shard.Write(ctx, func(tx *store.Tx) (err error) {
 		start = time.Now()
-		fetched, err = s.host.DB.Queue.Fetch(ctx, tx, s.queue, s.newLease(), from, n)
+		lease := s.newLease()
+		lease.Outage = min(lease.Outage, b.shard.Outages.SinceOutage())
+		fetched, err = b.shard.Queue.Fetch(ctx, tx, s.queue, lease, from, n)
 
 		return err
 	})
@@ -158,17 +116,18 @@ func (s *subscription) fetch(ctx context.Context, cursor *cursor, n int) (delive
 		}
 	}
 
-	s.slots.give(n - len(fetched.Messages)) // without a wake-up
+	s.slots.give(n - len(fetched.Messages))
+	s.backlogs.wakeBehind(b)
 	cursor.advance(from, fetched, n, time.Since(start), err, time.Now())
 
 	if err != nil || len(fetched.Messages) == n {
 		return deliveries, err
 	}
 
-	s.backlog.behind.Store(false)
+	b.behind.Store(false)
 
 	if from != (store.Cursor{}) { // the cursor may have skipped some
-		s.backlog.wakeIn(cursor.untilWider(time.Now()))
+		b.wakeIn(cursor.untilWider(time.Now()))
 	}
 
 	return deliveries, nil

@@ -26,6 +26,8 @@ type Host struct {
 	Identify func(msg *message.Message, consumer string) (identity.Event, error)
 	// Former returns an event's former identity, or nil.
 	Former func(msg *message.Message, current identity.Event) (*store.Event, error)
+	// SetShardKey gives an event the shard key of its message, if the inbox is sharded.
+	SetShardKey func(event *store.Event, msg *message.Message) error
 	// TooOld returns why an event is refused unless it is on record, or nil.
 	TooOld func(ev identity.Event) error
 	// Process processes the event of a delivery, and reports the result, as it does for the middleware.

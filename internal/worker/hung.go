@@ -95,7 +95,7 @@ func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool)
 		}
 
 		s.slots.addAbandoned(-1)
-		s.backlog.wakeUp()
+		s.backlogs.wakeAll()
 	}()
 
 	select {

@@ -83,9 +83,9 @@ func (s *subscription) setAside(d *Delivery, end store.Completion) {
 }
 
 // dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
-func (s *subscription) dispatchFetched(deliveries []*Delivery) (isolated bool) {
+func (s *subscription) dispatchFetched(b *backlog, deliveries []*Delivery) (isolated bool) {
 	if slices.ContainsFunc(deliveries, func(d *Delivery) bool { return d.lease.suspect }) && s.workers.isolation.tryBegin() {
-		s.isolate(deliveries)
+		s.isolate(b, deliveries)
 
 		return true
 	}
@@ -103,7 +103,7 @@ func (s *subscription) dispatchFetched(deliveries []*Delivery) (isolated bool) {
 
 // isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
 // against them.
-func (s *subscription) isolate(deliveries []*Delivery) {
+func (s *subscription) isolate(b *backlog, deliveries []*Delivery) {
 	s.host.Logger.Error("Inbox runs messages one at a time, because their leases expired; find out why the process died",
 		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
@@ -116,7 +116,7 @@ func (s *subscription) isolate(deliveries []*Delivery) {
 	finished := func() bool { return true }
 
 	for range deliveries {
-		d := s.dispatchOne()
+		d := s.dispatchOne(b)
 		if d == nil {
 			break
 		}
@@ -136,7 +136,7 @@ func (s *subscription) isolate(deliveries []*Delivery) {
 }
 
 // dispatchOne leases and dispatches the first due message. It returns nil if that is not possible now.
-func (s *subscription) dispatchOne() *Delivery {
+func (s *subscription) dispatchOne(b *backlog) *Delivery {
 	if s.life.isEnding() || s.slots.take(1) == 0 {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (s *subscription) dispatchOne() *Delivery {
 	ctx, cancel := context.WithTimeout(s.life.messages, statementTimeout)
 	defer cancel()
 
-	deliveries, _ := s.fetch(ctx, new(cursor), 1) // the next regular fetch reports a lasting error
+	deliveries, _ := s.fetch(ctx, b, new(cursor), 1) // the next regular fetch reports a lasting error
 	if len(deliveries) == 0 {
 		return nil
 	}

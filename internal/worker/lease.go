@@ -64,8 +64,9 @@ func (s *subscription) renewAll(completed <-chan struct{}) {
 	defer close(renewals)
 
 	s.leases.renewing.Go(func() {
+		shards := newLanes(s.host.DB, &s.leases.renewing, (*Delivery).Event, s.renew)
 		for deliveries := range renewals {
-			s.renew(deliveries)
+			shards.submit(s.life.working, deliveries)
 		}
 	})
 
@@ -109,14 +110,14 @@ func (s *subscription) renew(deliveries []*Delivery) {
 		start time.Time
 	)
 
-	err := s.hold(s.life.working, s.life.working, func(ctx context.Context) error {
+	err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(deliveries, (*Delivery).Event), func(ctx context.Context, shard *store.DB) error {
 		// If this connection hangs, another one can do it in time. A busy machine needs more than a part of a very short lease.
 		ctx, cancel := context.WithTimeout(ctx, max(s.settings.Lease/3, time.Second))
 		defer cancel()
 
-		return s.host.DB.Write(ctx, func(tx *store.Tx) (err error) {
+		return shard.Write(ctx, func(tx *store.Tx) (err error) {
 			start = time.Now()
-			owned, err = s.host.DB.Queue.Renew(ctx, tx, tokens, s.settings.Lease)
+			owned, err = shard.Queue.Renew(ctx, tx, tokens, s.settings.Lease)
 
 			return err
 		})

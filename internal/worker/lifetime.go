@@ -2,7 +2,10 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // When a subscription ends, running handlers' contexts remain valid for closeGrace, and messages can still be stored. After
@@ -56,11 +59,28 @@ func (l *lifetime) isEnding() bool { return l.receiving.Err() != nil }
 
 // hold does work that needs the database, which may take up to statementTimeout. While the database is away it waits, until
 // waiting ends. Work that runs at that time may finish, until working ends.
-func (s *subscription) hold(waiting, working context.Context, work func(ctx context.Context) error) error {
-	return s.host.DB.Outages.Hold(waiting, func() error {
-		ctx, cancel := context.WithTimeout(working, statementTimeout)
-		defer cancel()
+//
+// work gets the shard of the keys. If resharding has separated the keys, the error is [store.ErrResharded].
+func hold(waiting, working context.Context, db *store.DB, keys []store.ShardKey, work func(ctx context.Context, shard *store.DB) error) error {
+	outages := db.Outages.For(nil)
+	if len(keys) > 0 {
+		outages = db.Outages.For(keys[0])
+	}
 
-		return work(ctx)
-	})
+	for {
+		err := outages.Hold(waiting, func() error {
+			ctx, cancel := context.WithTimeout(working, statementTimeout)
+			defer cancel()
+
+			shard, err := db.ShardOf(ctx, keys...)
+			if err != nil {
+				return err
+			}
+
+			return work(ctx, shard)
+		})
+		if len(keys) != 1 || !errors.Is(err, store.ErrResharded) {
+			return err
+		}
+	}
 }

@@ -31,7 +31,13 @@ func (s *subscription) storeUnderRealID(d *Delivery) bool {
 	}
 
 	a := s.identify(copyOf(d.msg))
-	if hasGeneratedID(a.Event.Event) || a.Key == d.event.Key {
+	if errors.Is(a.Refused, store.ErrNoShardKey) {
+		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, a.Refused)
+
+		return true
+	}
+
+	if hasGeneratedID(a.Event.Event) && a.ShardKey == d.event.ShardKey || a.Key == d.event.Key {
 		return false
 	}
 
@@ -60,8 +66,8 @@ func (s *subscription) storeReplacement(d *Delivery, a store.Arrival) error {
 		return err
 	}
 
-	return s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) error {
-		_, err := s.host.DB.Operator.RequeueAll(ctx, []identity.Key{a.Key})
+	return hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
+		_, err := shard.Operator.RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err
 	})

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -55,12 +56,19 @@ const splitFrom = 16
 
 // storeAll stores messages until no more arrive.
 func (s *subscription) storeAll() {
+	shards := newLanes(s.host.DB, &s.receiver.storing, eventOfArrival, s.storeBatch)
+	submit := func(batch []*message.Message) {
+		if arrivals := s.identifyAll(batch); len(arrivals) > 0 {
+			shards.submit(s.life.receiving, arrivals)
+		}
+	}
+
 	second := make(chan []*message.Message)
 	defer close(second)
 
 	s.receiver.storing.Go(func() {
 		for batch := range second {
-			s.storeBatch(batch)
+			submit(batch)
 		}
 	})
 
@@ -86,19 +94,14 @@ func (s *subscription) storeAll() {
 			}
 		}
 
-		s.storeBatch(batch)
+		submit(batch)
 		pace = pace.after(size, time.Since(start))
 	}
 }
 
 // storeBatch stores messages and acks them. It nacks those that it cannot store.
-func (s *subscription) storeBatch(batch []*message.Message) {
-	arrivals := s.identifyAll(batch)
-	if len(arrivals) == 0 {
-		return
-	}
-
-	if slices.ContainsFunc(batch, isRedelivered) {
+func (s *subscription) storeBatch(arrivals []store.Arrival) {
+	if slices.ContainsFunc(arrivals, func(a store.Arrival) bool { return slices.ContainsFunc(a.Received, isRedelivered) }) {
 		s.storingRedeliveries.Add(1)
 		defer s.storingRedeliveries.Add(-1)
 		defer s.noteRedelivery()
@@ -219,6 +222,14 @@ func (s *subscription) identify(msg *message.Message) (a store.Arrival) {
 		a.Refused = s.host.TooOld(a.Event.Event)
 	}
 
+	if s.host.DB.IsSharded() && a.ShardKey == nil { // under its real id, the event would be on record on the wrong shard
+		a.ID, a.Time, a.Former, a.ShardKey = "", time.Time{}, nil, s.host.DB.HomeKey()
+
+		if !errors.Is(a.Refused, store.ErrNoShardKey) { // a function has panicked
+			a.Refused = errors.Join(a.Refused, store.ErrNoShardKey)
+		}
+	}
+
 	if a.ID == "" {
 		a.Consumer, a.ID = s.consumer, watermill.NewULID()
 	}
@@ -242,8 +253,17 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 		a.Former, err = s.host.Former(msg, a.Event.Event)
 	}
 
+	if routingErr := s.host.SetShardKey(&a.Event, msg); routingErr != nil {
+		return errors.Join(err, routingErr)
+	}
+
 	if s.settings.OrderingKey != nil && (err == nil || s.settings.StrictOrder) {
-		a.OrderingKey = store.OrderingKeyOf(s.queue, s.settings.OrderingKey(msg))
+		key := s.settings.OrderingKey(msg)
+		if !staysOnShard(key, a.ShardKey) {
+			return errors.Join(err, errOrderAcrossShards)
+		}
+
+		a.OrderingKey = store.OrderingKeyOf(s.queue, key)
 		a.DiesInTurn = s.settings.StrictOrder && a.OrderingKey != 0 // so that it blocks only later messages
 	}
 
@@ -254,11 +274,19 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 	return err
 }
 
+var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
+	"must be the shard key, or begin with the shard key and a slash")
+
+// staysOnShard reports whether all messages with this ordering key must have this shard key.
+func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
+	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
+}
+
 // store stores the arrivals in one transaction and acks all of their messages. New messages are dispatched from memory,
 // as far as there are free slots and no older messages waiting in the table.
 func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error {
 	reserved := 0
-	if !s.backlog.behind.Load() && !s.life.isEnding() {
+	if !s.host.DB.IsSharded() && !s.backlogOf(s.host.DB).behind.Load() && !s.life.isEnding() { // a shard that is down would keep the slots
 		reserved = s.takeSlots(len(arrivals))
 	}
 
@@ -272,13 +300,15 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 	}
 
 	var (
-		stored []store.Result
-		start  time.Time
+		stored  []store.Result
+		start   time.Time
+		backlog *backlog
 	)
 
-	err := s.hold(s.life.receiving, s.life.messages, func(ctx context.Context) (err error) {
+	err := hold(s.life.receiving, s.life.messages, s.host.DB, shardKeysOf(arrivals, eventOfArrival), func(ctx context.Context, shard *store.DB) (err error) {
+		backlog = s.backlogOf(shard)
 		asked := s.host.Processor.Timed.Now()
-		stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, lease, arrivals)
+		stored, start, err = shard.Queue.Store(ctx, s.topic, lease, arrivals)
 		reportStep(s, process.StepStore, asked, err, arrivals, func(a store.Arrival) (identity.Event, context.Context) { return a.Event.Event, a.Message.Context() })
 
 		return err
@@ -303,7 +333,7 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 				a.Event.Event, copyOf(a.Message), start)
 		case store.StoredDue:
 			if a.Delay > 0 {
-				s.backlog.wakeIn(a.Delay)
+				backlog.wakeIn(a.Delay)
 			} else {
 				due = true
 			}
@@ -319,8 +349,8 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 	}
 
 	if due {
-		s.backlog.behind.Store(true)
-		s.backlog.wakeUp()
+		backlog.behind.Store(true)
+		backlog.wakeUp()
 	}
 
 	s.releaseSlots(reserved)

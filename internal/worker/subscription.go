@@ -29,7 +29,7 @@ type subscription struct {
 	leaseNumber atomic.Int64 // of the latest one
 	receiver    receiver
 	sizeLimit   sizeLimit
-	backlog     backlog
+	backlogs    backlogs
 	slots       slots
 	leases      leases
 	postponing  postponing
@@ -68,8 +68,6 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 		completions: make(chan completion, 2*s.settings.Concurrency),
 		out:         make(chan *message.Message),
 	}
-	sub.backlog.wake = make(chan struct{}, 1)
-	sub.backlog.behind.Store(true)
 	sub.beat.tick()
 	sub.noteRedelivery() // redeliveries arrive right after subscribing
 	sub.batches = s.host.Processor.NewBatches(s.host.Batching)
@@ -79,18 +77,20 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 
 // run works until the subscription ends, and then stops each part in order, so that the last outcome is still recorded.
 func (s *subscription) run() {
-	var fetches, dispatches, completing sync.WaitGroup
+	var dispatches, completing sync.WaitGroup
 
 	completed := make(chan struct{})
 
 	s.receiver.storing.Go(s.storeAll)
-	fetches.Go(s.fetchAll)
 	dispatches.Go(s.dispatchAll)
 	s.leases.renewing.Go(func() { s.renewAll(completed) })
 	completing.Go(s.completeAll)
 
 	go s.awaitBroker()
-	s.backlog.wakeUp()
+
+	for _, shard := range s.host.DB.KnownShards() {
+		s.backlogOf(shard)
+	}
 
 	<-s.life.receiving.Done()
 
@@ -101,7 +101,7 @@ func (s *subscription) run() {
 	end := s.life.windDown()
 
 	s.drainArrivals()
-	fetches.Wait()
+	s.backlogs.awaitFetches()
 	close(s.ready)
 	dispatches.Wait()
 
@@ -110,7 +110,7 @@ func (s *subscription) run() {
 	completing.Wait()
 	close(completed)
 	s.leases.renewing.Wait()
-	s.backlog.stopTimer()
+	s.backlogs.stopTimers()
 
 	end()
 	close(s.out)
@@ -124,10 +124,7 @@ func (s *subscription) newLease() store.Lease {
 // releaseSlots also has more messages fetched, if some may be due.
 func (s *subscription) releaseSlots(n int) {
 	s.slots.give(n)
-
-	if s.backlog.behind.Load() {
-		s.backlog.wakeUp()
-	}
+	s.backlogs.wakeBehind(nil)
 }
 
 func (s *subscription) fields() watermill.LogFields {

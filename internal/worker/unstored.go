@@ -233,8 +233,8 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 	)
 
 	err := s.retryWhileLocked(waiting, func() error {
-		return s.hold(waiting, s.life.messages, func(ctx context.Context) (err error) {
-			stored, start, err = s.host.DB.Queue.Store(ctx, s.topic, &lease, arrivals)
+		return hold(waiting, s.life.messages, s.host.DB, shardKeysOf(arrivals, eventOfArrival), func(ctx context.Context, shard *store.DB) (err error) {
+			stored, start, err = shard.Queue.Store(ctx, s.topic, &lease, arrivals)
 
 			return err
 		})
@@ -251,7 +251,7 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 		d.lease = &held{Token: store.Token{Key: d.event.Key, Owner: lease.Owner, Number: lease.Number}, attempts: 1, end: start.Add(lease.Duration)}
 		d.mu.Unlock()
 	case store.StoredDue: // the event is processed, and its outputs are to be published
-		s.backlog.wakeUp()
+		s.backlogs.wakeAll()
 	}
 
 	return stored[0], nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -18,22 +19,51 @@ const pollInterval = time.Second
 // of them costs the database the same whether there are one or a hundred. While a look is slow, it rests like the fetches, see
 // cursor.
 func (w *Workers) watch(ctx context.Context) {
-	for ctx.Err() == nil {
-		took := w.look(ctx, w.wakeBusy())
+	if db := w.host.DB; !db.IsSharded() {
+		w.watchShard(ctx, db)
 
-		// Random, so that processes do not work in step.
-		store.Sleep(ctx, max(pollInterval/2+rand.N(pollInterval/2), min(restAfterFetch*took, longestRest)))
+		return
+	}
+
+	var watching sync.WaitGroup
+	defer watching.Wait()
+
+	for watched := make(map[*store.DB]bool); ctx.Err() == nil; {
+		for _, shard := range w.host.DB.KnownShards() {
+			if !watched[shard] {
+				watched[shard] = true
+
+				watching.Go(func() { w.watchShard(ctx, shard) })
+			}
+		}
+
+		restAfterLook(ctx, w.look(ctx, w.host.DB, nil))
 	}
 }
 
+func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
+	for ctx.Err() == nil && !shard.IsRetired() {
+		restAfterLook(ctx, w.look(ctx, shard, w.wakeBusy(shard)))
+	}
+
+	if shard.IsRetired() {
+		w.Wake() // which ends the shard's fetches
+	}
+}
+
+// restAfterLook sleeps for a random time, so that processes do not work in step.
+func restAfterLook(ctx context.Context, took time.Duration) {
+	store.Sleep(ctx, max(pollInterval/2+rand.N(pollInterval/2), min(restAfterFetch*took, longestRest)))
+}
+
 // wakeBusy wakes subscriptions that know of due messages, and returns the queues of the others.
-func (w *Workers) wakeBusy() (idle []identity.Key) {
+func (w *Workers) wakeBusy(shard *store.DB) (idle []identity.Key) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	for s := range w.subscriptions {
-		if s.backlog.behind.Load() {
-			s.backlog.wakeUp()
+		if b := s.backlogOf(shard); b.behind.Load() {
+			b.wakeUp()
 		} else {
 			idle = append(idle, s.queue)
 		}
@@ -44,21 +74,25 @@ func (w *Workers) wakeBusy() (idle []identity.Key) {
 
 // look asks the database which consumers are paused and which of the idle queues have due messages, and tells the
 // subscriptions. It returns how long the database took.
-func (w *Workers) look(ctx context.Context, idle []identity.Key) (took time.Duration) {
+func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (took time.Duration) {
 	var (
-		due    store.Keys
-		paused []string
+		due       store.Keys
+		paused    []string
+		hasPauses = db == w.host.DB // and not one of its shards
 	)
 
-	err := w.host.DB.Outages.Hold(ctx, func() (err error) {
+	err := db.Outages.Hold(ctx, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 		defer cancel()
 
 		start := time.Now()
-		err = w.host.DB.Read(ctx, func(tx *store.Tx) (err error) {
-			paused, err = w.host.DB.Operator.Paused(ctx, tx)
+		err = db.Read(ctx, func(tx *store.Tx) (err error) {
+			if hasPauses {
+				paused, err = db.Operator.Paused(ctx, tx)
+			}
+
 			if err == nil && len(idle) > 0 {
-				due, err = w.host.DB.Queue.Due(ctx, tx, idle)
+				due, err = db.Queue.Due(ctx, tx, idle)
 			}
 
 			return err
@@ -68,7 +102,7 @@ func (w *Workers) look(ctx context.Context, idle []identity.Key) (took time.Dura
 		return err
 	})
 	if err != nil {
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !db.IsRetired() {
 			w.host.Logger.Error("Inbox could not poll for due messages and will retry; check the database", err, nil)
 		}
 
@@ -79,10 +113,12 @@ func (w *Workers) look(ctx context.Context, idle []identity.Key) (took time.Dura
 	defer w.mu.Unlock()
 
 	for s := range w.subscriptions {
-		s.slots.setPaused(slices.Contains(paused, s.consumer))
+		if hasPauses {
+			s.slots.setPaused(slices.Contains(paused, s.consumer))
+		}
 
 		if due[s.queue] {
-			s.backlog.wakeUp()
+			s.backlogOf(db).wakeUp()
 		}
 	}
 

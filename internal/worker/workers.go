@@ -53,7 +53,7 @@ func (w *Workers) Wake() {
 	defer w.mu.Unlock()
 
 	for s := range w.subscriptions {
-		s.backlog.wakeUp()
+		s.backlogs.wakeAll()
 	}
 }
 
