@@ -92,7 +92,12 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 			return nil, nil, usage("--dsn: %w: want mysql://user:password@host/shop, or user:password@tcp(host)/shop", err)
 		}
 
-		driver, dialect, dsn = "mysql", inbox.MySQL, c.FormatDSN()
+		needed, err := adaptToServer(ctx, c, table)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		driver, dialect, dsn, opts = "mysql", inbox.MySQL, c.FormatDSN(), append(needed, opts...)
 	} else {
 		dsn = withoutClientParameters(dsn)
 	}
@@ -141,13 +146,7 @@ func mysqlConfig(dsn string) (*mysql.Config, error) {
 		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s", u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
 	}
 
-	c, err := mysql.ParseDSN(dsn)
-	if err != nil {
-		return nil, err
-	}
-
-	// Programs that print SQL, and people who copy it, quote names in the same way on all databases.
-	return c, c.Apply(mysql.AddParam("sql_mode", "CONCAT(@@sql_mode, ',ANSI_QUOTES')"))
+	return mysql.ParseDSN(dsn)
 }
 
 // checkFileExists keeps SQLite from creating a database if the name is mistyped.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,8 +12,9 @@ import (
 
 func (a *app) schema() *cobra.Command {
 	var (
-		dialect, format, dir string
-		period               time.Duration
+		dialect, format, dir, vindex string
+		onlyVSchema                  bool
+		period                       time.Duration
 	)
 
 	c := &cobra.Command{
@@ -23,6 +25,11 @@ func (a *app) schema() *cobra.Command {
 			d, ok := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}[dialect]
 			if !ok {
 				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
+			}
+
+			sharded := c.Flags().Changed("shard-key")
+			if (onlyVSchema || c.Flags().Changed("vindex")) && (!sharded || format != "") {
+				return usage("--vindex and --vschema need --shard-key, without --format")
 			}
 
 			if format != "" || dir != "" {
@@ -39,6 +46,12 @@ func (a *app) schema() *cobra.Command {
 				return usageError{err}
 			}
 
+			if vschema := vschemaOf(a.flags.table, vindex); onlyVSchema {
+				ddl = vschema + "\n"
+			} else if sharded {
+				ddl = "-- First merge this into the keyspace's VSchema:\n-- " + strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
+			}
+
 			_, err = fmt.Fprint(a.out, ddl)
 
 			return err
@@ -47,8 +60,11 @@ func (a *app) schema() *cobra.Command {
 	c.Flags().StringVar(&dialect, "dialect", "postgres", "postgres, mysql or sqlite")
 	c.Flags().StringVar(&format, "format", "", "write one file per version for this `tool`: goose or golang-migrate")
 	c.Flags().StringVar(&dir, "dir", "", "the `directory` for the files of --format")
+	c.Flags().StringVar(&vindex, "vindex", "xxhash", "the `type` of the vindex that shards your own tables")
+	c.Flags().BoolVar(&onlyVSchema, "vschema", false, "print only the VSchema, as JSON")
 	a.partitioning(c, &period)
 	addRowSecurityFlag(c)
+	addShardKeyFlag(c)
 
 	return c
 }
@@ -108,12 +124,13 @@ func (a *app) migrate() *cobra.Command {
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the SQL without running it")
 	a.partitioning(c, &period)
 	addRowSecurityFlag(c)
+	addShardKeyFlag(c)
 
 	return c
 }
 
 func (a *app) partitioning(c *cobra.Command, period *time.Duration) {
-	c.Flags().DurationVar(period, "partitioning", 0, "partition the inbox table by this `period`, such as 24h")
+	c.Flags().Var((*durationFlag)(period), "partitioning", "partition the inbox table by this `period`, such as 24h")
 }
 
 func addRowSecurityFlag(c *cobra.Command) {
@@ -128,6 +145,10 @@ func (a *app) options(c *cobra.Command, period time.Duration) []inbox.Option {
 
 	if on, _ := c.Flags().GetBool("row-level-security"); on { // false for commands without the flag
 		opts = append(opts, inbox.WithRowLevelSecurity())
+	}
+
+	if c.Flags().Changed("shard-key") {
+		opts = append(opts, shardKeyOptions[c.Flag("shard-key").Value.String()])
 	}
 
 	return opts
