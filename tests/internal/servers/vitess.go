@@ -132,7 +132,7 @@ func (v *Vitess) AddShard(ctx context.Context, keyspace, shard string, options .
 	v.shards = append(v.shards, s)
 	v.mu.Unlock()
 
-	if err := startVitessMySQL(ctx, s.MySQL); err != nil {
+	if err := startVitessMySQL(ctx, s.MySQL, ""); err != nil {
 		return nil, err
 	}
 	if err := s.Start(ctx); err != nil {
@@ -176,14 +176,14 @@ func newVitessMySQL(dir string, options ...string) *MariaDB {
 	return m
 }
 
-// startVitessMySQL also creates the tablet's user, which must have a password.
-func startVitessMySQL(ctx context.Context, m *MariaDB) error {
+// startVitessMySQL also creates the tablet's user, which must have a password, and runs a script.
+func startVitessMySQL(ctx context.Context, m *MariaDB, script string) error {
 	const users = "CREATE USER IF NOT EXISTS vitess IDENTIFIED BY 'vitess';\nGRANT ALL ON *.* TO vitess WITH GRANT OPTION;\n"
 
 	if err := os.MkdirAll(m.dir, 0o755); err != nil {
 		return err
 	}
-	if err := os.WriteFile(m.path("users.sql"), []byte(users), 0o600); err != nil {
+	if err := os.WriteFile(m.path("users.sql"), []byte(users+script), 0o600); err != nil {
 		return err
 	}
 	return m.Start(ctx)

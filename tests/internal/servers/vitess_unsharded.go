@@ -10,7 +10,15 @@ import (
 // UnshardedVitess is the environment variable that, if set, puts Vitess in the place of the shared MariaDB server.
 const UnshardedVitess = "INBOX_TEST_UNSHARDED_VITESS"
 
-// vtcombo is Vitess in one process, in front of one MySQL. CREATE DATABASE makes an unsharded keyspace there.
+// UnshardedKeyspaces returns the keyspaces that this Vitess has besides "test". SQL cannot create more.
+func UnshardedKeyspaces() (names []string) {
+	for i := range 16 {
+		names = append(names, fmt.Sprint("test_", i))
+	}
+	return names
+}
+
+// vtcombo is Vitess in one process, in front of one MySQL.
 type vtcombo struct {
 	instance
 	mysql *MariaDB
@@ -21,7 +29,7 @@ func newSharedMariaDB(dir string) Server {
 		return NewMariaDB(dir)
 	}
 	v := &vtcombo{instance: newInstance("mariadb", dir)}
-	v.mysql = newVitessMySQL(v.path("mysql"))
+	v.mysql = newVitessMySQL(v.path("mysql"), "--max-connections=2000")
 	return v
 }
 
@@ -31,11 +39,15 @@ func (v *vtcombo) Addr() string {
 
 func (v *vtcombo) Start(ctx context.Context) error {
 	return v.start(ctx, func(ctx context.Context) error {
-		if err := startVitessMySQL(ctx, v.mysql); err != nil {
+		var topology, databases string
+		for _, name := range append(UnshardedKeyspaces(), "test") {
+			topology += `keyspaces:{name:"` + name + `" shards:{name:"0"} replica_count:1 rdonly_count:-1} `
+			databases += "CREATE DATABASE IF NOT EXISTS vt_" + name + "_0;\n"
+		}
+		if err := startVitessMySQL(ctx, v.mysql, databases); err != nil {
 			return err
 		}
-		return v.runVitess(ctx, "vtcombo", v.port, append(append(gatewayFlags(v.port), tabletFlags(v.mysql)...),
-			`--proto-topo=keyspaces:{name:"test" shards:{name:"0" db_name_override:"test"} replica_count:1 rdonly_count:-1}`))
+		return v.runVitess(ctx, "vtcombo", v.port, append(append(gatewayFlags(v.port), tabletFlags(v.mysql)...), "--proto-topo="+topology))
 	})
 }
 

@@ -97,6 +97,11 @@ func OpenOn(t testing.TB, e Engine, dsn string) *DB {
 
 	schema := fmt.Sprintf("test_%x_%d", time.Now().UnixNano(), serial.Add(1))
 	db := open(t, e, dsn, schema)
+
+	if db.IsVitess() {
+		return borrowKeyspace(t, e, dsn)
+	}
+
 	db.Exec(t, "CREATE SCHEMA "+schema)
 
 	if e.Dialect == inbox.MySQL { // where a schema is what others call a database
@@ -104,10 +109,6 @@ func OpenOn(t testing.TB, e Engine, dsn string) *DB {
 	}
 
 	t.Cleanup(func() {
-		if db.IsVitess() { // vtcombo cannot drop keyspaces while it creates others
-			return
-		}
-
 		drop := "DROP SCHEMA " + schema
 		if e.Dialect == inbox.Postgres {
 			drop += " CASCADE"

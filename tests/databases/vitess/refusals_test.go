@@ -1,0 +1,139 @@
+//go:build vitess
+
+package vitess_test
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestUnsafeSetupIsRefused(t *testing.T) {
+	t.Parallel()
+
+	s, option := newService(t, shop, "integer"), byCustomer["integer"]
+
+	for advice, ib := range map[string]*inbox.Inbox{
+		"use inbox.WithShardKey":  s.newInbox(t, s.DB),
+		"transaction_mode=single": s.newInbox(t, shop.open(t, "&transaction_mode=multi"), option),
+		"without a shard":         s.newInbox(t, testdb.Reopen(t, testdb.MySQL, cluster.DSN("shop:-80"), ""), option),
+		"VSchema":                 s.newInbox(t, s.DB, option, inbox.WithTable("unlisted")),
+	} {
+		require.ErrorNames(t, ib.Ready(t.Context()), advice)
+		require.ErrorNames(t, ib.Migrate(t.Context()), advice)
+
+		_, err := ib.Middleware(s.charge)(order("e1", lowCustomer))
+		require.ErrorNames(t, err, advice)
+
+		subscriber, err := ib.Subscriber("billing", running.NewBroker())
+		require.OK(t, err)
+		_, err = subscriber.Subscribe(t.Context(), "orders")
+		require.ErrorNames(t, err, advice)
+	}
+
+	s.requireOnce(t, 0)
+}
+
+func TestWriteToASecondShardLeavesNothing(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "integer")
+
+	for _, c := range []struct {
+		customers []int
+		ignores   bool
+		want      string
+	}{
+		{[]int{lowCustomer, highCustomer}, false, "multi-db transaction"},
+		{[]int{highCustomer}, true, "second shard"},
+		{[]int{lowCustomer, highCustomer, lowCustomer}, true, "second shard"},
+		{[]int{highCustomer, highCustomer}, true, "second shard"},
+	} {
+		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			tx, _ := inbox.TxFromContext(msg.Context())
+			for _, customer := range c.customers {
+				if err := s.insertCharge(msg.Context(), tx, fmt.Sprint(customer), msg.UUID); err != nil && !c.ignores {
+					return nil, err
+				}
+			}
+
+			return nil, nil
+		})(order("e1", lowCustomer))
+
+		require.ErrorNames(t, err, c.want)
+		s.requireOnce(t, 0)
+		require.Equal(t, "claims", s.count(t, s.table), 0)
+	}
+}
+
+func TestMessageWithoutAShardKey(t *testing.T) {
+	t.Parallel()
+
+	var fixed atomic.Bool
+
+	s := newService(t, shop, "integer", inbox.WithShardKey(func(msg *message.Message) (int64, error) {
+		if !fixed.Load() {
+			return 0, inbox.ErrSkip
+		}
+
+		return strconv.ParseInt(customerOf(msg), 10, 64)
+	}))
+	messages := []*message.Message{order("low", lowCustomer), order("high", highCustomer)}
+
+	_, err := s.ib.Middleware(s.charge)(messages[0].Copy())
+	require.ErrorNames(t, err, "no shard key")
+
+	broker := s.consume(t, "billing", s.charge)
+	broker.Deliver(t, append(copies(messages), copies(messages)...)...)
+
+	for _, isFixed := range []bool{false, true} {
+		dead := testdb.Dead(t, s.ib)
+		require.Equal(t, "dead letters", len(dead), 4)
+		require.ErrorNames(t, errors.New(dead[0].LastError), "no shard key")
+		s.requireOnce(t, 0)
+
+		fixed.Store(isFixed)
+		_, err := s.ib.Requeue(t.Context(), keysOf(dead)...)
+		require.OK(t, err)
+		s.awaitIdle(t)
+	}
+
+	require.Eventually(t, "both events are charged", func() bool { return s.count(t, s.charges) >= 2 })
+	broker.Deliver(t, messages...)
+	s.awaitIdle(t)
+	s.requireOnce(t, 2)
+}
+
+func TestOrderingKeyAcrossShardKeysIsRefused(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "integer")
+	s.consume(t, "billing", s.charge, inbox.WithOrderingKey(func(*message.Message) string { return "49/cart" })).
+		Deliver(t, order("own", 49), order("foreign", 4))
+	s.awaitIdle(t)
+	s.requireOnce(t, 1)
+	require.ErrorNames(t, errors.New(testdb.Dead(t, s.ib)[0].LastError), "ordering key must be the shard key")
+}
+
+func TestErrorsDoNotQuoteTheInboxsArguments(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "integer")
+	s.Exec(t, "ALTER TABLE "+s.table+"_outputs MODIFY messages VARBINARY(1)")
+
+	_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+		return []*message.Message{message.NewMessage("paid", []byte("card number"))}, nil
+	})(order("e1", lowCustomer))
+	require.ErrorNames(t, err, "too long")
+	require.Equal(t, "the error has the payload", strings.Contains(err.Error(), "card number"), false)
+}

@@ -1,0 +1,96 @@
+//go:build vitess
+
+package vitess_test
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+//nolint:paralleltest // it turns on the servers' query log
+func TestEventTouchesOneShard(t *testing.T) {
+	newService(t, shop, "integer").requireWorkPerEvent(t, []string{"-80", "80-"})
+}
+
+// requireWorkPerEvent counts the statements on the inbox's tables in each MySQL's query log: there are two for each event of that
+// shard, and none for the events of other shards.
+func (s *service) requireWorkPerEvent(t *testing.T, shards []string) {
+	t.Helper()
+
+	prefix, handler := fmt.Sprint("on", len(shards), "-"), s.ib.Middleware(s.charge)
+	deliver(t, handler, orders("warm-"+prefix, 100)...)
+
+	for _, shard := range shards {
+		s.keyspace.behind(t, shard).Exec(t, "SET GLOBAL log_output = 'TABLE', GLOBAL general_log = ON")
+	}
+
+	require.Equal(t, "failures", deliver(t, handler, orders(prefix, 200)...), 0)
+
+	for _, shard := range shards {
+		db := s.keyspace.behind(t, shard)
+		db.Exec(t, "SET GLOBAL general_log = OFF")
+
+		events := db.Int(t, "SELECT COUNT(*) FROM "+s.charges+" WHERE event LIKE ?", prefix+"%")
+		statements := db.Int(t, `SELECT COUNT(*) FROM mysql.general_log
+			WHERE CONVERT(argument USING latin1) RLIKE ? AND argument NOT LIKE '%1 != 1%'`, "(into|from|update) "+s.table+"[ (_]") // 1 != 1 prepares a statement
+		t.Logf("shard %s of %d: %d events, %d statements of the inbox", shard, len(shards), events, statements)
+		require.Equal(t, "the shard has events", events > 0, true)
+		require.Equal(t, "statements on shard "+shard, statements, 2*events)
+	}
+}
+
+// BenchmarkRate compares a handler with and without an inbox, in alternating rounds on two shards that sync their commits.
+func BenchmarkRate(b *testing.B) {
+	const perRound = 500
+
+	s := newService(b, startKeyspace(b, []string{"-80", "80-"}, servers.SyncCommits, "--sync-binlog=1"), "integer")
+
+	insert := func(tx *sql.Tx, msg *message.Message) error {
+		return s.insertCharge(b.Context(), tx, customerOf(msg), msg.UUID)
+	}
+	readAndInsertThree := func(tx *sql.Tx, msg *message.Message) error {
+		err := tx.QueryRowContext(b.Context(), "SELECT MAX(id) FROM "+s.charges+" WHERE customer = ?", customerOf(msg)).Scan(new(sql.NullInt64))
+
+		return errors.Join(err, insert(tx, msg), insert(tx, msg), insert(tx, msg))
+	}
+
+	for name, work := range map[string]func(*sql.Tx, *message.Message) error{"insert": insert, "order": readAndInsertThree} {
+		without := func(msg *message.Message) ([]*message.Message, error) {
+			tx, err := s.BeginTx(b.Context(), nil)
+			if err != nil {
+				return nil, err
+			}
+
+			return nil, errors.Join(work(tx, msg), tx.Commit())
+		}
+		with := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			tx, _ := inbox.TxFromContext(msg.Context())
+
+			return nil, work(tx, msg)
+		})
+
+		b.Run(name, func(b *testing.B) {
+			var seconds [2]float64
+
+			for b.Loop() {
+				for i, handler := range []message.HandlerFunc{without, with} {
+					messages, start := orders(fmt.Sprint(serial.Add(1), "-"), perRound), time.Now()
+					deliver(b, handler, messages...)
+					seconds[i] += time.Since(start).Seconds()
+				}
+			}
+
+			b.ReportMetric(float64(b.N*perRound)/seconds[1], "events/s")
+			b.ReportMetric(seconds[0]/seconds[1], "ratio")
+		})
+	}
+}
