@@ -35,7 +35,8 @@ type Tx struct {
 	// the claim, which may lower it.
 	LockTimeout time.Duration
 
-	// Inline writes the arguments into a statement that is not prepared, so that the driver does not prepare it either. It may be nil.
+	// Inline writes the arguments into a statement, so that the driver does not prepare it. It may be nil. A routed transaction
+	// still uses the statements of [Dialect.Prepared].
 	Inline func(statement string, args []any) (string, error)
 
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
@@ -245,7 +246,7 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 }
 
 func (tx *Tx) prepared(statement string) *sql.Stmt {
-	if stmts := tx.db.prepared.Load(); stmts != nil && tx.Shard == "" {
+	if stmts := tx.db.prepared.Load(); stmts != nil && (tx.Inline == nil || tx.ShardKey != nil) {
 		return (*stmts)[statement]
 	}
 

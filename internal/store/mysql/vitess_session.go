@@ -171,6 +171,11 @@ func streaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 		return fn()
 	}
 
+	if tx.Inline == nil { // a prepared statement's streamed result can arrive malformed
+		tx.Inline = inlineArguments
+		defer func() { tx.Inline = nil }()
+	}
+
 	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`, `SET workload = @inbox_workload`, fn)
 }
 
