@@ -86,6 +86,10 @@ test_brokers: $(SERVERS) ## Run the broker suites on RabbitMQ 4.2 (needs microma
 test_drivers: $(SERVERS) ## Run the database suites under otelsql and with mattn/go-sqlite3; needs a C compiler
 	@$(SERVERS) -with postgres,mariadb -- env $(TEST) -tags drivers $(or $(SUITES),./tests/once/conformance ./tests/storing/stored)
 
+.PHONY: test_vitess
+test_vitess: ## Test on Vitess, which takes minutes to build (needs micromamba); SKIP=Reshard is the short form, on two shards
+	@$(TEST) -tags vitess -parallel 4 -skip "$(SKIP)" ./tests/databases/vitess
+
 .PHONY: test_all
 test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; takes hours
 	@INBOX_TEST_ALL=1 $(SERVERS) -- env $(TEST) -timeout 6h ./tests/...
