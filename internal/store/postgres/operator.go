@@ -96,8 +96,8 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after sto
 		store.Unprocessed: unprocessed,
 		store.Unpublished: `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
 				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
-			SELECT 0, 0, l.key FROM due JOIN {ledger} AS l ON l.key = due.key
-			WHERE $1::bigint + $4::bigint IS NOT NULL AND l.processed_at IS NOT NULL AND l.key > $2::uuid ORDER BY l.key LIMIT $3`,
+			SELECT 0, 0, due.key FROM due WHERE $1::bigint + $4::bigint IS NOT NULL AND due.key > $2::uuid
+				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $3`,
 		store.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
 			AND ` + isBlocking + ` AND p.ordering_key > $4::bigint ORDER BY p.ordering_key LIMIT $3`,
 		store.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
