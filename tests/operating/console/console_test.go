@@ -2,6 +2,7 @@
 package console_test
 
 import (
+	"html"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -67,6 +68,32 @@ func TestPagesReadLittle(t *testing.T) {
 			t.Errorf("%d rows and index entries were read, more than %d", n, mostRead)
 		}
 	})
+}
+
+func TestASearchContinuesBeyondItsFirstScan(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	handler, err := console.New(db.New(t))
+	require.OK(t, err)
+
+	db.Exec(t, `INSERT INTO `+db.Table("inbox")+` (key, consumer, source, event_id, event_type)
+		SELECT md5(i::text)::uuid, 'mailer', 'orders', 'event-' || i, '' FROM generate_series(1, 5100) AS i`)
+	db.Exec(t, `INSERT INTO `+db.Table("inbox_payloads")+` (key, queue, attempts, dead_at, last_error, message)
+		SELECT md5(i::text)::uuid, md5('')::uuid, 1, now() - i * interval '1 second', 'order #' || i, '' FROM generate_series(1, 5100) AS i`)
+
+	get := func(path string) string {
+		response := httptest.NewRecorder()
+		handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
+
+		return response.Body.String()
+	}
+
+	page := get("search?error=order+%235050")
+	require.Equal(t, "the first page is marked as incomplete", strings.Contains(page, "No match so far"), true)
+
+	page = get(html.UnescapeString(regexp.MustCompile(`search\?cursor=[^"]+`).FindString(page)))
+	require.Equal(t, "older matches", regexp.MustCompile(`event-\d+`).FindAllString(page, -1), []string{"event-5050"})
 }
 
 // Somebody who sees one event, and discards it, has not decided about thousands of older ones that were not read.
