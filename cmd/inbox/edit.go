@@ -50,6 +50,8 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 			}
 
 			switch {
+			case isBlank(trimLineEnd(args[0])):
+				return usage("the key is empty")
 			case (ed.old != "") != c.Flags().Changed("with"):
 				return usage("--replace and --with must be used together")
 			case ed.old != "" && ed.file != "":

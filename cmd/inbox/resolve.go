@@ -22,6 +22,10 @@ input. If an id is ambiguous, add --consumer or --source.`
 // readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is standard input.
 func readNames(args []string) (names []string, err error) {
 	add := func(name string) error {
+		if name == "" {
+			return errors.New("the key is empty")
+		}
+
 		names = append(names, name)
 
 		return nil

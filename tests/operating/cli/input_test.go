@@ -60,6 +60,12 @@ func TestKeyLists(t *testing.T) {
 
 	_, complaint := s.run(t, usage, "discard", "-", "--consumer=billing", "--yes")
 	requireLine(t, complaint, "empty")
+
+	c := s.command("discard", "-") // an empty cell must not select a dead letter without an id
+	c.Stdin = strings.NewReader("key,note\n,x\n")
+	_, complaint = run(t, c, usage)
+	requireLine(t, complaint, "line 2", "empty")
+	s.run(t, usage, "edit", "", "--replace=a", "--with=b")
 }
 
 func TestEventIDsInPlaceOfKeys(t *testing.T) {
