@@ -210,6 +210,11 @@ func (db *DB) AwaitLock(t testing.TB, like string) {
 		waiting = "information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query"
 	}
 
+	if db.IsVitess() { // it rewrites statements, and removes the keyspace from them
+		waiting = "information_schema.innodb_trx AS t JOIN information_schema.processlist AS p ON p.id = t.trx_mysql_thread_id WHERE t.trx_state = 'LOCK WAIT' AND p.db"
+		like = "vt_" + db.Schema + "_0"
+	}
+
 	require.Eventually(t, "a statement waits", func() bool {
 		if db.Engine == MySQL { // it shows old news until nobody has read it for 100 ms, see CACHE_MIN_IDLE_TIME in InnoDB's trx0i_s.cc
 			time.Sleep(150 * time.Millisecond)
