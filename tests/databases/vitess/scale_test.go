@@ -53,6 +53,8 @@ func BenchmarkRate(b *testing.B) {
 	const perRound = 500
 
 	s := newService(b, startKeyspace(b, []string{"-80", "80-"}, servers.SyncCommits, "--sync-binlog=1"), "integer")
+	s.DB = s.keyspace.open(b, "&interpolateParams=true") // preparing a transaction's first SELECT would involve another shard
+	s.ib = s.newInbox(b, s.DB, byCustomer["integer"])
 
 	insert := func(tx *sql.Tx, msg *message.Message) error {
 		return s.insertCharge(b.Context(), tx, customerOf(msg), msg.UUID)
@@ -84,7 +86,7 @@ func BenchmarkRate(b *testing.B) {
 			for b.Loop() {
 				for i, handler := range []message.HandlerFunc{without, with} {
 					messages, start := orders(fmt.Sprint(serial.Add(1), "-"), perRound), time.Now()
-					deliver(b, handler, messages...)
+					require.Equal(b, "failures", deliver(b, handler, messages...), 0)
 					seconds[i] += time.Since(start).Seconds()
 				}
 			}
