@@ -1,7 +1,8 @@
--- fingerprint is a checksum of the payload. NULL and 0 mean that it is unknown.
+-- fingerprint is a checksum of the payload. NULL and 0 mean that it is unknown. received_at does not change, but
+-- MySQL 8.0.19 refuses to alter the table unless its default is stated again.
 SET @inbox_ddl = IF(EXISTS (SELECT 1 FROM information_schema.COLUMNS
         WHERE TABLE_SCHEMA = {database_name} AND TABLE_NAME = {ledger_name} AND COLUMN_NAME = 'fingerprint'),
-    'DO 0', 'ALTER TABLE {ledger} ADD COLUMN fingerprint INT');
+    'DO 0', 'ALTER TABLE {ledger} ADD COLUMN fingerprint INT, MODIFY received_at DATETIME(6) NOT NULL DEFAULT (UTC_TIMESTAMP(6))');
 
 PREPARE inbox_ddl FROM @inbox_ddl;
 
