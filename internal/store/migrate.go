@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Schema creates, migrates and checks the tables of an inbox.
@@ -194,9 +192,7 @@ func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
 		}
 	}
 
-	_, err := s.db.Ledger.Record(ctx, tx, identity.Key{}, false) // reads a fingerprint, which each engine keeps in its own way
-
-	return err
+	return nil
 }
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
