@@ -177,7 +177,7 @@ func (c *consumer) accept(info *nats.ConsumerInfo) error {
 	}
 
 	if most := config.MaxAckPending; most < c.settings.Prefetch { // -1 is no limit: more could arrive than fits into memory
-		return fmt.Errorf("consumer %q has MaxAckPending %d: it must be finite and at least WithPrefetch(%d)",
+		return fmt.Errorf("consumer %q has MaxAckPending %d: it needs a limit of at least WithPrefetch(%d)",
 			info.Name, most, c.settings.Prefetch)
 	}
 
