@@ -28,6 +28,8 @@ type Migrator interface {
 	Versions(ctx context.Context, tx *Tx) ([]int, error)
 	// ProbeTable fails unless the table has its columns and its unique key. It neither writes nor waits for writers.
 	ProbeTable(ctx context.Context, tx *Tx, shape Shape) error
+	// ProbeFingerprints fails if the column for fingerprints is missing. No [Shape] has it, because its table depends on the engine.
+	ProbeFingerprints(ctx context.Context, tx *Tx) error
 	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
 	ProbeWrites(ctx context.Context, tx *Tx) error
 	// Inboxes returns the names of all inboxes in the database, in the form of [ParseTables].
@@ -192,7 +194,7 @@ func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
 		}
 	}
 
-	return nil
+	return s.ProbeFingerprints(ctx, tx)
 }
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.

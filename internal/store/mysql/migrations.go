@@ -169,3 +169,10 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 			ON s.TABLE_SCHEMA = t.TABLE_SCHEMA AND s.TABLE_NAME = CONCAT(t.TABLE_NAME, '_upkeep')
 		ORDER BY t.TABLE_SCHEMA <> DATABASE(), t.TABLE_SCHEMA, t.TABLE_NAME`)
 }
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
+
+	return err
+}

@@ -86,9 +86,6 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
 	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
-	if err == nil && shape.Name == "payloads" { // not with the ledger, which is also probed before it is migrated
-		_, err = tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
-	}
 
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) && coded.SQLState() == "42P10" { // invalid_column_reference: the key is not unique
@@ -114,4 +111,11 @@ func (e Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 			WHERE s.relnamespace = c.relnamespace AND s.relname = c.relname || '_upkeep')`, e.DefaultSchema())
 
 	return strings.Fields(names), err
+}
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
+
+	return err
 }

@@ -55,9 +55,6 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
 	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
-	if err == nil && shape.Name == "payloads" { // not with the ledger, which is also probed before it is migrated
-		_, err = tx.Exec(ctx, `SELECT fingerprint FROM {fingerprints} WHERE false`)
-	}
 
 	return err
 }
@@ -87,4 +84,11 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 		ORDER BY name)`)
 
 	return strings.Fields(names), err
+}
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {fingerprints} WHERE false`)
+
+	return err
 }
