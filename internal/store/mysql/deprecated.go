@@ -2,7 +2,6 @@ package mysql
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -15,17 +14,7 @@ import (
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
 	const setTimeout = `SET @inbox_claim_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = %.0f`
 
-	altered := tx.Altered.Swap(true)
-
-	if _, err := tx.Exec(ctx, fmt.Sprintf(setTimeout, math.Ceil(d.Seconds()))); err != nil {
-		return err
-	}
-
-	err := fn()
-	_, restoreErr := tx.Exec(ctx, `SET @@innodb_lock_wait_timeout = @inbox_claim_wait`)
-	tx.Altered.Store(altered || restoreErr != nil)
-
-	return errors.Join(err, restoreErr)
+	return withSetting(ctx, tx, fmt.Sprintf(setTimeout, math.Ceil(d.Seconds())), `SET @@innodb_lock_wait_timeout = @inbox_claim_wait`, fn)
 }
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.

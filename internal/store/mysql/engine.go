@@ -125,12 +125,12 @@ func lock(ctx context.Context, tx *store.Tx, find string, args []any, then ...st
 }
 
 // withKeys runs statements whose only argument are keys, if there are any.
-func withKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) (err error) {
-	for i := 0; i < len(statements) && err == nil && len(found) > 0; i++ {
-		_, err = tx.Exec(ctx, statements[i], keysOf(found))
+func withKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) error {
+	if len(found) == 0 {
+		return nil
 	}
 
-	return err
+	return tx.ExecEach(ctx, statements, keysOf(found))
 }
 
 // list returns rows as an argument, a JSON array of arrays.

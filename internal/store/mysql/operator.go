@@ -330,7 +330,7 @@ func (Engine) ScanExpiredByTime(
 // Purge skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
 	old, err := lock(ctx, tx, `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
-		[]any{keyList(keys), int64(before)}, deletePublished, `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`,
+		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
 		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`)
 
 	return int64(len(old)), err

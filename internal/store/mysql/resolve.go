@@ -45,9 +45,11 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
 }
 
+const deleteSteps = `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`
+
 // DeleteResults deletes outputs and steps.
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.ExecEach(ctx, []string{deletePublished, `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`}, keyList(keys))
+	return tx.ExecEach(ctx, []string{deletePublished, deleteSteps}, keyList(keys))
 }
 
 // ReplaceMessage replaces the encoding of a message.

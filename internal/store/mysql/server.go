@@ -11,8 +11,7 @@ import (
 
 // server describes the server of an inbox.
 type server struct {
-	isMariaDB bool
-	keyspace  *keyspace // nil unless the server is Vitess
+	keyspace *keyspace // nil unless the server is Vitess
 }
 
 var errUnsupported = errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB")
@@ -33,7 +32,7 @@ func inspectServer(ctx context.Context, s store.Session) (found server, err erro
 		return found, err
 	}
 
-	found = server{isMariaDB: strings.Contains(version, "MariaDB")}
+	found = server{} // without the expired keyspace
 
 	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") { // vtgate's version can be configured
 		if found.keyspace, err = inspectKeyspace(ctx, s); err != nil {
