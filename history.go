@@ -26,7 +26,7 @@ const (
 	HistoryFailed       = HistoryKind(wire.Failed)       // an attempt failed, and another was scheduled
 	HistoryPostponed    = HistoryKind(wire.Postponed)    // the same, but the attempt did not count, see [RetryAfter]
 	HistoryLeaseExpired = HistoryKind(wire.LeaseExpired) // attempts ended without an outcome, as when the process dies
-	HistoryRefused      = HistoryKind(wire.Refused)      // the message cannot be handled, and dies in its turn, see [WithStrictOrder]
+	HistoryRefused      = HistoryKind(wire.Refused)      // refused on arrival; it becomes a dead letter after its predecessors, see [WithStrictOrder]
 	HistoryDead         = HistoryKind(wire.Dead)         // the message became a dead letter
 	HistoryRequeued     = HistoryKind(wire.Requeued)     // by [Inbox.Requeue]
 	HistoryEdited       = HistoryKind(wire.Edited)       // by [Inbox.RequeueEdited]

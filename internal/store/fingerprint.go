@@ -30,7 +30,7 @@ type Sighting struct {
 	Matches     bool // the condition that the statement tests
 }
 
-// Sightings has the events that are on record, of the keys that a statement was given.
+// Sightings has an entry for each requested key that is on record.
 type Sightings map[identity.Key]Sighting
 
 // Sightings runs a statement that returns the columns key, fingerprint and a condition.

@@ -302,7 +302,7 @@ type Completion struct {
 	Delay       time.Duration
 	Err         string
 	History     HistoryWrite // zero if there is nothing to record
-	Blocks      bool         // its ordering key, if it becomes a dead letter
+	Blocks      bool         // as a dead letter, the message blocks its ordering key
 	Published   bool         // the event's outputs, so they can be deleted
 	Forgets     bool         // with Done: the event is not on record afterwards
 }

@@ -39,7 +39,7 @@ var historyKinds = map[store.Outcome]wire.Kind{
 	store.Retry: wire.Failed, store.Postponed: wire.Postponed, store.Dead: wire.Dead, store.Rejected: wire.Dead, store.Exhausted: wire.Dead,
 }
 
-// pendingRefusal returns why a message was refused on arrival, unless it has died for that since. See [store.Arrival].DiesInTurn.
+// pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See [store.Arrival].DiesInTurn.
 func pendingRefusal(history []wire.Record) error {
 	if len(history) != 1 || history[0].Kind != wire.Refused {
 		return nil
