@@ -5,8 +5,6 @@ package conformance_test
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -22,9 +20,7 @@ func TestClaimCost(t *testing.T) {
 
 	testdb.ForEach(t, sqliteOnly, freshCosts, func(t *testing.T, db *testdb.DB) {
 		db, spy := spied(t, db)
-		testFreshCost(t, db, func() []string { // SQLite keeps fingerprints in a table of their own
-			return slices.DeleteFunc(withoutReads(spy.take()), func(s string) bool { return strings.Contains(s, "inbox_fingerprints") })
-		})
+		testFreshCost(t, db, func() []string { return withoutReads(spy.take()) })
 	})
 
 	// A spy would hide the driver from the inbox, which knows what it can expect of a driver. Other traffic would use

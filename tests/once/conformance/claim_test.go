@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -176,10 +177,14 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 	_, err := deliver(ib, newWorker(db).handle, delivery("prepares"))
 	require.OK(t, err)
 
-	claim, write := "INSERT INTO "+db.Table("inbox")+" ", insertEffect(db)
-	requireSent("e1", nil, "BEGIN", claim, write, "COMMIT")
+	handling := []string{"BEGIN", "INSERT INTO " + db.Table("inbox") + " ", insertEffect(db)}
+	if db.Engine.Dialect == inbox.SQLite { // it keeps fingerprints in a separate table
+		handling = slices.Insert(handling, 2, "REPLACE INTO "+db.Table("inbox_fingerprints")+" ")
+	}
+
+	requireSent("e1", nil, append(handling, "COMMIT")...)
 	requireSent("e2", []*message.Message{delivery("o1"), delivery("o2")},
-		"BEGIN", claim, write, "INSERT INTO "+db.Table("inbox_outputs")+" ", "COMMIT")
+		append(handling, "INSERT INTO "+db.Table("inbox_outputs")+" ", "COMMIT")...)
 }
 
 func testDuplicateTakesNoXID(t *testing.T, db *testdb.DB) {
