@@ -38,6 +38,19 @@ func TestCancel(t *testing.T) {
 		awaitFinished(t, db, "a1", "a2", "a3", "b1")
 	})
 
+	forEachEngine(t, "fences a handler whose lease has expired", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithLease(time.Hour))
+		p.store(t, "e1")
+
+		stalled := p.next(t)
+		setDue(t, db, "e1", -time.Minute)
+		requireChanged(t, 1, p.Cancel, "e1")
+		p.store(t, "e1")
+		require.ErrorIs(t, write(db, stalled, nil), inbox.ErrLeaseLost)
+		require.Equal(t, "effects", len(db.Effects(t)), 0)
+		awaitFinished(t, db, "e1")
+	})
+
 	forEachEngine(t, "leaves dead letters and unpublished outputs", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever, inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
