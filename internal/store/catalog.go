@@ -72,8 +72,18 @@ func ReadCatalog(ctx context.Context, tx *Tx, e Migrator) (c Catalog, err error)
 		c.Version = slices.Max(versions)
 	}
 
+	if err == nil && c.Version == fingerprintsVersion && c.HasTable("ledger") && !c.isLegacy() && !c.HasColumn("ledger", "fingerprint") {
+		c.columns["fingerprints"], err = e.Columns(ctx, tx, tx.Tables.Side("fingerprints"))
+		if !c.HasTable("fingerprints") { // they were dropped, so their migration is pending again
+			c.Version--
+		}
+	}
+
 	return c, err
 }
+
+// fingerprintsVersion is the migration that adds fingerprints, as a column of the ledger or as a table.
+const fingerprintsVersion = 8
 
 // HasTable reports whether a table exists, see [Tables.Named].
 func (c Catalog) HasTable(name string) bool { return len(c.columns[name]) > 0 }

@@ -121,6 +121,23 @@ func TestMigrate(t *testing.T) {
 		})
 	}
 
+	forEachEngine(t, "restores fingerprints after they were dropped", func(t *testing.T, db *testdb.DB) {
+		ib := newInbox(t, db)
+
+		switch db.Engine.Dialect {
+		case inbox.SQLite:
+			db.Exec(t, "DROP TABLE inbox_fingerprints")
+		case inbox.MySQL: // 8.0.19 needs the default again
+			db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" DROP COLUMN fingerprint, MODIFY received_at DATETIME(6) NOT NULL DEFAULT (UTC_TIMESTAMP(6))")
+		case inbox.Postgres:
+			db.Exec(t, "ALTER TABLE "+db.Table("inbox")+" DROP COLUMN fingerprint")
+		}
+
+		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
+		require.OK(t, ib.Migrate(t.Context()))
+		requireWorks(t, db, ib, "e1")
+	})
+
 	forEachEngine(t, "changes nothing the second time", func(t *testing.T, db *testdb.DB) {
 		ib := newInbox(t, db)
 		requireWorks(t, db, ib, "e1")
