@@ -111,7 +111,8 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return nil, err
 	}
 
-	if err := keeper.Keep(context.WithoutCancel(ctx), event, step, result); err != nil { // the handler can go on with the result
+	unleased := d != nil && d.HasOutlivedLease()
+	if err := keeper.Keep(context.WithoutCancel(ctx), event, step, result, unleased); err != nil { // the handler can go on with the result
 		db.Settings.Logger.Error("Inbox could not save the result of a step, so the next attempt would repeat the call; check the database", err,
 			fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step}))
 	}

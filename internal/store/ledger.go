@@ -35,6 +35,8 @@ type Ledger interface {
 	// Steps returns the results that are kept of an event's steps, the oldest first. KeepStep keeps one, unless there is one.
 	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
 	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
+	// HasMessage reports whether an event's message is stored. With lock, it waits for the message's lock and takes it.
+	HasMessage(ctx context.Context, tx *Tx, key identity.Key, lock bool) (bool, error)
 	// DeleteMessages deletes stored messages that the transaction has locked.
 	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
 }

@@ -49,13 +49,18 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 // keepTimeout limits an attempt to keep a result, in case the server does not answer.
 const keepTimeout = 30 * time.Second
 
-// Keep keeps the result of a step.
-func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result []byte) error {
+// Keep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event may have been
+// erased. A caller that has outlived its lease sets unleased, so that Keep waits for a concurrent erasure.
+func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result []byte, unleased bool) error {
 	attempt := func(run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error) error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 		defer cancel()
 
 		return run(ctx, Limits{Writes: true, ShardKey: event.ShardKey}, func(tx *Tx) error {
+			if finished, err := tx.isFinished(ctx, event, unleased); finished || err != nil {
+				return err
+			}
+
 			return k.db.Ledger.KeepStep(ctx, tx, event.Key, step, append([]byte{}, result...)) // never NULL
 		})
 	}
@@ -70,6 +75,17 @@ func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result 
 	}
 
 	return k.db.Outages.For(event.ShardKey).Hold(ctx, func() error { return attempt(k.db.Within) })
+}
+
+// isFinished reports whether an event is processed and has no stored message.
+func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bool, error) {
+	if stored, err := tx.db.Ledger.HasMessage(ctx, tx, event.Key, lockMessage); stored || err != nil {
+		return false, err
+	}
+
+	record, err := tx.db.Ledger.Record(ctx, tx, event.Key, false)
+
+	return record.Processed, err
 }
 
 // writeOnConn runs a transaction on the connection, and then returns that to the pool.

@@ -152,6 +152,14 @@ func (d *Delivery) expired(now time.Time) bool {
 	return now.After(d.lease.end) && d.tx == nil && d.stage != gone
 }
 
+// HasOutlivedLease reports whether the attempt or its lease has ended, and no transaction of the handler has locked the message.
+func (d *Delivery) HasOutlivedLease() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	return d.tx == nil && (d.stage == lost || d.stage == settled || d.lease != nil && time.Now().After(d.lease.end))
+}
+
 // renewable reports whether the lease can be renewed and ends by then.
 func (d *Delivery) renewable(then time.Time) bool {
 	d.mu.Lock()

@@ -40,6 +40,16 @@ func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Ke
 		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
 }
 
+// HasMessage reports whether a message is stored. With shard keys, it needs a routed transaction.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
+	query := `SELECT true FROM {payloads} WHERE "key" = ?[[ AND shard_key = ?]]`
+	if lock {
+		query += ` FOR UPDATE`
+	}
+
+	return store.Get[bool](ctx, tx, query, routed(tx, key[:])...)
+}
+
 // Abandon deletes messages, and records their events as processed.
 func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))

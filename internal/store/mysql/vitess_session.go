@@ -31,7 +31,7 @@ func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOpt
 	tx.Inline = inlineArguments
 
 	switch {
-	case tx.ShardKey != nil: // a single statement about steps; setting its isolation level would need the first shard
+	case tx.ShardKey != nil: // it only reads or saves steps; setting its isolation level would need the first shard
 		return &sql.TxOptions{}, nil
 	case tx.Shard != "":
 		if err := k.avoidReservation(ctx, tx); err != nil {

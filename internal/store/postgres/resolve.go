@@ -43,6 +43,16 @@ func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Ke
 		WHERE key = ANY($1::uuid[]) AND (owner IS NULL OR due_at <= now()) FOR UPDATE SKIP LOCKED`, keyList(keys))
 }
 
+// HasMessage reports whether a message is stored.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
+	query := `SELECT true FROM {payloads} WHERE key = $1`
+	if lock {
+		query += ` FOR UPDATE`
+	}
+
+	return store.Get[bool](ctx, tx, query, key.String())
+}
+
 // Abandon deletes messages, and records their events as processed.
 func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	_, err := tx.Exec(ctx, `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]))

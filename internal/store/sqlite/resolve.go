@@ -41,6 +41,11 @@ func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Ke
 	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`, keyList(keys))
 }
 
+// HasMessage locks nothing: there is one writer.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, _ bool) (bool, error) {
+	return store.Get[bool](ctx, tx, `SELECT true FROM {payloads} WHERE key = ?1`, key[:])
+}
+
 // Abandon deletes messages, and records their events as processed.
 func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
