@@ -457,7 +457,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, filter Filter
 		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
 	}
 
-	for _, s := range steps {
+	for _, s := range slices.DeleteFunc(steps, store.Step.IsLink) {
 		if s.Name != store.OriginalStep {
 			e.Steps = append(e.Steps, s.Name)
 		} else if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 && !filter.Brief {

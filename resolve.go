@@ -59,6 +59,10 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, and a 32-bit checksum
 // of the payload. Archives and backups are not changed.
 //
+// A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. A dead letter of
+// [WithCollisionDeadLetters] may be another person's event, so only its own key erases it. An event that was processed before
+// [WithFormerIdentity] has only its former key.
+//
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {

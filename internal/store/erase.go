@@ -2,25 +2,64 @@ package store
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// EraseAll deletes the messages, outputs and steps of events, and records the events as processed. It returns how many were
-// on record, and the keys that it has left alone because their messages are in use.
+// EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
+// returns how many of the given keys were on record, and the keys that it has left alone because their messages are in use.
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
+	return o.eraseWithLinks(ctx, keys, make(Keys))
+}
+
+// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again.
+func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited Keys) (n int64, busy []identity.Key, err error) {
+	for _, key := range keys {
+		visited[key] = true
+	}
+
+	links := make(map[identity.Key][]identity.Key)
+
 	err = o.db.EachShard(ctx, func(shard *DB) error {
-		erased, left, err := shard.Operator.eraseOnShard(ctx, keys)
-		n, busy = n+erased, append(busy, left...)
+		erased, left, err := shard.Operator.eraseOnShard(ctx, keys, visited)
+		n, busy = n+erased, append(busy, left.busy...)
+		maps.Copy(links, left.links)
 
 		return err
 	})
+	if err != nil {
+		return n, busy, err
+	}
 
-	return n, busy, err
+	for key, linked := range links {
+		var erased int64
+
+		_, left, err := o.eraseWithLinks(ctx, linked, visited)
+		if err == nil && len(left) == 0 {
+			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited)
+		}
+
+		if n += erased; err != nil {
+			return n, busy, err
+		}
+
+		if len(left) > 0 {
+			busy = append(busy, key)
+		}
+	}
+
+	return n, busy, nil
 }
 
-func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
+// unerased has the keys that a transaction has left alone.
+type unerased struct {
+	busy  []identity.Key                  // their messages are in use
+	links map[identity.Key][]identity.Key // to keys that were not visited yet
+}
+
+func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited Keys) (n int64, left unerased, err error) {
 	n, err = o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, tx, keys, order, false)
 		if err != nil {
@@ -29,12 +68,20 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key) (n int
 
 		var erased []identity.Key
 
-		busy = nil
+		left = unerased{links: make(map[identity.Key][]identity.Key)}
 
 		for _, e := range entries {
-			if e.IsStored && !locked[e.Key] {
-				busy = append(busy, e.Key)
-			} else {
+			linked, err := tx.readLinks(ctx, e.Key)
+			linked = slices.DeleteFunc(linked, func(key identity.Key) bool { return visited[key] })
+
+			switch {
+			case err != nil:
+				return 0, err
+			case e.IsStored && !locked[e.Key]:
+				left.busy = append(left.busy, e.Key)
+			case len(linked) > 0:
+				left.links[e.Key] = linked
+			default:
 				erased = append(erased, e.Key)
 			}
 		}
@@ -44,10 +91,12 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key) (n int
 		}
 
 		// An event whose attempts have all been rolled back has steps but no record.
-		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool { return slices.Contains(busy, key) })
+		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
+			return slices.Contains(left.busy, key) || left.links[key] != nil
+		})
 
 		return len(erased), o.db.queueStatements.DeleteResults(ctx, tx, idle)
 	})
 
-	return n, busy, err
+	return n, left, err
 }

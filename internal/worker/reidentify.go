@@ -53,6 +53,13 @@ func (s *subscription) storeUnderRealID(d *Delivery) bool {
 var errReidentified = errors.New("inbox: the message arrived without an event id")
 
 func (s *subscription) storeReplacement(d *Delivery, a store.Arrival) error {
+	err := hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, _ *store.DB) error {
+		return s.host.DB.LinkEvents(ctx, d.event, a.Event)
+	})
+	if err != nil {
+		return err
+	}
+
 	if !d.IsOrdered() || a.Refused != nil {
 		a.Received = []*message.Message{a.Message}
 		lease := s.newLease()

@@ -133,6 +133,80 @@ func TestErase(t *testing.T) {
 		require.Equal(t, "rows after a redelivery", rows(), []int{2, 0, 0, 0})
 	})
 
+	forEachEngine(t, "fences the step of a handler whose lease has expired", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), inbox.WithConcurrency(1), inbox.WithLease(time.Hour))
+		p.store(t, "e1")
+
+		result, err := inbox.Once(p.next(t).Context(), "charge", func(context.Context) ([]byte, error) {
+			setDue(t, db, "e1", -time.Minute)
+			requireChanged(t, 1, p.Erase, "e1")
+
+			return []byte("receipt"), nil
+		})
+		require.OK(t, err)
+		require.Equal(t, "result", string(result), "receipt")
+		require.Equal(t, "steps", p.details(t, "e1").Steps, nil)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "fences a late step while it has not committed yet", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t), retryNever)
+		p.store(t, "e1")
+
+		// The commit of the erasure waits until the step is saved, or waits itself.
+		createTrigger(t, db, "hold", "CONSTRAINT TRIGGER %s AFTER DELETE ON "+db.Table("inbox_payloads")+" DEFERRABLE INITIALLY DEFERRED FOR EACH ROW",
+			`PERFORM pg_advisory_xact_lock(43, TG_RELID::int);
+			WHILE NOT EXISTS (SELECT FROM `+db.Table("inbox_steps")+`)
+				AND NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid)))
+			LOOP PERFORM pg_sleep(0.01); END LOOP;`)
+
+		msg, erased := p.next(t), make(chan error, 1)
+		_, err := inbox.Once(msg.Context(), "charge", func(context.Context) ([]byte, error) {
+			msg.Nack()
+			awaitRelease(t, db, "e1")
+
+			go func() {
+				_, err := p.Erase(t.Context(), eventKey("e1"))
+				erased <- err
+			}()
+
+			require.Eventually(t, "the erasure is committing", func() bool {
+				return db.Int(t, "SELECT count(*) FROM pg_locks WHERE classid = 43 AND objid = $1::regclass", db.Table("inbox_payloads")) > 0
+			})
+
+			return []byte("receipt"), nil
+		})
+		require.OK(t, err)
+		require.OK(t, require.Await(t, "the erasure", erased))
+		require.Equal(t, "steps", p.details(t, "e1").Steps, nil)
+	})
+
+	forEachEngine(t, "covers both keys of a dead letter that got its id from an edit", func(t *testing.T, db *testdb.DB) {
+		p := start(t, db.New(t, inbox.WithEventID(func(msg *message.Message) string {
+			if string(msg.Payload) != "fixed" {
+				return ""
+			}
+
+			return msg.UUID
+		})), inbox.WithMaxAttempts(1))
+
+		for _, id := range []string{"generated", "real"} {
+			p.store(t, id)
+
+			letter := testdb.Entries(t, p, inbox.Filter{Keys: keysOf(testdb.Dead(t, p))})[0]
+			require.OK(t, p.RequeueEdited(t.Context(), letter.Key, letter.Revision, []byte("fixed")))
+			p.die(t, db, id)
+			require.Equal(t, "the handler's steps", p.details(t, id).Steps, nil)
+
+			n, err := p.Erase(t.Context(), map[string]inbox.Key{"generated": letter.Key, "real": eventKey(id)}[id])
+			require.OK(t, err)
+			require.Equal(t, "erased", n, 1)
+
+			for _, table := range []string{"inbox_payloads", "inbox_steps"} {
+				require.Equal(t, table+" after erasing the "+id+" id", db.Int(t, "SELECT count(*) FROM "+db.Table(table)), 0)
+			}
+		}
+	})
+
 	forSQLite(t, "names an event that a handler has, and erases the others", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), byLetters)
 		p.store(t, "a1", "a2")
