@@ -33,7 +33,7 @@ func (c *config) layout() store.Layout {
 // Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
 // can be run repeatedly, and Migrate has nothing to do after it. It fails on tables of the legacy format, see
 // docs/upgrading.md. Of the options, only [WithTable], [WithPartitioning], [WithRowLevelSecurity] and [WithShardKey]
-// make a difference.
+// make a difference. On Vitess without WithShardKey, use [Migrations].Pending instead.
 func Schema(dialect Dialect, opts ...Option) (string, error) {
 	versions, err := SchemaVersions(dialect, opts...)
 

@@ -36,6 +36,12 @@ type Migrator interface {
 	Inboxes(ctx context.Context, tx *Tx) ([]string, error)
 }
 
+// StatementAdapter is a [Migrator] with servers that cannot run its migrations as they are written.
+type StatementAdapter interface {
+	// AdaptStatements returns equivalent statements for the transaction's server.
+	AdaptStatements(tx *Tx, statements []string) []string
+}
+
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
 func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err error) {
 	err = s.db.Read(ctx, func(tx *Tx) error { // several processes do this at once: the engine's lock is what counts
@@ -117,6 +123,10 @@ func (s *Schema) planMigration(ctx context.Context, tx *Tx, layout Layout) (p mi
 	}
 
 	p.statements = append(p.statements, securing...)
+
+	if adapter, ok := s.Migrator.(StatementAdapter); ok {
+		p.statements = adapter.AdaptStatements(tx, p.statements)
+	}
 
 	return p, nil
 }

@@ -42,17 +42,26 @@ const (
 
 // ApplyStatement accepts that a concurrent migration has just added the same column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
-	if isVitess(tx) {
-		if statement = adaptToVitess(statement); statement == "" {
-			return nil
-		}
-	}
-
 	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists && number(err) != columnExists {
 		return err
 	}
 
 	return nil
+}
+
+// AdaptStatements implements [store.StatementAdapter] for Vitess.
+func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []string) {
+	if !isVitess(tx) {
+		return statements
+	}
+
+	for _, statement := range statements {
+		if statement = adaptToVitess(statement); statement != "" {
+			adapted = append(adapted, statement)
+		}
+	}
+
+	return adapted
 }
 
 var conditionalDDL = regexp.MustCompile(`(?s)SET @inbox_ddl = .*'DO 0', '(.*)'\)$`)

@@ -295,9 +295,16 @@ func TestSchema(t *testing.T) {
 		ddl, err := inbox.Schema(db.Engine.Dialect, inbox.WithTable(db.Inbox()))
 		require.OK(t, err)
 
-		for range 2 { // it can be run twice
-			db.Exec(t, ddl)
+		if db.IsVitess() { // it has no conditional DDL, so the script has to be made for the keyspace
+			m, err := newBare(t, db).Migrations(t.Context())
+			require.OK(t, err)
+
+			ddl = m.Pending
+		} else {
+			db.Exec(t, ddl) // it can be run twice
 		}
+
+		db.Exec(t, ddl)
 
 		byHand := tables(t, db)
 		ib := newBare(t, db)
