@@ -91,12 +91,10 @@ test_vitess: ## Test on Vitess, which takes minutes to build (needs micromamba);
 	@$(TEST) -tags vitess -parallel 4 -skip "$(SKIP)" ./tests/databases/vitess
 	@$(if $(SKIP),:,$(MAKE) test_unsharded)
 
-# These tests create triggers or run the script of inbox.Schema, which Vitess refuses.
-NOT_ON_VITESS = TestSchema/creates_the_same|TestLease/that_has_expired_leaves_no|TestDispatch/uses_the_message_in|TestClose/stores_messages_that
 .PHONY: test_unsharded
 test_unsharded: $(SERVERS) ## Run the MySQL suites on unsharded keyspaces of Vitess
 	@env -u INBOX_TEST_MARIADB INBOX_TEST_UNSHARDED_VITESS=1 $(SERVERS) -with postgres,mariadb -- env $(TEST) -p 1 -parallel 6 \
-		-skip "//(sqlite|postgres)|$(NOT_ON_VITESS)" $(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep)
+		-skip "//(sqlite|postgres)" $(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep)
 
 .PHONY: test_all
 test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; takes hours

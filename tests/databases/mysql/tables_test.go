@@ -146,9 +146,9 @@ func TestManyDeadLettersAreCountedUpToALimit(t *testing.T) {
 		messages        int
 	}{{"billing", "NULL, 3, utc_timestamp(6)", dead}, {"mailer", "utc_timestamp(6) + INTERVAL 1 HOUR, 1, NULL", 3}} {
 		db.Exec(t, `INSERT INTO inbox ("key", consumer, source, event_id, event_type)
-			SELECT unhex(md5(concat($1, seq))), $2, '', seq, '' FROM `+testdb.Sequence(of.messages), of.consumer, of.consumer)
+			SELECT unhex(left(sha2(concat($1, seq), 256), 32)), $2, '', seq, '' FROM `+testdb.Sequence(of.messages), of.consumer, of.consumer)
 		db.Exec(t, `INSERT INTO inbox_payloads ("key", queue, due_at, attempts, dead_at, message)
-			SELECT "key", unhex(md5(consumer)), `+of.state+`, '' FROM inbox WHERE consumer = $1`, of.consumer)
+			SELECT "key", unhex(left(sha2(consumer, 256), 32)), `+of.state+`, '' FROM inbox WHERE consumer = $1`, of.consumer)
 	}
 
 	db.SetMaxOpenConns(1) // the server counts for each connection what it reads

@@ -201,7 +201,7 @@ func fill(t testing.TB, s *service, n int) {
 			SELECT unhex('f' || substr(hex(randomblob(16)), 2)), '', '', i, '', strftime('%%Y-%%m-%%d %%H:%%M:%%f', 'now', '-2 hours') FROM n`
 	case inbox.MySQL:
 		query = `INSERT INTO %s ("key", consumer, source, event_id, event_type, processed_at)
-			SELECT unhex(concat('f', substr(md5(seq), 2))), '', '', seq, '', utc_timestamp(6) - INTERVAL 2 HOUR FROM ` + testdb.Sequence(n) + ` WHERE seq <= $1`
+			SELECT unhex(concat('f', left(sha2(seq, 256), 31))), '', '', seq, '', utc_timestamp(6) - INTERVAL 2 HOUR FROM ` + testdb.Sequence(n) + ` WHERE seq <= $1`
 	}
 
 	s.Exec(t, fmt.Sprintf(query, s.Table("inbox")), n)

@@ -3,9 +3,11 @@ package testdb
 import (
 	"hash/fnv"
 	"io"
+	"os"
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 // ForEach runs fn as a subtest for each engine, in parallel. Each subtest has its own database with an effects table.
@@ -29,6 +31,7 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing
 
 // ForEachDialect is ForEach with SQLite and one of the PostgreSQL drivers, for behaviour that does not depend on the driver.
 // Some tests use one, and some the other, and half of them run on MariaDB, too. With make test_all each uses all.
+// All of them run on a MySQL server that was selected for the run.
 func ForEachDialect(t *testing.T, sentence string, fn func(t *testing.T, db *DB)) {
 	t.Helper()
 
@@ -39,10 +42,14 @@ func ForEachDialect(t *testing.T, sentence string, fn func(t *testing.T, db *DB)
 		_, _ = io.WriteString(h, t.Name()+sentence)
 		engines = []Engine{[]Engine{PQ, PGX}[h.Sum32()%2], SQLite}
 
-		if h.Sum32()/2%2 == 0 {
+		if h.Sum32()/2%2 == 0 || isMySQLSelected() {
 			engines = append(engines, MySQL)
 		}
 	}
 
 	ForEach(t, engines, sentence, fn)
+}
+
+func isMySQLSelected() bool {
+	return os.Getenv(servers.MySQLVersion) != "" || os.Getenv(servers.MariaDBVersion) != "" || os.Getenv(servers.UnshardedVitess) != ""
 }

@@ -201,26 +201,33 @@ func (db *DB) Int(t testing.TB, query string, args ...any) (n int) {
 	return n
 }
 
-// AwaitLock returns when a statement like this one waits for a lock.
+// AwaitLock returns when a statement like this one waits for a lock; on MySQL, any statement on a table of the schema.
 func (db *DB) AwaitLock(t testing.TB, like string) {
 	t.Helper()
 
-	waiting := "pg_stat_activity WHERE wait_event_type = 'Lock' AND query"
 	if db.Engine == MySQL {
-		waiting = "information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT' AND trx_query"
-	}
+		db.Backend(t).awaitInnoDBLock(t)
 
-	if db.IsVitess() { // it rewrites statements, and removes the keyspace from them
-		waiting = "information_schema.innodb_trx AS t JOIN information_schema.processlist AS p ON p.id = t.trx_mysql_thread_id WHERE t.trx_state = 'LOCK WAIT' AND p.db"
-		like = "vt_" + db.Schema + "_0"
+		return
 	}
 
 	require.Eventually(t, "a statement waits", func() bool {
-		if db.Engine == MySQL { // it shows old news until nobody has read it for 100 ms, see CACHE_MIN_IDLE_TIME in InnoDB's trx0i_s.cc
-			time.Sleep(150 * time.Millisecond)
-		}
+		return db.Int(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE $1", like) > 0
+	})
+}
 
-		return db.Int(t, "SELECT count(*) FROM "+waiting+" LIKE $1", like) > 0
+// awaitInnoDBLock reads the monitor, because on MySQL 9.6 innodb_trx fails while a statement has a binary argument.
+func (db *DB) awaitInnoDBLock(t testing.TB) {
+	t.Helper()
+
+	waits := regexp.MustCompile("TRX HAS BEEN WAITING .*\n.* of table ." + db.Schema + `.\.`)
+
+	require.Eventually(t, "a statement waits", func() bool {
+		var engine, name, status string
+
+		require.OK(t, db.QueryRowContext(t.Context(), "SHOW ENGINE INNODB STATUS").Scan(&engine, &name, &status))
+
+		return waits.MatchString(status)
 	})
 }
 

@@ -2,6 +2,7 @@ package testdb
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"strings"
 	"sync"
@@ -15,6 +16,20 @@ import (
 // IsVitess reports whether the database is an unsharded keyspace, see [servers.UnshardedVitess].
 func (db *DB) IsVitess() bool {
 	return db.Engine.Dialect == inbox.MySQL && os.Getenv(servers.UnshardedVitess) != "" && !strings.Contains(db.DSN, "ANSI_QUOTES")
+}
+
+// Backend opens the MySQL database behind a keyspace, for statements that Vitess refuses, such as CREATE TRIGGER. Without
+// Vitess it returns db.
+func (db *DB) Backend(t testing.TB) *DB {
+	t.Helper()
+
+	if !db.IsVitess() {
+		return db
+	}
+
+	port, name := db.Int(t, "SELECT @@global.port"), "vt_"+db.Schema+"_0"
+
+	return open(t, db.Engine, fmt.Sprintf("root@tcp(127.0.0.1:%d)/%s?sql_mode=ANSI_QUOTES", port, name), name)
 }
 
 // requote replaces double quotes with backticks for Vitess, which has no ANSI_QUOTES.

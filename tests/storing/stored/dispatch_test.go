@@ -270,6 +270,7 @@ func countLeases(t testing.TB, db *testdb.DB) {
 	t.Helper()
 	db.Exec(t, "CREATE TABLE "+db.Table("leases")+" (n integer)")
 
+	db = db.Backend(t)
 	insert, when := fmt.Sprintf("INSERT INTO %s VALUES (1);", db.Table("leases")), "NEW.lease IS DISTINCT FROM OLD.lease"
 
 	switch db.Engine.Dialect {

@@ -16,6 +16,7 @@ import (
 func holdStores(t testing.TB, db *testdb.DB) (awaitHeld, release func()) {
 	t.Helper()
 
+	db = db.Backend(t)
 	ctx := context.Background()
 	conn, err := another(t, db).Conn(ctx)
 	require.OK(t, err)
@@ -87,10 +88,11 @@ func failCommits(t testing.TB, db *testdb.DB) (failing *testdb.DB, stop func()) 
 	}
 
 	if db.Engine.Dialect == inbox.MySQL {
-		db.Exec(t, "CREATE TRIGGER fail AFTER INSERT ON inbox FOR EACH ROW "+ // the inbox's probe succeeds, or this would be an outage
+		backend := db.Backend(t)
+		backend.Exec(t, "CREATE TRIGGER fail AFTER INSERT ON inbox FOR EACH ROW "+ // the inbox's probe succeeds, or this would be an outage
 			"IF NEW.consumer <> 'inbox' THEN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'commit refused'; END IF")
 
-		return db, func() { db.Exec(t, "DROP TRIGGER fail") }
+		return db, func() { backend.Exec(t, "DROP TRIGGER fail") }
 	}
 
 	createTrigger(t, db, "fail", "CONSTRAINT TRIGGER %s AFTER INSERT ON "+db.Table("inbox")+" DEFERRABLE INITIALLY DEFERRED FOR EACH ROW",
@@ -103,6 +105,7 @@ func failCommits(t testing.TB, db *testdb.DB) (failing *testdb.DB, stop func()) 
 func refuse(t testing.TB, db *testdb.DB, action, table, condition string) (stop func()) {
 	t.Helper()
 
+	db = db.Backend(t)
 	before := " BEFORE " + action + " ON " + db.Table(table) + " FOR EACH ROW"
 
 	switch db.Engine.Dialect {

@@ -199,7 +199,7 @@ func TestStatsOfTables(t *testing.T) {
 		p := start(t, db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing })))
 		size := func() int64 {
 			if db.Engine.Dialect == inbox.MySQL { // whose figures are older otherwise
-				db.Exec(t, "ANALYZE TABLE "+db.Table("inbox")+", "+db.Table("inbox_steps"))
+				db.Backend(t).Exec(t, "ANALYZE TABLE inbox, inbox_steps")
 			}
 
 			stats, err := p.Stats(t.Context())

@@ -72,7 +72,9 @@ func TestStoreFailure(t *testing.T) {
 		requireRecorded(t, db, 3)
 
 		limit := 256 << 20
-		if db.Engine == testdb.MySQL {
+		if db.IsVitess() {
+			limit = 7.5 * (1 << 20)
+		} else if db.Engine == testdb.MySQL {
 			limit = db.Int(t, "SELECT @@max_allowed_packet") / 16 * 15
 		}
 
