@@ -49,6 +49,7 @@ func (s *service) requireWorkPerEvent(t *testing.T, shards []string) {
 }
 
 // BenchmarkRate compares a handler with and without an inbox, in alternating rounds on two shards that sync their commits.
+// bare-ratio is the upper bound: the claim's INSERT alone, without the guard against handlers that ignore a rollback.
 func BenchmarkRate(b *testing.B) {
 	const perRound = 500
 
@@ -64,9 +65,15 @@ func BenchmarkRate(b *testing.B) {
 
 		return errors.Join(err, insert(tx, msg), insert(tx, msg), insert(tx, msg))
 	}
+	claim := func(tx *sql.Tx, msg *message.Message) error {
+		key := inbox.KeyOf(inbox.Event{Consumer: "bare", ID: msg.UUID})
+		_, err := tx.ExecContext(b.Context(), "INSERT INTO "+s.table+" (shard_key, `key`, consumer, source, event_id, event_type, processed_at) "+
+			"VALUES (?, ?, 'bare', '', ?, '', UTC_TIMESTAMP(6))", customerOf(msg), key[:], msg.UUID)
 
-	for name, work := range map[string]func(*sql.Tx, *message.Message) error{"insert": insert, "order": readAndInsertThree} {
-		without := func(msg *message.Message) ([]*message.Message, error) {
+		return err
+	}
+	inPlainTx := func(work func(*sql.Tx, *message.Message) error) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
 			tx, err := s.BeginTx(b.Context(), nil)
 			if err != nil {
 				return nil, err
@@ -74,6 +81,11 @@ func BenchmarkRate(b *testing.B) {
 
 			return nil, errors.Join(work(tx, msg), tx.Commit())
 		}
+	}
+
+	for name, work := range map[string]func(*sql.Tx, *message.Message) error{"insert": insert, "order": readAndInsertThree} {
+		without := inPlainTx(work)
+		bare := inPlainTx(func(tx *sql.Tx, msg *message.Message) error { return errors.Join(claim(tx, msg), work(tx, msg)) })
 		with := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			tx, _ := inbox.TxFromContext(msg.Context())
 
@@ -81,10 +93,10 @@ func BenchmarkRate(b *testing.B) {
 		})
 
 		b.Run(name, func(b *testing.B) {
-			var seconds [2]float64
+			var seconds [3]float64
 
 			for b.Loop() {
-				for i, handler := range []message.HandlerFunc{without, with} {
+				for i, handler := range []message.HandlerFunc{without, with, bare} {
 					messages, start := orders(fmt.Sprint(serial.Add(1), "-"), perRound), time.Now()
 					require.Equal(b, "failures", deliver(b, handler, messages...), 0)
 					seconds[i] += time.Since(start).Seconds()
@@ -93,6 +105,7 @@ func BenchmarkRate(b *testing.B) {
 
 			b.ReportMetric(float64(b.N*perRound)/seconds[1], "events/s")
 			b.ReportMetric(seconds[0]/seconds[1], "ratio")
+			b.ReportMetric(seconds[0]/seconds[2], "bare-ratio")
 		})
 	}
 }
