@@ -340,9 +340,9 @@ type Stats struct {
 }
 
 // UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
-// [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], and always
-// "stale". A duty is healthy if its last success is later than its last failure, and no older than a few minutes, or a
-// tenth of the retention for "purge".
+// [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], "shard keys"
+// with [WithShardKey], and always "stale". A duty is healthy if its last success is later than its last failure, and no older
+// than a few minutes, or a tenth of the retention for "purge".
 type UpkeepStats struct {
 	Duty                     string
 	LastSuccess, LastFailure time.Time // on the database's clock; zero: never

@@ -13,8 +13,9 @@ import (
 )
 
 // WithShardKey puts each event's rows on the shard of its business data, in a sharded Vitess keyspace. fn returns the value of
-// the sharding column in the rows that the handler writes, and must return the same value for every delivery of an event. A
-// string has 1 to 255 bytes. If fn fails, the message is nacked; with [Inbox.Subscriber] it becomes a dead letter instead.
+// the sharding column in the rows that the handler writes, and must return the same value for every delivery of an event;
+// [Inbox.Run] and [Inbox.Check] sample the latest events for violations. A string has 1 to 255 bytes. If fn fails, the message is
+// nacked; with [Inbox.Subscriber] it becomes a dead letter instead.
 //
 // The option needs the dialect [MySQL] and tables that were created with it. It also works without Vitess, and on a keyspace that
 // is not sharded yet. Handlers do not share transactions, whatever [WithBatching] says. An ordering key must be the shard key,
@@ -44,6 +45,11 @@ func (c *config) configureSharding() error {
 		return errors.New("WithShardKey: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
 	case c.deprecated.lockTimeout > 0:
 		return errors.New("WithShardKey: use WithTxTimeout instead of WithLockTimeout")
+	}
+
+	if c.batching > 1 {
+		c.logger.Error("Inbox does not share transactions among events with shard keys; remove WithBatching, and add shards for more throughput",
+			fmt.Errorf("WithBatching(%d) with WithShardKey", c.batching), nil)
 	}
 
 	c.batching = 1 // a routed transaction has one shard key

@@ -29,7 +29,9 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 
 	var failure error
 
-	for _, check := range []func(context.Context) ([]Finding, error){d.checkDurability, d.checkDriver, d.checkUpkeep, d.checkQueues, d.CheckOutbox} {
+	for _, check := range []func(context.Context) ([]Finding, error){
+		d.checkDurability, d.checkDriver, d.checkUpkeep, d.checkQueues, d.CheckOutbox, d.checkShardKeys,
+	} {
 		found, err := check(ctx)
 		findings = append(findings, found...)
 

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // A sharded inbox has two kinds of transactions:
@@ -32,6 +34,8 @@ type Sharder interface {
 	ListShards(ctx context.Context, s Session) ([]string, error)
 	// LocateKeys returns the name of each key's shard. Like ListShards, it works while shards are down.
 	LocateKeys(ctx context.Context, s Session, keys []ShardKey) ([]string, error)
+	// LatestKeys returns the keys of the events that a pinned transaction's shard has processed last.
+	LatestKeys(ctx context.Context, tx *Tx, limit int) ([]identity.Key, error)
 }
 
 var (

@@ -68,6 +68,10 @@ func (u *Upkeep) duties() []duty {
 		duties = append(duties, duty{"purge", purgeInterval(u.Retention), u.purgeOld})
 	}
 
+	if u.DB.IsSharded() {
+		duties = append(duties, u.shardKeysDuty())
+	}
+
 	return append(duties, duty{"stale", time.Minute, u.findStale})
 }
 

@@ -192,6 +192,12 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l 
 	return f, err
 }
 
+// LatestKeys reads only an index.
+func (Sharded) LatestKeys(ctx context.Context, tx *store.Tx, limit int) ([]identity.Key, error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT ?`, limit)
+}
+
 // LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed would be
 // on a shard to which their shard key does not belong. The names include the server, because resharding replays the transactions
 // of several shards on one server.

@@ -5,11 +5,13 @@ package vitess_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -42,6 +44,63 @@ func TestUnsafeSetupIsRefused(t *testing.T) {
 	}
 
 	s.requireOnce(t, 0)
+}
+
+func TestGatewayWithoutSystemSettingsIsRefused(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "integer")
+	dsn, err := cluster.AddGateway(t.Context(), shop.name, "--enable-system-settings=false")
+	require.OK(t, err)
+
+	ib := s.newInbox(t, testdb.Reopen(t, testdb.MySQL, dsn, shop.name), byCustomer["integer"])
+	require.ErrorNames(t, ib.Ready(t.Context()), "--enable-system-settings")
+}
+
+func TestBatchingIsReported(t *testing.T) {
+	t.Parallel()
+
+	logger := watermill.NewCaptureLogger()
+	s := newService(t, shop, "integer", inbox.WithBatching(8), inbox.WithLogger(logger))
+	require.Equal(t, "failures", deliver(t, s.ib.Middleware(s.charge), orders("e", 50)...), 0)
+	s.requireOnce(t, 50)
+
+	warnings := logger.Captured()[watermill.ErrorLogLevel]
+	require.Equal(t, "warnings", len(warnings), 1)
+	require.ErrorNames(t, warnings[0].Err, "WithBatching(8)")
+}
+
+func TestChangingShardKeyIsReported(t *testing.T) {
+	t.Parallel()
+
+	logger := watermill.NewCaptureLogger()
+	s := newService(t, shop, "integer", inbox.WithLogger(logger))
+	problem := func() string {
+		findings, err := s.ib.Check(t.Context())
+		require.OK(t, err)
+
+		if i := slices.IndexFunc(findings, func(f inbox.Finding) bool { return f.Name == "shard-key" }); i >= 0 {
+			return findings[i].Problem
+		}
+
+		return ""
+	}
+
+	deliver(t, s.ib.Middleware(s.charge), append(orders("e", 50), order("moving", lowCustomer), order("moving", lowCustomer))...)
+	require.Equal(t, "problem with stable keys", problem(), "")
+
+	want := "1 of the latest events, such as " + inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "moving"}).String()
+
+	deliver(t, s.ib.Middleware(s.charge), order("moving", highCustomer))
+	require.ErrorNames(t, errors.New(problem()), want)
+
+	stopped := make(chan error, 1)
+	go func() { stopped <- s.ib.Run(t.Context()) }()
+
+	t.Cleanup(func() { require.OK(t, <-stopped) })
+	require.Eventually(t, "the upkeep logs the event", func() bool {
+		return slices.ContainsFunc(logger.Captured()[watermill.ErrorLogLevel], func(m watermill.CapturedMessage) bool { return m.Err.Error() == want })
+	})
 }
 
 func TestWriteToASecondShardLeavesNothing(t *testing.T) {
@@ -112,6 +171,13 @@ func TestMessageWithoutAShardKey(t *testing.T) {
 	broker.Deliver(t, messages...)
 	s.awaitIdle(t)
 	s.requireOnce(t, 2)
+	require.Equal(t, "links between generated and real keys", s.count(t, s.table+"_steps"), 8)
+
+	erased, err := s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "low"}),
+		inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "high"}))
+	require.OK(t, err)
+	require.Equal(t, "erased", erased, 2)
+	require.Equal(t, "links after the erasure", s.count(t, s.table+"_steps"), 0)
 }
 
 func TestOrderingKeyAcrossShardKeysIsRefused(t *testing.T) {

@@ -56,7 +56,21 @@ func (v *Vitess) launch(ctx context.Context) error {
 		return err
 	}
 
-	return v.runVitess(ctx, "vtgate", v.port, v.withTopology(append(gatewayFlags(v.port),
+	return v.runGateway(ctx, v.port)
+}
+
+// AddGateway starts another vtgate with further flags, and returns its address for a keyspace.
+func (v *Vitess) AddGateway(ctx context.Context, keyspace string, flags ...string) (dsn string, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	port := reservePort()
+
+	return strings.Replace(v.DSN(keyspace), v.hostPort(), loopback(port), 1), v.runGateway(ctx, port, flags...)
+}
+
+func (v *Vitess) runGateway(ctx context.Context, port int, flags ...string) error {
+	return v.runVitess(ctx, "vtgate", port, v.withTopology(append(slices.Concat(gatewayFlags(port), flags),
 		"--cell="+vitessCell, "--cells-to-watch="+vitessCell, "--tablet-types-to-wait=primary", "--tablet-refresh-interval=1s",
 		"--transaction-mode=single", "--enable-buffer")...))
 }

@@ -1,0 +1,31 @@
+package upkeep
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// shardKeysDuty logs events whose deliveries went to different shards, unless its previous pass has found them.
+func (u *Upkeep) shardKeysDuty() duty {
+	var reported []identity.Key
+
+	return duty{"shard keys", time.Minute, func(ctx context.Context) error {
+		doubled, err := u.DB.FindOnSeveralShards(ctx)
+		if err != nil {
+			return err
+		}
+
+		if i := slices.IndexFunc(doubled, func(key identity.Key) bool { return !slices.Contains(reported, key) }); i >= 0 {
+			u.Logger.Error("Inbox has handled events on several shards; check their effects, and make WithShardKey return the same key for every delivery",
+				fmt.Errorf("%d of the latest events, such as %s", len(doubled), doubled[i]), u.fields())
+		}
+
+		reported = doubled
+
+		return nil
+	}}
+}
