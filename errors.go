@@ -33,8 +33,8 @@ var (
 
 	// ErrSkip can be returned by a handler, optionally wrapped, to ignore an event. The transaction is rolled back,
 	// returned messages are dropped, and the message is acked. Nothing is recorded, so a redelivery calls the handler
-	// again. A stored message is completed permanently, provided that the inbox sees the error: in its middleware or in
-	// [InTx].
+	// again. A stored message is completed permanently, provided that the inbox sees the error: in its middleware, in
+	// [InTx] or in [RecordErrors].
 	ErrSkip = process.ErrSkip
 
 	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.

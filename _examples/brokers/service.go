@@ -34,7 +34,7 @@ func withService(ctx context.Context, cfg config, db *sql.DB, b *broker, logger 
 		return err
 	}
 
-	// Messages that fail come again with growing pauses, and do not hold up the others.
+	// Messages that fail are retried with backoff, and do not hold up the others.
 	retrying, err := ib.Subscriber("charge_customer", b.subscriber, inbox.WithStoreOnFailure())
 	if err != nil {
 		return err

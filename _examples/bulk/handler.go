@@ -30,7 +30,7 @@ CREATE TABLE IF NOT EXISTS bulk_example.readings (
 // event twice would bill it twice.
 //
 // An error is enough to deal with a bad message: inbox.Batch then calls the function for each message alone, and the one that
-// fails comes again later.
+// fails is redelivered.
 func insertReadings(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
 	runs, numbers, wattHours := make([]string, len(msgs)), make([]int, len(msgs)), make([]int, len(msgs))
 

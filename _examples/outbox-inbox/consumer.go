@@ -46,7 +46,7 @@ func consume(ctx context.Context, s *setting) (err error) {
 		return err
 	}
 
-	// Messages that fail come again with growing pauses, and do not hold up the others.
+	// Messages that fail are retried with backoff, and do not hold up the others.
 	retrying, err := ib.Subscriber("billing", b.subscriber, inbox.WithStoreOnFailure())
 	if err != nil {
 		return err

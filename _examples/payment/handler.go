@@ -74,7 +74,7 @@ func whatNext(ctx context.Context, err error) error {
 		}
 	}
 
-	return err // try again after a pause, also after a timeout, when nobody here knows whether the card was charged
+	return err // retry with backoff, also after a timeout, when the card may have been charged
 }
 
 // statusError is an answer that tells of no success.

@@ -119,7 +119,7 @@ func (s *shops) move(ctx context.Context, name, file string) error {
 	s.open[name] = to
 	s.mu.Unlock()
 
-	return from.db.Close() // waiting handlers fail; their messages come again, and use the new database
+	return from.db.Close() // waiting handlers fail; their messages are redelivered, and use the new database
 }
 
 func (s *shops) close() error {

@@ -150,7 +150,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
-		s.host.Logger.Error("Inbox leaves a stored message to processes with a newer version; upgrade this process", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
+		s.host.Logger.Error("Inbox skipped a stored message that needs a newer version; upgrade this process", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
 		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: time.Minute}, err)
 	case processed:
 		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
