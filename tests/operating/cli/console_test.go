@@ -19,15 +19,7 @@ func TestConsole(t *testing.T) {
 		s := newStation(t, db)
 		s.deliver(t, "e1")
 
-		c := s.command("console", "--listen=localhost:0")
-		out, err := c.StdoutPipe()
-		require.OK(t, err)
-		require.OK(t, c.Start())
-
-		line, err := bufio.NewReader(out).ReadString('\n')
-		require.OK(t, err)
-
-		address := strings.TrimSpace(line)
+		address := s.serveConsole(t)
 		status, page := get(t, address+"dead")
 		require.Equal(t, "status", status, http.StatusOK)
 		requireHas(t, page, "no such customer", "inbox in ")
@@ -43,10 +35,58 @@ func TestConsole(t *testing.T) {
 		host, _, _ := strings.Cut(strings.TrimPrefix(address, "http://"), "/")
 		status, _ = get(t, "http://"+host+"/dead")
 		require.Equal(t, "status without the secret", status, http.StatusNotFound)
+	})
+}
 
+func TestConsoleFlagsGrantOnlyTheirPermissions(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t, testdb.Open(t, testdb.SQLite))
+
+	for flags, want := range map[string][]string{
+		"":                   nil,
+		"--write":            {"requeue", "discard", "pause", "resume"},
+		"--allow=edit":       {"requeue-edited"},
+		"--allow=cancel":     {"cancel"},
+		"--allow=erase":      {"erase"},
+		"--allow=edit,erase": {"requeue-edited", "erase"},
+	} {
+		var granted []string
+
+		address := s.serveConsole(t, strings.Fields(flags)...)
+
+		for _, action := range []string{"requeue", "discard", "pause", "resume", "requeue-edited", "cancel", "erase"} {
+			response, err := http.PostForm(address+action, nil)
+			require.OK(t, err)
+			require.OK(t, response.Body.Close())
+
+			if response.StatusCode != http.StatusForbidden {
+				require.Equal(t, "status of an empty form for "+action, response.StatusCode, http.StatusBadRequest)
+				granted = append(granted, action)
+			}
+		}
+
+		require.Equal(t, "actions with "+flags, granted, want)
+	}
+}
+
+// serveConsole runs inbox console until the test ends, and returns its URL.
+func (s *station) serveConsole(t testing.TB, flags ...string) string {
+	t.Helper()
+
+	c := s.command(append([]string{"console", "--listen=localhost:0"}, flags...)...)
+	out, err := c.StdoutPipe()
+	require.OK(t, err)
+	require.OK(t, c.Start())
+	t.Cleanup(func() {
 		require.OK(t, c.Process.Signal(os.Interrupt))
 		require.OK(t, c.Wait())
 	})
+
+	line, err := bufio.NewReader(out).ReadString('\n')
+	require.OK(t, err)
+
+	return strings.TrimSpace(line)
 }
 
 func get(t testing.TB, address string) (status int, page string) {
