@@ -60,6 +60,8 @@ func (a *app) dead() *cobra.Command {
 				}
 			}
 
+			defer a.warnOfOtherCase(&f) // below the table, where it stays visible
+
 			if found == 0 {
 				return answerNo("no dead letter matches")
 			}

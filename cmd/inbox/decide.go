@@ -186,6 +186,7 @@ func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, eve
 func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
 	total, newest, err := count(f.list(ctx, ib, now, true), limit)
+	a.warnOfOtherCase(f)
 
 	switch {
 	case err != nil:

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -18,7 +19,9 @@ type filter struct {
 
 	errorText, payload   string
 	olderThan, newerThan time.Duration
-	blocking             bool
+	blocking, ignoreCase bool
+
+	otherCase int64 // events that the last listing skipped only because of their error's case
 }
 
 // addTo adds the flags that apply to a state.
@@ -26,6 +29,7 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 	f.states = []inbox.State{state}
 	f.scope.addTo(c)
 	c.Flags().StringVar(&f.errorText, "error", "", "only events whose last error contains this `text`")
+	c.Flags().BoolVar(&f.ignoreCase, "ignore-case", false, "match --error in any case, as the console does")
 
 	if state != inbox.StateDead {
 		return
@@ -46,6 +50,10 @@ func refuseEmpty(c *cobra.Command) error {
 		}
 	}
 
+	if c.Flags().Changed("ignore-case") && !c.Flags().Changed("error") {
+		return usage("--ignore-case applies only to --error")
+	}
+
 	return nil
 }
 
@@ -54,8 +62,9 @@ func (f *filter) searches() bool {
 	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
 }
 
-func (f *filter) matches(e inbox.Entry, now time.Time) bool {
-	return f.contains(e) && strings.Contains(e.LastError, f.errorText) && (e.Blocking || !f.blocking) &&
+func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
+	return f.contains(e) && (e.Blocking || !f.blocking) &&
+		(f.errorText == "" || strings.Contains(strings.ToLower(e.LastError), strings.ToLower(f.errorText))) &&
 		(f.olderThan == 0 || now.Sub(e.DeadAt) > f.olderThan) &&
 		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
 }
@@ -68,11 +77,25 @@ func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time, brief
 	}
 
 	return func(yield func(inbox.Entry, error) bool) {
+		f.otherCase = 0
+
 		for e, err := range candidates {
-			if (err != nil || f.matches(e, now)) && !yield(e, err) {
+			switch {
+			case err == nil && !f.matchesInAnyCase(e, now):
+			case err == nil && !f.ignoreCase && !strings.Contains(e.LastError, f.errorText):
+				f.otherCase++
+			case !yield(e, err):
 				return
 			}
 		}
+	}
+}
+
+// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default, because
+// scripts delete what it selects.
+func (a *app) warnOfOtherCase(f *filter) {
+	if f.otherCase > 0 {
+		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))
 	}
 }
 
