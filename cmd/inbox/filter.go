@@ -69,11 +69,13 @@ func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
 		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
 }
 
-// list iterates over the events that match at the time now, oldest first. Blocking dead letters are unordered.
+// list iterates over the events that match at the time now, oldest first.
 func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time, brief bool) iter.Seq2[inbox.Entry, error] {
 	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: brief})
 	if f.payload != "" {
-		candidates = searchPayloads(ctx, ib, inbox.DeadLetterQuery{Consumer: f.consumer, Payload: f.payload})
+		candidates = searchPayloads(ctx, ib, inbox.DeadLetterQuery{Consumer: f.consumer, Payload: f.payload}, brief)
+	} else if f.blocking {
+		candidates = sortByDeadAt(candidates)
 	}
 
 	return func(yield func(inbox.Entry, error) bool) {
@@ -100,7 +102,7 @@ func (a *app) warnOfOtherCase(f *filter) {
 }
 
 // searchPayloads searches all dead letters in bounded steps, and then yields the matches oldest first.
-func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuery) iter.Seq2[inbox.Entry, error] {
+func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuery, brief bool) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		var found []inbox.Entry
 
@@ -116,6 +118,46 @@ func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuer
 		}
 
 		for _, e := range slices.Backward(found) {
+			var err error
+			if !brief {
+				e, err = withMessage(ctx, ib, e)
+			}
+
+			if !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// withMessage adds the message and topic, which a search omits.
+func withMessage(ctx context.Context, ib *inbox.Inbox, e inbox.Entry) (inbox.Entry, error) {
+	found, err := byKey(ctx, ib, e.Key)
+	if len(found) > 0 {
+		e.Message, e.Topic = found[0].Message, found[0].Topic
+	}
+
+	return e, err
+}
+
+// sortByDeadAt reads all dead letters, and then yields them oldest first, without payloads.
+func sortByDeadAt(letters iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		var found []inbox.Entry
+
+		for e, err := range letters {
+			if err != nil {
+				yield(e, err)
+
+				return
+			}
+
+			found = append(found, withoutPayload(e))
+		}
+
+		slices.SortStableFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
+
+		for _, e := range found {
 			if !yield(e, nil) {
 				return
 			}
