@@ -166,6 +166,10 @@ func (d decision) describeMissing(names []string) string {
 	return text
 }
 
+func (d decision) describeSkipped(n int64) string {
+	return fmt.Sprintf("%s could not be %s in the current state%s", plural(n, "event"), d.done, d.hint)
+}
+
 // decideEvents applies a decision to named events, and fails if it has no effect on some of them.
 func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
 	n, err := d.apply(ib, ctx, keysOf(events)...)
@@ -176,7 +180,7 @@ func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, eve
 	case err != nil:
 		return err
 	case left > 0:
-		err = answerNo("%s could not be %s in the current state%s", plural(left, "event"), d.done, d.hint)
+		err = answerNo("%s", d.describeSkipped(left))
 	}
 
 	return errors.Join(a.printDone(d, n), err)
@@ -226,6 +230,8 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 		return err
 	case done == 0: // the events have changed their state since they were counted
 		return d.noMatch()
+	case done < total:
+		fmt.Fprintln(a.err, "warning:", d.describeSkipped(total-done))
 	}
 
 	return a.printDone(d, done)

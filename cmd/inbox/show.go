@@ -77,6 +77,11 @@ three seconds, or completely with --scan.`,
 			}
 
 			entries, err := find(c.Context(), ib, ev, scan)
+			if pasted := trimPasted(ev.ID); err == nil && len(entries) == 0 && pasted != ev.ID && pasted != "" {
+				ev.ID = pasted
+				entries, err = find(c.Context(), ib, ev, scan)
+			}
+
 			if err != nil {
 				return err
 			}
@@ -241,10 +246,12 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 		field("attempts", fmt.Sprint(e.Attempts))
 	}
 
-	field("last error", strings.Join(strings.Fields(e.LastError), " "))
+	field("last error", e.LastError)
 
 	if !e.NextAttemptAt.IsZero() {
 		field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
+	} else if e.State == inbox.StateReceived && e.Message != nil {
+		field("next attempt", "after earlier events of its ordering key")
 	}
 
 	field("revision", e.Revision)
