@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -70,7 +71,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 	c.Flags().StringVar(&ed.replacement, "with", "", "the replacement `text`")
 	c.Flags().StringVar(&ed.file, "file", "", "read the new payload from this `file`; \"-\" is standard input")
 	c.Flags().StringVar(&ed.revision, "revision", "", "refuse the edit unless the dead letter has this `revision`")
-	c.Flags().BoolVar(&ed.force, "force", false, "accept a payload that is empty or no longer valid JSON")
+	c.Flags().BoolVar(&ed.force, "force", false, "accept a payload that is empty, no longer valid JSON, or in another encoding")
 
 	return c
 }
@@ -122,7 +123,7 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 		return errUnchanged
 	}
 
-	if err := bridge.CheckEdit(e.Message.Payload, payload); err != nil && !ed.force {
+	if err := cmp.Or(checkEncoding(e.Message.Payload, payload), bridge.CheckEdit(e.Message.Payload, payload)); err != nil && !ed.force {
 		return answerNo("%w: correct it, or add --force", err)
 	}
 
@@ -135,6 +136,42 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 		return err
 	default:
 		return ed.printDone(requeued, 1)
+	}
+}
+
+// checkEncoding refuses changes that editors and shells make unasked, and that the user cannot see.
+func checkEncoding(original, edited []byte) error {
+	gained := func(mark string) bool {
+		return bytes.HasPrefix(edited, []byte(mark)) && !bytes.HasPrefix(original, []byte(mark))
+	}
+
+	switch before, after := lineEndingOf(original), lineEndingOf(edited); {
+	case gained("\xff\xfe") || gained("\xfe\xff"):
+		return errors.New("the edited payload was saved as UTF-16")
+	case gained("\ufeff"):
+		return errors.New("the edited payload was saved with a byte order mark")
+	case !isText(original):
+		return nil
+	case !utf8.Valid(edited):
+		return errors.New("the edited payload is no longer valid UTF-8")
+	case before != "" && after != "" && before != after && !json.Valid(original):
+		return fmt.Errorf("the payload's line endings have changed from %s to %s", before, after)
+	default:
+		return nil
+	}
+}
+
+// lineEndingOf names a text's line ending, or returns "" if there is none.
+func lineEndingOf(text []byte) string {
+	switch {
+	case bytes.Contains(text, []byte("\r\n")):
+		return "CRLF"
+	case bytes.ContainsRune(text, '\n'):
+		return "LF"
+	case bytes.ContainsRune(text, '\r'):
+		return "CR"
+	default:
+		return ""
 	}
 }
 
@@ -173,13 +210,27 @@ func editInteractively(payload []byte, save func(edited []byte) error) error {
 	return errors.Join(err, os.Remove(draft.Name()))
 }
 
+// editorCommand returns the user's editor with its arguments. As in git, a shell interprets quotes.
+func editorCommand() []string {
+	command := cmp.Or(strings.TrimSpace(os.Getenv("VISUAL")), strings.TrimSpace(os.Getenv("EDITOR")), "vi")
+	if _, err := exec.LookPath(command); err == nil { // the path may contain spaces
+		return []string{command}
+	}
+
+	if _, err := exec.LookPath("sh"); err == nil && strings.ContainsAny(command, `"'`) {
+		return []string{"sh", "-c", command + ` "$1"`, "sh"}
+	}
+
+	return strings.Fields(command)
+}
+
 func runEditor(draft *os.File, payload []byte) ([]byte, error) {
 	_, err := draft.Write(payload)
 	if err := errors.Join(err, draft.Close()); err != nil {
 		return nil, err
 	}
 
-	words := strings.Fields(cmp.Or(strings.TrimSpace(os.Getenv("VISUAL")), strings.TrimSpace(os.Getenv("EDITOR")), "vi"))
+	words := editorCommand()
 	c := exec.Command(words[0], append(words[1:], draft.Name())...)
 	c.Stdin, c.Stdout, c.Stderr = os.Stdin, os.Stderr, os.Stderr
 

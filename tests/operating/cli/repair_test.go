@@ -87,10 +87,35 @@ func TestEdit(t *testing.T) {
 	require.Equal(t, "payload from the file", string(s.entry(t, "binary").Message.Payload), binaryPayload+"\x00")
 
 	c := s.command("edit", "json")
-	c.Env = append(c.Env, "VISUAL=sh "+writeFile(t, `text=$(sed s/typo/fixed/ "$1"); echo "$text" > "$1"`))
+	c.Env = append(c.Env, `VISUAL=sh -c 'text=$(sed s/typo/fixed/ "$0"); echo "$text" > "$0"'`)
 	onTerminal(t, c)
 	require.OK(t, c.Wait())
 	require.Equal(t, "payload from the editor", string(s.entry(t, "json").Message.Payload), `["fixed"]`)
+}
+
+func TestEditRefusesAnotherEncoding(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t, testdb.Open(t, testdb.SQLite))
+	testdb.Bury(t, s.ib, "billing", "orders", errors.New("no such name"),
+		message.NewMessage("text", []byte("Müler\n")), message.NewMessage("json", []byte("[\"Müler\"]\n")))
+
+	edit := func(id, payload string) []string {
+		return []string{"edit", id, "--file", writeFile(t, payload), "--revision", s.entry(t, id).Revision}
+	}
+
+	for want, args := range map[string][]string{
+		"UTF-8":           edit("json", "[\"M\xfcller\"]\n"),
+		"UTF-16":          edit("text", "\xff\xfeM\x00\n\x00"),
+		"byte order mark": edit("text", "\ufeffMüller\n"),
+		"from LF to CRLF": edit("text", "Müller\r\n"),
+	} {
+		_, complaint := s.run(t, negative, args...)
+		requireLine(t, complaint, want, "--force")
+	}
+
+	s.run(t, done, edit("json", "[\"Müller\"]\r\n")...)
+	s.run(t, done, append(edit("text", "M\xfcller\n"), "--force")...)
 }
 
 func TestDeadShowsTheRootCause(t *testing.T) {
