@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"maps"
 	"regexp"
 	"strings"
@@ -34,10 +35,11 @@ func normalizeDSN(dsn string) string {
 	return mysqlScheme.ReplaceAllString(dsn, "$1")
 }
 
-// clientParameter matches settings of pgxpool, lib/pq, libpq and golang-migrate that pgx would send to the server, which refuses
+// clientParameter matches settings of other PostgreSQL clients and tools that pgx would send to the server, which refuses
 // them. Settings that select the server or secure the connection are not listed, because ignoring them would be unsafe.
 var clientParameter = regexp.MustCompile(
-	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|keepalives\w*|x-[\w-]+)$`)
+	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|keepalives\w*|` +
+		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
 
 // withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another PostgreSQL client.
 func withoutClientParameters(dsn string) string {
@@ -46,12 +48,23 @@ func withoutClientParameters(dsn string) string {
 		return dsn // connecting reports the error
 	}
 
-	// Services set binary_parameters behind PgBouncer, where named prepared statements fail.
-	if config.RuntimeParams["binary_parameters"] != "" && config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+	// Services use these settings behind PgBouncer, where named prepared statements fail.
+	params := config.RuntimeParams
+	pooled := config.StatementCacheCapacity == 0 ||
+		cmp.Or(params["binary_parameters"], params["statement_cache_mode"], params["prefer_simple_protocol"], params["pgbouncer"]) != ""
+
+	if pooled && config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+		const defaultCapacity = 512
+
 		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+		config.DescriptionCacheCapacity = cmp.Or(config.DescriptionCacheCapacity, defaultCapacity)
 	}
 
-	maps.DeleteFunc(config.RuntimeParams, func(name, _ string) bool { return clientParameter.MatchString(name) })
+	if mode := params["gssencmode"]; mode == "disable" || mode == "prefer" { // pgx cannot honour "require"
+		delete(params, "gssencmode")
+	}
+
+	maps.DeleteFunc(params, func(name, _ string) bool { return clientParameter.MatchString(name) })
 
 	return stdlib.RegisterConnConfig(config)
 }

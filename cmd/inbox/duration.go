@@ -34,14 +34,14 @@ func (d *durationFlag) String() string {
 func (d *durationFlag) Type() string { return "duration" }
 
 var (
-	durationTerm  = regexp.MustCompile(`^(\d+(?:\.\d+)?) *([A-Za-z]+) *`)
+	durationTerm  = regexp.MustCompile(`^(\d*\.?\d+) *([A-Za-z]+),? *`)
 	durationUnits = map[time.Duration][]string{
 		time.Millisecond: {"ms"},
 		time.Second:      {"s", "sec", "secs", "second", "seconds"},
 		time.Minute:      {"m", "min", "mins", "minute", "minutes"},
 		time.Hour:        {"h", "hr", "hrs", "hour", "hours"},
 		day:              {"d", "day", "days"},
-		7 * day:          {"w", "wk", "week", "weeks"},
+		7 * day:          {"w", "wk", "wks", "week", "weeks"},
 	}
 
 	errDurationSyntax = errors.New("want numbers with units, such as 30d, 1w or 1d12h: w (weeks), d (days), h (hours), m (minutes), s (seconds)")

@@ -33,10 +33,8 @@ type layout struct {
 
 // readIDFile calls add for each id in a CSV file or a plain list.
 func readIDFile(file io.Reader, findColumn func(lines []string) (layout, error), add func(id string) error) error {
-	text := bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
-
-	head, err := text.Peek(headBytes)
-	if err != nil && !errors.Is(err, io.EOF) {
+	text, head, err := peekText(file)
+	if err != nil {
 		return err
 	}
 
@@ -57,6 +55,16 @@ func readIDFile(file io.Reader, findColumn func(lines []string) (layout, error),
 	}
 
 	return l.readRows(newCSVReader(text, l.delimiter), add)
+}
+
+// peekText decodes a file according to its byte order mark, and returns its beginning without consuming it.
+func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
+	text = bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
+	if head, err = text.Peek(headBytes); errors.Is(err, io.EOF) {
+		err = nil
+	}
+
+	return text, head, err
 }
 
 func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {

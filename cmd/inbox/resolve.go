@@ -2,9 +2,12 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -16,8 +19,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-const namesHelp = `Name events by key or by event id; "-" reads a list or CSV file from standard
-input. If an id is ambiguous, add --consumer or --source.`
+const namesHelp = `Name events by key or by event id; "-" reads a list, a CSV file or the output of
+--json from standard input. If an id is ambiguous, add --consumer or --source.`
 
 // readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is standard input.
 func readNames(args []string) (names []string, err error) {
@@ -34,7 +37,7 @@ func readNames(args []string) (names []string, err error) {
 	for _, arg := range args {
 		if arg != "-" {
 			names = append(names, splitNames(arg)...)
-		} else if err := readIDFile(os.Stdin, findKeyLayout, add); err != nil {
+		} else if err := readKeyFile(os.Stdin, add); err != nil {
 			return nil, usage("standard input: %w", err)
 		}
 	}
@@ -44,6 +47,37 @@ func readNames(args []string) (names []string, err error) {
 	}
 
 	return names, nil
+}
+
+var jsonObjectStart = regexp.MustCompile(`^\s*\{\s*"`) // a brace alone may begin a GUID
+
+// readKeyFile calls add for each name in a list or a CSV file, or for each key in the output of --json.
+func readKeyFile(file io.Reader, add func(name string) error) error {
+	text, head, err := peekText(file)
+	if err != nil {
+		return err
+	}
+
+	if !jsonObjectStart.Match(head) {
+		return readIDFile(text, findKeyLayout, add)
+	}
+
+	for n, objects := 1, json.NewDecoder(text); ; n++ {
+		var e entry
+
+		err := objects.Decode(&e)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+
+		if err == nil {
+			err = add(e.Key)
+		}
+
+		if err != nil {
+			return fmt.Errorf("object %d: %w", n, err)
+		}
+	}
 }
 
 // splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part of an id.

@@ -22,12 +22,12 @@ func TestDurations(t *testing.T) {
 
 	s := newStation(t, testdb.Open(t, testdb.SQLite))
 
-	for typed, want := range map[string]string{"1w": "7d", "1d12h": "36h0m", "1.5D": "36h0m", "2 weeks 1 day\r": "15d"} {
+	for typed, want := range map[string]string{"1w": "7d", "1d12h": "36h0m", "1.5D": "36h0m", "2 weeks 1 day\r": "15d", "2wks, .5d 12h": "15d"} {
 		_, complaint := s.run(t, negative, "stale", "--older-than", typed)
 		requireLine(t, complaint, "longer than "+want+"\n")
 	}
 
-	for typed, want := range map[string]string{"1M": "months", "30": "units", "1d12": "units"} {
+	for typed, want := range map[string]string{"1M": "months", "30": "units", "1d12": "units", "1,5d": "units"} {
 		_, complaint := s.run(t, usage, "purge", "--older-than", typed)
 		requireLine(t, complaint, want)
 	}
@@ -46,6 +46,7 @@ func TestKeyLists(t *testing.T) {
 		{args: "KEY1, KEY2"},
 		{args: "-", stdin: "\ufeffKEY1\r\n\r\n ID2 \r\n"},
 		{args: "-", stdin: "event_id;Key\r\nx;KEY1\r\ny;KEY2\r\n"},
+		{args: "-", stdin: "\ufeff" + `{"key":"KEY1","event_id":"x"}` + "\r\n{\n  \"key\": \"KEY2\"\n}\n"}, // from --json and jq
 	} {
 		id1, id2 := fmt.Sprint("a", i), fmt.Sprint("b", i)
 		s.deliver(t, id1)
@@ -65,6 +66,11 @@ func TestKeyLists(t *testing.T) {
 	c.Stdin = strings.NewReader("key,note\n,x\n")
 	_, complaint = run(t, c, usage)
 	requireLine(t, complaint, "line 2", "empty")
+
+	c = s.command("discard", "-")
+	c.Stdin = strings.NewReader(`{"requeued":1}`)
+	_, complaint = run(t, c, usage)
+	requireLine(t, complaint, "object 1", "empty")
 	s.run(t, usage, "edit", "", "--replace=a", "--with=b")
 }
 
@@ -104,7 +110,11 @@ func TestAServicesOwnDSN(t *testing.T) {
 			require.OK(t, err)
 
 			u.Scheme, u.RawQuery = "pgx5", strings.TrimPrefix(u.RawQuery+"&pool_max_conns=9&binary_parameters=yes&x-migrations-table=m", "&")
-			dsns = append(dsns, u.String())
+			dsns = append(dsns, u.String(), u.String()+"&description_cache_capacity=0",
+				db.DSN+"&statement_cache_capacity=0&gssencmode=disable&sslcompression=0",
+				db.DSN+"&statement_cache_mode=describe&prefer_simple_protocol=true&pgbouncer=true")
+
+			s.run(t, failed, "dead", "--dsn", db.DSN+"&gssencmode=require")
 		case inbox.MySQL:
 			dsns = append(dsns, "mysql://"+db.DSN)
 		default:
