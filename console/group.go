@@ -4,7 +4,10 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"regexp"
+	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -22,29 +25,80 @@ func (g group) ID() string {
 	return hex.EncodeToString(hash[:8])
 }
 
-// varying finds what may differ between errors with the same cause: addresses of e-mail, and words with digits, such as
-// numbers, ids and times. It also finds codes, which tell causes apart: what follows one of the words at the beginning, and
-// the numbers of HTTP and SMTP. These have more than letters and digits around them.
-var varying = regexp.MustCompile(`(?i)\b(?:status|code|http|sqlstate|error|errno)\b[ :=(#]{1,3}[0-9A-Z]*[0-9][0-9A-Z]*\b|(?:^|[ (=])[45]\d\d(?:[ :),;]|$)` +
-	`|[^\s<>"'=(:]+@[\w.-]+\w|[\pL\d]*\d[\pL\d]*`)
-
-// nameWithNumber finds words with a number that are names, such as x509, sha256, int64 and s3.
-var nameWithNumber = regexp.MustCompile(`^\pL{1,5}\d{1,3}$`)
-
 const gap = "…"
 
-// withoutIDs returns an error without ids and numbers.
+var (
+	mailAddress = regexp.MustCompile(`[^\s<>"'=(:]+@[\w.-]+\w`)
+	leadingUUID = regexp.MustCompile(`^[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`)
+	// nameWithNumber matches names such as x509, sha256, int64 and s3.
+	nameWithNumber = regexp.MustCompile(`^\pL{1,5}\d{1,3}$`)
+	// joinedGaps matches the rest of ids, times and addresses that have several parts.
+	joinedGaps = regexp.MustCompile(gap + `(?:[-_.:/+ ]+` + gap + `)+`)
+
+	codeLabels = []string{"status", "code", "http", "sqlstate", "error", "errno"}
+)
+
+// withoutIDs removes what may differ between errors with the same cause: mail addresses, UUIDs, and words with digits other than
+// names and codes. It scans word by word, because one regular expression over 1,000 errors would take most of a page's time.
 func withoutIDs(text string) string {
-	text = varying.ReplaceAllStringFunc(strings.Join(strings.Fields(text), " "), func(found string) string {
-		if strings.ContainsAny(found, " :=(#),;") || nameWithNumber.MatchString(found) {
-			return found
+	fields := strings.Fields(text)
+	for i, field := range fields {
+		if strings.Contains(field, "@") {
+			fields[i] = mailAddress.ReplaceAllString(field, gap)
+		}
+	}
+
+	text = strings.Join(fields, " ")
+
+	var b strings.Builder
+
+	b.Grow(len(text))
+
+	for start := 0; start < len(text); {
+		token := firstToken(text[start:])
+		end := start + len(token)
+
+		if strings.ContainsFunc(token, unicode.IsDigit) && !isCode(text[:start], token, text[end:]) && !nameWithNumber.MatchString(token) {
+			token = gap
 		}
 
-		return gap
-	})
+		b.WriteString(token)
 
-	return joinedGaps.ReplaceAllString(text, gap)
+		start = end
+	}
+
+	return joinedGaps.ReplaceAllString(b.String(), gap)
 }
 
-// joinedGaps finds the rest of ids, times and addresses that have several parts.
-var joinedGaps = regexp.MustCompile(gap + `(?:[-_.:/+ ]+` + gap + `)+`)
+// firstToken returns the UUID, word or separator with which a text begins.
+func firstToken(text string) string {
+	const uuidLength = 36
+
+	switch end := strings.IndexFunc(text, isSeparator); {
+	case end < 0:
+		return text
+	case end == 0:
+		_, size := utf8.DecodeRuneInString(text)
+
+		return text[:size]
+	case text[end] == '-' && len(text) >= uuidLength && leadingUUID.MatchString(text[:uuidLength]):
+		return text[:uuidLength]
+	default:
+		return text[:end]
+	}
+}
+
+func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+
+// isCode reports whether a token distinguishes causes: it is a status of HTTP or SMTP, or a word after a label such as "code".
+func isCode(before, token, after string) bool {
+	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') && !strings.ContainsFunc(token, unicode.IsLetter)
+	if isStatus && (before == "" || strings.Contains(" (=", before[len(before)-1:])) && (after == "" || strings.Contains(" :),;", after[:1])) {
+		return true
+	}
+
+	before = strings.TrimRight(before, " :=(#")
+	label := before[len(strings.TrimRightFunc(before, func(r rune) bool { return r == '_' || !isSeparator(r) })):]
+
+	return slices.Contains(codeLabels, strings.ToLower(label)) && !strings.ContainsFunc(token, isSeparator)
+}

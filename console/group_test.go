@@ -8,6 +8,10 @@ func TestErrorsOfOneCauseAreOneGroup(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"no such customer 4711", "no such customer …"},
 		{"order 0197a3c2-8f00-7000-8000-000000000001: not found", "order …: not found"},
+		{"order 8c0c2f4e-face-4d5b-a123-0e6a6f3e7f11: not found", "order …: not found"},
+		{"GET /v2/DEADBEEF-AB12-4D5B-BEEF-0E6A6F3E7F11/items", "GET /v2/…/items"},
+		{"Größe 12 für jörg@example.com.", "Größe … für …."},
+		{"barcode 4711", "barcode …"},
 		{"order ORD-2026/00017: not found", "order ORD-…: not found"},
 		{"dial tcp 10.0.0.7:5432: connect: connection refused", "dial tcp …: connect: connection refused"},
 		{"smtp: 550 5.1.1 <ann+x@example.com>: no mailbox", "smtp: 550 … <…>: no mailbox"},

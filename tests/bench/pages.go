@@ -101,8 +101,8 @@ func pages(ctx context.Context, b bench) error {
 	return nil
 }
 
-// bury recreates the tables, and stores dead letters of the last hour, of ten consumers with ten errors each. After them come
-// a hundred messages that wait for their second attempt.
+// bury recreates the tables, and stores dead letters of the last hour, of ten consumers with ten wrapped errors each. After
+// them come a hundred messages that wait for their second attempt.
 func bury(ctx context.Context, db *sql.DB, ib *inbox.Inbox, letters int) error {
 	if err := execAll(ctx, db, `DROP SCHEMA IF EXISTS bench_pages CASCADE`); err != nil {
 		return err
@@ -121,7 +121,9 @@ func bury(ctx context.Context, db *sql.DB, ib *inbox.Inbox, letters int) error {
 		)
 		INSERT INTO `+pagesTable+`_payloads (key, queue, due_at, attempts, dead_at, last_error, message)
 		SELECT key, md5(consumer)::uuid, CASE WHEN i > $1 THEN now() + interval '1 hour' END, 1, CASE WHEN i <= $1 THEN received_at END,
-			'step ' || chr(65 + i / 10 % 10) || ' found no customer ' || i, decode(repeat('00', 256), 'hex') FROM events`, letters)
+			'step ' || chr(65 + i / 10 % 10) || ' found no customer ' || i || ': sending the receipt: loading the billing address: '
+				|| 'Get "https://customers.internal/v2/accounts/' || md5(i::text)::uuid || '": unexpected status 404 Not Found',
+			decode(repeat('00', 256), 'hex') FROM events`, letters)
 	if err != nil {
 		return err
 	}
