@@ -24,8 +24,9 @@ type DeadLetterQuery struct {
 
 // SearchDeadLetters returns matching dead letters, newest first, without their messages and topics.
 //
-// Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads. Unless next is
-// empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of another call to scan them.
+// Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads or skip other
+// consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of
+// another call to scan them.
 func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entries []Entry, next string, err error) {
 	const defaultLimit = 100
 

@@ -37,6 +37,9 @@ const (
 	scanPage        = 250
 	maxScanned      = 5_000
 	maxScannedBytes = 32 << 20
+	// maxMisses limits the candidates whose entries are read but do not match, such as another consumer's. Each costs about three
+	// times as much as a scanned row.
+	maxMisses = 1_500
 )
 
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
@@ -70,16 +73,18 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (fo
 	err = o.db.Read(ctx, func(tx *Tx) error {
 		found, next = nil, from
 
-		for rows, size := 0, 0; rows < maxScanned && size < maxScannedBytes; rows += scanPage {
+		for rows, size, misses := 0, 0, 0; rows < maxScanned && size < maxScannedBytes && misses < maxMisses; rows += scanPage {
 			page, err := o.ScanDeadLetters(ctx, tx, next, scanPage, s.Payload)
 			if err != nil {
 				return err
 			}
 
-			matches, err := o.readMatches(ctx, tx, s, page, s.Limit-len(found))
+			matches, read, err := o.readMatches(ctx, tx, s, page, s.Limit-len(found))
 			if err != nil {
 				return err
 			}
+
+			misses += read - len(matches)
 
 			for _, c := range page {
 				if len(found) == s.Limit {
@@ -106,17 +111,19 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (fo
 	return found, next, err
 }
 
-// readMatches returns the entries of the candidates that match. It may stop once it has the wanted number.
-func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, error) {
+// readMatches returns the entries of the candidates that match, and the number of entries read. It may stop once it has the
+// wanted number.
+func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, int, error) {
 	var (
 		keys      []identity.Key
+		read      int
 		largest   = 1
 		errorText = strings.ToLower(s.Error)
 		matches   = make(map[identity.Key]Entry)
 	)
 
 	for _, c := range page {
-		if c.HasText && strings.Contains(strings.ToLower(c.LastError), errorText) {
+		if c.HasText && (errorText == "" || strings.Contains(strings.ToLower(c.LastError), errorText)) {
 			keys, largest = append(keys, c.Key), max(largest, c.BytesRead)
 		}
 	}
@@ -128,8 +135,10 @@ func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Can
 
 		entries, err := o.entriesOf(ctx, tx, chunk, len(s.Payload) > 0)
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
+
+		read += len(entries)
 
 		for _, e := range entries {
 			if s.matches(e) {
@@ -139,7 +148,7 @@ func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Can
 		}
 	}
 
-	return matches, nil
+	return matches, read, nil
 }
 
 func (s Search) matches(e Entry) bool {
