@@ -43,14 +43,19 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 // blockedPage lists the dead letters that block an ordering key.
 type blockedPage struct {
 	Entries []inbox.Entry
-	More    bool
+	More    bool // there may be more
 }
 
+// blocked reads at most maxRead dead letters, because no index finds the blocked keys of one consumer.
 func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
-	found, err := collect(c.ib.Entries(ctx, inbox.Filter{
-		State: inbox.StateDead, Blocking: true, Consumer: r.FormValue("consumer"), Brief: true, Limit: maxListed + 1,
-	}))
+	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}))
+	more := len(found) == maxRead
+
+	if consumer := r.FormValue("consumer"); consumer != "" {
+		found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return e.Event.Consumer != consumer })
+	}
+
 	slices.SortFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
 
-	return blockedPage{found[:min(len(found), maxListed)], len(found) > maxListed}, err
+	return blockedPage{found[:min(len(found), maxListed)], more || len(found) > maxListed}, err
 }

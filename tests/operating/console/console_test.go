@@ -82,18 +82,49 @@ func TestASearchContinuesBeyondItsFirstScan(t *testing.T) {
 	db.Exec(t, `INSERT INTO `+db.Table("inbox_payloads")+` (key, queue, attempts, dead_at, last_error, message)
 		SELECT md5(i::text)::uuid, md5('')::uuid, 1, now() - i * interval '1 second', 'order #' || i, '' FROM generate_series(1, 5100) AS i`)
 
-	get := func(path string) string {
-		response := httptest.NewRecorder()
-		handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
-
-		return response.Body.String()
-	}
-
-	page := get("search?error=order+%235050")
+	page := get(handler, "search?error=order+%235050")
 	require.Equal(t, "the first page is marked as incomplete", strings.Contains(page, "No match so far"), true)
 
-	page = get(html.UnescapeString(regexp.MustCompile(`search\?cursor=[^"]+`).FindString(page)))
+	page = get(handler, html.UnescapeString(regexp.MustCompile(`search\?cursor=[^"]+`).FindString(page)))
 	require.Equal(t, "older matches", regexp.MustCompile(`event-\d+`).FindAllString(page, -1), []string{"event-5050"})
+}
+
+func TestPagesSayWhatTheyOmit(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	handler, err := console.New(db.New(t))
+	require.OK(t, err)
+
+	// All dead letters block their keys. Only the oldest belongs to billing.
+	db.Exec(t, `INSERT INTO `+db.Table("inbox")+` (key, consumer, source, event_id, event_type)
+		SELECT md5(i::text)::uuid, CASE i WHEN 2100 THEN 'billing' ELSE 'mailer' END, 'orders', 'event-' || i, '' FROM generate_series(1, 2100) AS i`)
+	db.Exec(t, `INSERT INTO `+db.Table("inbox_payloads")+` (key, queue, ordering_key, not_before, attempts, dead_at, last_error, message)
+		SELECT md5(i::text)::uuid, md5('')::uuid, i, '9999-12-31 23:59:59+00', 1, now() - i * interval '1 second', 'timeout', ''
+		FROM generate_series(1, 2100) AS i`)
+
+	link := func(from, to string) string {
+		return html.UnescapeString(regexp.MustCompile(regexp.QuoteMeta(to) + `[^"]+`).FindString(get(handler, from)))
+	}
+
+	for path, want := range map[string]string{
+		link("dead", "dead?group="):                       "Only the newest 100 are listed",
+		"blocked?consumer=billing":                        "inbox dead --blocking",
+		"search?consumer=billing":                         "No match so far",
+		link("search?consumer=billing", "search?cursor="): "event-2100",
+		"search?payload=A%26B":                            "JSON",
+	} {
+		if !strings.Contains(get(handler, path), want) {
+			t.Errorf("no %q in /%s", want, path)
+		}
+	}
+}
+
+func get(handler http.Handler, path string) string {
+	response := httptest.NewRecorder()
+	handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
+
+	return response.Body.String()
 }
 
 // Somebody who sees one event, and discards it, has not decided about thousands of older ones that were not read.
