@@ -48,12 +48,19 @@ func LastError(err error) string {
 		text = text[:MaxLastError] + text[len(text)-MaxLastError:]
 	}
 
-	if text = printableUpTo(text, math.MaxInt); len(text) <= MaxLastError {
+	if !isPlain(text) {
+		text = unescapeQuotes.Replace(printableUpTo(text, math.MaxInt))
+	}
+
+	if len(text) <= MaxLastError {
 		return text
 	}
 
 	return strings.ToValidUTF8(text[:MaxLastError-tail-len(ellipsis)]+ellipsis+text[len(text)-tail:], "")
 }
+
+// unescapeQuotes restores printable characters, so that a search finds a text whether or not its error has several lines.
+var unescapeQuotes = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
 
 const ellipsis = "…"
 
