@@ -41,12 +41,13 @@ func holdStores(t testing.TB, db *testdb.DB) (awaitHeld, release func()) {
 
 	if db.Engine.Dialect == inbox.MySQL { // which has no triggers for the COMMIT
 		exec(fmt.Sprintf("DO GET_LOCK('hold %d', 0)", lock))
-		db.Exec(t, fmt.Sprintf("CREATE TRIGGER %s AFTER INSERT ON %s FOR EACH ROW SET @held = GET_LOCK('hold %d', 60) + RELEASE_LOCK('hold %d')",
-			db.Table("hold"), db.Table("inbox"), lock, lock))
+		db.Exec(t, fmt.Sprintf("CREATE TRIGGER %s AFTER INSERT ON %s FOR EACH ROW "+
+			"SET @held = GET_LOCK('waiting %[3]d', 0) + GET_LOCK('hold %[3]d', 60) + RELEASE_LOCK('hold %[3]d')",
+			db.Table("hold"), db.Table("inbox"), lock))
 
 		return func() {
 			require.Eventually(t, "a transaction waits for the lock", func() bool {
-				return db.Int(t, "SELECT count(*) FROM information_schema.processlist WHERE state = 'User lock' AND db = $1", db.Schema) > 0
+				return db.Int(t, fmt.Sprintf("SELECT IS_FREE_LOCK('waiting %d')", lock)) == 0
 			})
 		}, func() { exec(fmt.Sprintf("DO RELEASE_LOCK('hold %d')", lock)) }
 	}
