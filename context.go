@@ -23,6 +23,9 @@ import (
 // context outlasts the timeout, the inbox closes the connection on PostgreSQL, and waits for the statement on other
 // databases.
 //
+// On MySQL and MariaDB, the first call in a transaction sends a statement, and two more follow at its end: the inbox cannot see
+// what the handler does with the transaction, so it guards against an ignored deadlock. [Inbox.DB] avoids that cost.
+//
 // The inbox commits or rolls back. If the handler does so itself, the middleware returns an error. On PostgreSQL, a
 // handler must not replace the transaction with SQL statements either (ROLLBACK and BEGIN, COMMIT AND CHAIN): no
 // guarantee covers that.
@@ -61,7 +64,7 @@ func Raw(ctx context.Context, fn func(driverConn any) error) error {
 		return fmt.Errorf("inbox: %w", errNoTx)
 	}
 
-	return tx.StoreTx().Raw(fn)
+	return tx.Raw(fn)
 }
 
 // EventFromContext returns the event that is being handled. When you call other services, pass its key as the

@@ -89,7 +89,7 @@ func (t *transaction) callBatchFunc(ctx context.Context, c *collection) error {
 	}
 
 	run := func() error {
-		return identity.Usable((*c.fn)(Values{Context: ctx, Of: c.messages[0].Context()}, t.tx.SQL.Tx, c.messages))
+		return identity.Usable((*c.fn)(Values{Context: ctx, Of: c.messages[0].Context()}, c.txs[0].SQL(), c.messages))
 	}
 
 	return call.Observe(func() error { return call.Recover(run) }, func(_ call.Ending, err error) { t.steps.StepEnded(StepHandler, start, err) })

@@ -85,11 +85,24 @@ func (t *Tx) setOpen(open bool) {
 	t.open = open
 }
 
-// SQL returns the transaction itself.
-func (t *Tx) SQL() *sql.Tx { return t.transaction.tx.SQL.Tx }
+// SQL returns the transaction itself, for the user's code.
+func (t *Tx) SQL() *sql.Tx { return t.SQLX().Tx }
 
-// SQLX returns the transaction as that of sqlx.
-func (t *Tx) SQLX() *sqlx.Tx { return t.transaction.tx.SQL }
+// SQLX is SQL for sqlx.
+func (t *Tx) SQLX() *sqlx.Tx {
+	_ = t.transaction.session.Expose() // statements fail after that error, and Check returns it
+
+	return t.transaction.tx.SQL
+}
+
+// Raw calls the user's function with the driver's connection.
+func (t *Tx) Raw(fn func(driverConn any) error) error {
+	if err := t.transaction.session.Expose(); err != nil {
+		return err
+	}
+
+	return t.transaction.tx.Raw(fn)
+}
 
 // DB returns the database of the inbox.
 func (t *Tx) DB() *store.DB { return t.transaction.p.DB }

@@ -17,7 +17,7 @@ func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 			return s.failure
 		}
 
-		if _, err := s.tx.SQL.ExecContext(s.ctx, command+name); err != nil {
+		if err := s.execOwn(command + name); err != nil {
 			return err
 		}
 

@@ -222,12 +222,10 @@ func (s *Session) rollBack(sp *savepoint) error {
 	}
 
 	if err != nil {
-		err = fmt.Errorf("inbox: rolling back to a savepoint: %w", err)
-		s.fail(err)
-		_ = s.tx.SQL.Rollback() // The server may have ended the transaction. The handler must not write outside it.
+		return s.abortOn(fmt.Errorf("inbox: rolling back to a savepoint: %w", err))
 	}
 
-	return err
+	return nil
 }
 
 // rollBackCanceled rolls back the savepoints whose context has ended. database/sql does so too, but in a goroutine that
@@ -246,8 +244,4 @@ func (s *Session) remove(sp *savepoint) {
 	s.wakeWaiters()
 }
 
-func (s *Session) send(command string, sp *savepoint) error {
-	_, err := s.tx.SQL.ExecContext(s.ctx, command+sp.name())
-
-	return err
-}
+func (s *Session) send(command string, sp *savepoint) error { return s.execOwn(command + sp.name()) }

@@ -203,6 +203,10 @@ func (sc *Scope) start(ctx context.Context, query string) (st statement, err err
 		return st, err
 	}
 
+	if err := sc.session.admit(query); err != nil {
+		return st, err
+	}
+
 	st = statement{ctx: ctx, scope: sc}
 
 	if len(sc.session.savepoints) > 0 && !IsPlainRead(query) {
@@ -245,6 +249,8 @@ func (st statement) finish(err error) error {
 		_ = s.rollBack(st.guard) // a failed rollback fails the session
 	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
 		s.abortedBy = err
+	default:
+		s.noteFailedStatement()
 	}
 
 	return err

@@ -80,6 +80,17 @@ func (db *DB) onDriverConn(conn *sqlx.Conn, fn func(driverConn any) error) error
 	return onConn(conn, func(driverConn any) error { return fn(db.unwrapConn(driverConn)) })
 }
 
+// IsWrapped reports whether a wrapper, such as a tracing library, is around the driver's connection.
+func (tx *Tx) IsWrapped() (wrapped bool) {
+	_ = onConn(tx.Conn, func(driverConn any) error { // if the connection is closed, the next statement says so
+		wrapped = !tx.db.Engine.DescribeDriver(driverConn).Known
+
+		return nil
+	})
+
+	return wrapped
+}
+
 // detectDriver finds out which driver the pool uses, and warns once if the driver is unknown.
 func (db *DB) detectDriver(conn *sqlx.Conn) error {
 	if db.driver.Load() != nil {

@@ -29,6 +29,7 @@ type Tx struct {
 
 	Stamp   string      // by which Unclaim finds the rows that this transaction has claimed; "" if it needs none
 	Status  func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
+	Guard   Guard       // set with the first claim; nil if the server needs none
 	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
 
 	// LockTimeout limits each wait for a lock after a batch's claim; 0: the database's setting. The caller requests it before

@@ -75,7 +75,7 @@ const (
 	flagAutocommit
 )
 
-// statusFlags returns the flags that the server sent after the last successful statement; they only save round trips. It reads
+// statusFlags returns the flags that the server sent after the last successful statement. It reads
 // go-sql-driver's connection by reflection, so that this package does not depend on the driver.
 func statusFlags(tx *store.Tx) (flags uint64, known bool) {
 	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so

@@ -5,14 +5,15 @@ import (
 	"database/sql"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // The server can end a transaction without database/sql noticing: it rolls back after a deadlock, and commits before DDL. With
-// autocommit, each later statement of the handler would commit at once, although the claim may be gone. So autocommit is off from
-// the claim to the end of the transaction. Later statements then begin a second transaction, which IsOpen detects.
+// autocommit, each later statement of the handler would commit at once, although the claim may be gone. So an engaged guard turns
+// autocommit off until the end of the transaction. Later statements then begin a second transaction, which IsOpen detects.
 
 const (
 	// A savepoint disappears with its transaction, whether that commits or rolls back.
@@ -25,51 +26,114 @@ const (
 
 var errRolledBack = fmt.Errorf("the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w", sql.ErrTxDone)
 
-// guard prepares a transaction that has claimed events for their handlers.
-func guard(ctx context.Context, tx *store.Tx) error {
-	err := confineWrites(ctx, tx)
-	if err == nil && tx.Batch {
-		_, err = tx.Exec(ctx, setMark)
+// guard implements [store.Guard].
+type guard struct {
+	tx          *store.Tx
+	engaged     atomic.Bool
+	singleShard bool // Vitess refuses writes to a second shard
+}
+
+// addGuard prepares a transaction that has claimed events for their handlers.
+func addGuard(ctx context.Context, tx *store.Tx) error {
+	if tx.Guard != nil {
+		return nil
 	}
+
+	tx.Guard = &guard{tx: tx}
+
+	// An idle guard relies on the flags of an autocommitting session. A wrapper's hooks could ask for the transaction in the middle
+	// of a statement, when the guard cannot be engaged.
+	if flags, _ := statusFlags(tx); flags&flagAutocommit == 0 || tx.IsWrapped() {
+		return tx.Guard.Engage(ctx)
+	}
+
+	return nil
+}
+
+func (g *guard) IsEngaged() bool { return g.engaged.Load() }
+
+func (g *guard) Admit(ctx context.Context, statement string) error {
+	switch {
+	case g.IsEngaged():
+		return nil
+	case hasEnded(g.tx), !keepsTransaction(statement, g.tx.Batch):
+		return g.Engage(ctx)
+	default:
+		return g.changeSession(ctx, false)
+	}
+}
+
+func (g *guard) Engage(ctx context.Context) (err error) {
+	if g.IsEngaged() {
+		return nil
+	}
+
+	flags, known := statusFlags(g.tx)
+
+	autocommits := flags&flagAutocommit != 0
+	if !known {
+		autocommits, err = store.Get[bool](ctx, g.tx, `SELECT @@autocommit`)
+	}
+
+	if err == nil {
+		err = g.changeSession(ctx, autocommits)
+	}
+
+	if err == nil && hasEnded(g.tx) { // an error has no flags, but the answer to SET has
+		err = rolledBack(g.tx)
+	}
+
+	if err == nil && g.tx.Batch {
+		_, err = g.tx.Exec(ctx, setMark)
+	}
+
+	g.engaged.Store(err == nil)
 
 	return err
 }
 
-// confineWrites turns autocommit off, and on Vitess forbids writes to a second shard, until the connection returns to the pool.
-func confineWrites(ctx context.Context, tx *store.Tx) (err error) {
-	flags, known := statusFlags(tx)
-
-	enabled := flags&flagAutocommit != 0
-	if !known {
-		enabled, err = store.Get[bool](ctx, tx, `SELECT @@autocommit`)
-	}
-
+// changeSession can turn autocommit off, and on Vitess forbids writes to a second shard, until the connection returns to the pool.
+func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 	var set, restore []string
 
-	if enabled {
+	if endAutocommit {
 		set, restore = append(set, `autocommit = 0`), append(restore, `autocommit = 1`)
 	}
 
-	if k := serverOf(tx).keyspace; k != nil { // even an unsharded keyspace has other keyspaces beside it
-		set, restore = append(set, `transaction_mode = 'single'`), append(restore, `transaction_mode = '`+k.transactionMode+`'`)
+	// The pool's other users may have changed the mode, and even an unsharded keyspace has other keyspaces beside it.
+	if k := serverOf(g.tx).keyspace; k != nil && !g.singleShard {
+		set, g.singleShard = append(set, `transaction_mode = 'single'`), true
+
+		if k.transactionMode != "single" {
+			restore = append(restore, `transaction_mode = '`+k.transactionMode+`'`)
+		}
 	}
 
-	if err != nil || len(set) == 0 {
-		return err
+	if len(restore) > 0 {
+		g.tx.RestoreWith(`SET ` + strings.Join(restore, ", "))
 	}
 
-	tx.RestoreWith(`SET ` + strings.Join(restore, ", "))
+	if len(set) == 0 {
+		return nil
+	}
 
-	_, err = tx.Exec(ctx, `SET `+strings.Join(set, ", "))
+	_, err := g.tx.Exec(ctx, `SET `+strings.Join(set, ", "))
 
 	return err
+}
+
+// hasEnded reports whether the answer to the last successful statement showed no transaction.
+func hasEnded(tx *store.Tx) bool {
+	flags, known := statusFlags(tx)
+
+	return known && flags&flagInTransaction == 0
 }
 
 // IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these writes
 // belong to the event, so the transaction counts as open.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
-	if flags, known := statusFlags(tx); known && flags&flagInTransaction == 0 {
-		return false, nil
+	if ended := hasEnded(tx); ended || !tx.Guard.IsEngaged() {
+		return !ended, nil
 	}
 
 	if tx.Batch {
@@ -106,13 +170,17 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 // checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may have written it.
 func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
 	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, claimed[:])...)
-
-	switch {
-	case err != nil || found == tx.Stamp:
+	if err != nil || found == tx.Stamp {
 		return err
-	case isVitess(tx):
-		return fmt.Errorf("%w; Vitess also rolls back after a write to a second shard or keyspace", errRolledBack)
-	default:
-		return errRolledBack
 	}
+
+	return rolledBack(tx)
+}
+
+func rolledBack(tx *store.Tx) error {
+	if isVitess(tx) {
+		return fmt.Errorf("%w; Vitess also rolls back after a write to a second shard or keyspace", errRolledBack)
+	}
+
+	return errRolledBack
 }

@@ -35,7 +35,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (cl
 			return claimed, err
 		}
 
-		return claimed, guard(ctx, tx)
+		return claimed, addGuard(ctx, tx)
 	}
 
 	c := columns(events[0])
@@ -56,7 +56,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 		return false, err
 	}
 
-	return true, guard(ctx, tx)
+	return true, addGuard(ctx, tx)
 }
 
 func columns(e store.Event) []any {

@@ -1,6 +1,7 @@
 package mysql_test
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"sync"
@@ -25,27 +26,48 @@ func openWithAccounts(t *testing.T) *testdb.DB {
 	return db
 }
 
-// loseDeadlock has the server roll tx back. InnoDB chooses the smaller transaction, whichever of the two closes the cycle.
+const updateAccounts = "UPDATE accounts SET n = n + 1 WHERE "
+
+// loseDeadlock has the server roll tx back.
 func loseDeadlock(t *testing.T, db *testdb.DB, tx *sql.Tx) {
 	t.Helper()
+	require.ErrorNames(t, loseDeadlockIn(t, db, runIn(t.Context(), tx), updateAccounts+"id = 2"), "1213")
+}
 
-	update := func(tx *sql.Tx, where string) error {
-		_, err := tx.ExecContext(t.Context(), "UPDATE accounts SET n = n + 1 WHERE "+where)
-
-		return err
-	}
+// loseDeadlockIn returns the error of a statement that updates account 2, and so causes a deadlock. InnoDB rolls back the smaller
+// transaction, whichever of the two closes the cycle.
+func loseDeadlockIn(t *testing.T, db *testdb.DB, run func(statement string) error, statement string) error {
+	t.Helper()
 
 	other, err := db.BeginTx(t.Context(), nil)
 	require.OK(t, err)
-	require.OK(t, update(other, "id > 1"))
-	require.OK(t, update(tx, "id = 1"))
+
+	runInOther := runIn(t.Context(), other)
+	require.OK(t, runInOther(updateAccounts+"id > 1"))
+	require.OK(t, run(updateAccounts+"id = 1"))
 
 	waited := make(chan error, 1)
-	go func() { waited <- update(other, "id = 1") }()
+	go func() { waited <- runInOther(updateAccounts + "id = 1") }()
 
-	require.ErrorNames(t, update(tx, "id = 2"), "1213")
+	err = run(statement)
+
 	require.OK(t, <-waited)
 	require.OK(t, other.Rollback())
+
+	return err
+}
+
+// executor is a *sql.Tx or a *sql.DB.
+type executor interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+func runIn(ctx context.Context, target executor) func(statement string) error {
+	return func(statement string) error {
+		_, err := target.ExecContext(ctx, statement)
+
+		return err
+	}
 }
 
 // writeAfter returns a handler that calls before and then writes its effect.

@@ -37,7 +37,7 @@ func TestConnectionsKilledBeforeTheCommit(t *testing.T) {
 
 		var shard, connection string
 
-		tx, _ := inbox.TxFromContext(msg.Context())
+		tx := s.target(accessOf(msg), msg)
 		require.OK(t, s.QueryRowContext(t.Context(), "SELECT shard FROM xxhash WHERE id = ?", customerOf(msg)).Scan(&shard))
 		require.OK(t, tx.QueryRowContext(t.Context(), "SELECT CONNECTION_ID() FROM "+s.charges+" WHERE customer = ?", customerOf(msg)).Scan(&connection))
 		behind[shard].Exec(t, "KILL "+connection)

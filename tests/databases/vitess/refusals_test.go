@@ -118,20 +118,39 @@ func TestWriteToASecondShardLeavesNothing(t *testing.T) {
 		{[]int{lowCustomer, highCustomer, lowCustomer}, true, "second shard"},
 		{[]int{highCustomer, highCustomer}, true, "second shard"},
 	} {
-		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			tx, _ := inbox.TxFromContext(msg.Context())
-			for _, customer := range c.customers {
-				if err := s.insertCharge(msg.Context(), tx, fmt.Sprint(customer), msg.UUID); err != nil && !c.ignores {
-					return nil, err
+		for _, via := range []access{viaTx, viaDB} {
+			_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				for _, customer := range c.customers {
+					if err := s.insertCharge(msg.Context(), s.target(via, msg), fmt.Sprint(customer), msg.UUID); err != nil && !c.ignores {
+						return nil, err
+					}
 				}
-			}
 
-			return nil, nil
+				return nil, nil
+			})(order("e1", lowCustomer))
+
+			require.ErrorNames(t, err, c.want)
+			s.requireOnce(t, 0)
+			require.Equal(t, "claims", s.count(t, s.table), 0)
+		}
+	}
+}
+
+func TestSessionInMultiModeCannotWriteToASecondShard(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "integer")
+	s.SetMaxOpenConns(1)
+
+	for _, via := range []access{viaTx, viaDB} {
+		s.Exec(t, "SET transaction_mode = 'multi'") // as a batch job on the same pool may
+
+		_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			return nil, s.insertCharge(msg.Context(), s.target(via, msg), fmt.Sprint(highCustomer), msg.UUID)
 		})(order("e1", lowCustomer))
 
-		require.ErrorNames(t, err, c.want)
+		require.ErrorNames(t, err, "multi") // the inbox may also notice the mode and refuse it
 		s.requireOnce(t, 0)
-		require.Equal(t, "claims", s.count(t, s.table), 0)
 	}
 }
 

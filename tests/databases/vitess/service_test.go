@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -126,17 +127,50 @@ func copies(messages []*message.Message) (copied []*message.Message) {
 	return copied
 }
 
-func (s *service) insertCharge(ctx context.Context, tx *sql.Tx, customer, event string) error {
+// dbtx is a *sql.Tx or a *sql.DB.
+type dbtx interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+// access is how a handler reaches its transaction. The inbox sees only the statements of Inbox.DB.
+type access string
+
+const (
+	viaTx access = "TxFromContext"
+	viaDB access = "Inbox.DB"
+)
+
+func (s *service) target(via access, msg *message.Message) dbtx {
+	if via == viaDB {
+		return s.ib.DB()
+	}
+
+	tx, _ := inbox.TxFromContext(msg.Context())
+
+	return tx
+}
+
+func (s *service) insertCharge(ctx context.Context, tx dbtx, customer, event string) error {
 	_, err := tx.ExecContext(ctx, "INSERT INTO "+s.charges+" (id, customer, event) VALUES (?, ?, ?)", serial.Add(1), customer, event)
 
 	return err
 }
 
+// accessOf spreads messages over both kinds of access.
+func accessOf(msg *message.Message) access {
+	return []access{viaTx, viaDB}[crc32.ChecksumIEEE([]byte(msg.UUID))%2]
+}
+
 // charge is a handler.
 func (s *service) charge(msg *message.Message) ([]*message.Message, error) {
-	tx, _ := inbox.TxFromContext(msg.Context())
+	return s.chargeVia(accessOf(msg))(msg)
+}
 
-	return nil, s.insertCharge(msg.Context(), tx, customerOf(msg), msg.UUID)
+func (s *service) chargeVia(via access) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		return nil, s.insertCharge(msg.Context(), s.target(via, msg), customerOf(msg), msg.UUID)
+	}
 }
 
 // consume runs a handler with retries and dead letters.

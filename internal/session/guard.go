@@ -1,0 +1,56 @@
+package session
+
+// Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
+// session fails.
+func (s *Session) Expose() error {
+	if s.tx.Guard == nil || s.tx.Guard.IsEngaged() {
+		return nil
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.bufferResult()
+
+	return s.abortOn(s.tx.Guard.Engage(s.ctx))
+}
+
+// admit precedes each statement, see [store.Guard].
+func (s *Session) admit(statement string) error {
+	if s.tx.Guard == nil {
+		return nil
+	}
+
+	return s.abortOn(s.tx.Guard.Admit(s.ctx, statement))
+}
+
+// noteFailedStatement engages the guard, because the server may have rolled back.
+func (s *Session) noteFailedStatement() {
+	if s.tx.Guard != nil {
+		_ = s.abortOn(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
+	}
+}
+
+// abortOn rolls back after an error that leaves the server's transaction in doubt, so that the handler cannot write outside it.
+func (s *Session) abortOn(err error) error {
+	if err != nil {
+		s.fail(err)
+		_ = s.tx.SQL.Rollback()
+	}
+
+	return err
+}
+
+// execOwn runs a statement of the session itself, such as SAVEPOINT.
+func (s *Session) execOwn(statement string) error {
+	if err := s.admit(statement); err != nil {
+		return err
+	}
+
+	_, err := s.tx.SQL.ExecContext(s.ctx, statement)
+	if err != nil {
+		s.noteFailedStatement()
+	}
+
+	return err
+}
