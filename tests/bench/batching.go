@@ -22,6 +22,7 @@ const batchingLegend = `
 unbatched  the inbox, with a transaction for each event
 batched    the same with WithBatching(256)
 no inbox   the handler in its own transaction, with the same pool and concurrency
+ib.DB()    the inbox, with Inbox.DB instead of TxFromContext
 
 The handlers are in workloads.go. The pool has 16 connections.
 `
@@ -105,17 +106,15 @@ func (b bench) workloadVariants(db *sql.DB, w workload) ([]variant, error) {
 
 	load := &workloadRun{bench: b}
 
-	handle := func(ctx context.Context, tx *sql.Tx, id string) error {
+	handle := func(ctx context.Context, tx dbtx, id string) error {
 		load.calls.Add(1)
 
 		return w.handle(ctx, order{db, tx, id})
 	}
 
-	behind := func(ib *inbox.Inbox) func(context.Context, string) error {
+	behind := func(ib *inbox.Inbox, via access) func(context.Context, string) error {
 		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-			tx, _ := inbox.TxFromContext(msg.Context())
-
-			return nil, handle(msg.Context(), tx, msg.UUID)
+			return nil, handle(msg.Context(), via(msg.Context(), ib), msg.UUID)
 		})
 
 		return func(_ context.Context, id string) error {
@@ -126,11 +125,14 @@ func (b bench) workloadVariants(db *sql.DB, w workload) ([]variant, error) {
 	}
 
 	variants := []variant{
-		{name: "unbatched", run: load.measure(behind(unbatched))},
-		{name: "batched", run: load.measure(behind(batched)), aim: 0.95, slow: 1},
+		{name: "unbatched", run: load.measure(behind(unbatched, viaTx))},
+		{name: "batched", run: load.measure(behind(batched, viaTx)), aim: 0.95, slow: 1},
 	}
 	if w.name == "order" {
-		variants = append(variants, variant{name: "no inbox", run: load.measure(inTx(db, handle))})
+		variants = append(variants,
+			variant{name: "no inbox", run: load.measure(inTx(db, handle))},
+			variant{name: "ib.DB()", run: load.measure(behind(unbatched, viaDB))},
+			variant{name: "ib.DB(), batched", run: load.measure(behind(batched, viaDB))})
 	}
 
 	return variants, nil

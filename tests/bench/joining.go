@@ -54,6 +54,17 @@ type dbtx interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
+// access is how a handler reaches its transaction.
+type access func(ctx context.Context, ib *inbox.Inbox) dbtx
+
+func viaTx(ctx context.Context, _ *inbox.Inbox) dbtx {
+	tx, _ := inbox.TxFromContext(ctx)
+
+	return tx
+}
+
+func viaDB(_ context.Context, ib *inbox.Inbox) dbtx { return ib.DB() }
+
 func (l joiningLoad) compare(ctx context.Context, b bench, db *sql.DB, title string, flight int) error {
 	var opts []inbox.Option
 	if l.batched {
@@ -71,15 +82,15 @@ func (l joiningLoad) compare(ctx context.Context, b bench, db *sql.DB, title str
 		read, insert = `SELECT length(?)`, `INSERT INTO bench.charges (order_id, amount) VALUES (?, ?)`
 	}
 
-	through := func(name string, target func(context.Context) dbtx) variant {
+	through := func(name string, via access) variant {
 		handler := ib.Middleware(func(msg *message.Message) (_ []*message.Message, err error) {
 			ctx, amount := msg.Context(), 4711
 			if l.reads {
-				err = target(ctx).QueryRowContext(ctx, read, msg.UUID).Scan(&amount)
+				err = via(ctx, ib).QueryRowContext(ctx, read, msg.UUID).Scan(&amount)
 			}
 
 			if err == nil {
-				_, err = target(ctx).ExecContext(ctx, insert, msg.UUID, amount)
+				_, err = via(ctx, ib).ExecContext(ctx, insert, msg.UUID, amount)
 			}
 
 			return nil, err
@@ -96,16 +107,9 @@ func (l joiningLoad) compare(ctx context.Context, b bench, db *sql.DB, title str
 	}
 
 	_, err = b.compare(ctx, comparison{
-		title: title,
-		reset: func(ctx context.Context) error { return execAll(ctx, db, `TRUNCATE bench.charges`) },
-		variants: []variant{
-			through("TxFromContext", func(ctx context.Context) dbtx {
-				tx, _ := inbox.TxFromContext(ctx)
-
-				return tx
-			}),
-			through("ib.DB()", func(context.Context) dbtx { return ib.DB() }),
-		},
+		title:    title,
+		reset:    func(ctx context.Context) error { return execAll(ctx, db, `TRUNCATE bench.charges`) },
+		variants: []variant{through("TxFromContext", viaTx), through("ib.DB()", viaDB)},
 	})
 
 	return err

@@ -18,8 +18,9 @@ const transactionsLegend = `
 floor        the handler in a transaction of its own, no inbox
 + statement  the floor with an empty statement before the handler's: the price of one more round trip
 textbook     INSERT into an inbox with a text key, handler, UPDATE to "processed"
-inbox        this library; each event is new
+inbox        this library, with TxFromContext; each event is new
 + batching   the same with WithBatching(256)
+ib.DB()      "inbox", with Inbox.DB instead of TxFromContext
 duplicate    this library; each event was handled before, so there is nothing to do but to find out
 `
 
@@ -97,12 +98,17 @@ func newHandlers(ctx context.Context, db *sql.DB) ([]handler, error) {
 		return nil, err
 	}
 
-	deliver, err := throughInbox(db)
+	deliver, err := throughInbox(db, viaTx)
 	if err != nil {
 		return nil, err
 	}
 
-	deliverBatching, err := throughInbox(db, inbox.WithBatching(256))
+	deliverBatching, err := throughInbox(db, viaTx, inbox.WithBatching(256))
+	if err != nil {
+		return nil, err
+	}
+
+	deliverViaDB, err := throughInbox(db, viaDB)
 	if err != nil {
 		return nil, err
 	}
@@ -117,8 +123,8 @@ func newHandlers(ctx context.Context, db *sql.DB) ([]handler, error) {
 
 	handlers := []handler{
 		{"floor", inTx(db, charge)},
-		{"+ statement", inTx(db, func(ctx context.Context, tx *sql.Tx, id string) error {
-			_, err := tx.StmtContext(ctx, empty).ExecContext(ctx) //nolint:sqlclosecheck // closed with the transaction
+		{"+ statement", inTx(db, func(ctx context.Context, tx dbtx, id string) error {
+			_, err := tx.(*sql.Tx).StmtContext(ctx, empty).ExecContext(ctx) //nolint:sqlclosecheck // closed with the transaction
 			if err != nil {
 				return err
 			}
@@ -128,6 +134,7 @@ func newHandlers(ctx context.Context, db *sql.DB) ([]handler, error) {
 		{"textbook", inTx(db, textbook)},
 		{"inbox", deliver},
 		{"+ batching", deliverBatching},
+		{"ib.DB()", deliverViaDB},
 		{"duplicate", func(ctx context.Context, _ string) error { return deliver(ctx, known) }},
 	}
 	if dialectOf(db) == inbox.MySQL {
@@ -138,29 +145,22 @@ func newHandlers(ctx context.Context, db *sql.DB) ([]handler, error) {
 }
 
 // throughInbox returns the handler of [charge] behind an inbox whose tables exist.
-func throughInbox(db *sql.DB, opts ...inbox.Option) (deliver func(ctx context.Context, id string) error, err error) {
+func throughInbox(db *sql.DB, via access, opts ...inbox.Option) (deliver func(ctx context.Context, id string) error, err error) {
 	ib, err := newInbox(db, opts...)
 	if err != nil {
 		return nil, err
 	}
 
-	middleware := ib.Middleware(chargeMessages(db))
+	charge := chargeOn(db)
+	middleware := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, charge(msg.Context(), via(msg.Context(), ib), msg.UUID)
+	})
 
 	return func(_ context.Context, id string) error {
 		_, err := middleware(message.NewMessage(id, nil))
 
 		return err
 	}, nil
-}
-
-func chargeMessages(db *sql.DB) message.HandlerFunc {
-	charge := chargeOn(db)
-
-	return func(msg *message.Message) ([]*message.Message, error) {
-		tx, _ := inbox.TxFromContext(msg.Context())
-
-		return nil, charge(msg.Context(), tx, msg.UUID)
-	}
 }
 
 func newInbox(db *sql.DB, opts ...inbox.Option) (*inbox.Inbox, error) {
@@ -180,12 +180,12 @@ func dialectOf(db *sql.DB) inbox.Dialect {
 }
 
 // chargeOn returns [charge] for a database.
-func chargeOn(db *sql.DB) func(ctx context.Context, tx *sql.Tx, id string) error {
+func chargeOn(db *sql.DB) func(ctx context.Context, tx dbtx, id string) error {
 	if dialectOf(db) == inbox.Postgres {
 		return charge
 	}
 
-	return func(ctx context.Context, tx *sql.Tx, id string) error {
+	return func(ctx context.Context, tx dbtx, id string) error {
 		_, err := tx.ExecContext(ctx, `INSERT INTO bench.charges (order_id, amount) VALUES (?, ?)`, id, 4711)
 
 		return err
@@ -193,13 +193,13 @@ func chargeOn(db *sql.DB) func(ctx context.Context, tx *sql.Tx, id string) error
 }
 
 // charge is the work of every handler.
-func charge(ctx context.Context, tx *sql.Tx, id string) error {
+func charge(ctx context.Context, tx dbtx, id string) error {
 	_, err := tx.ExecContext(ctx, `INSERT INTO bench.charges (order_id, amount) VALUES ($1, $2)`, id, 4711)
 
 	return err
 }
 
-func textbook(ctx context.Context, tx *sql.Tx, id string) error {
+func textbook(ctx context.Context, tx dbtx, id string) error {
 	res, err := tx.ExecContext(ctx, `INSERT INTO bench.textbook (consumer, source, event_id) VALUES ($1, $2, $3)
 		ON CONFLICT DO NOTHING`, "billing", "orders", id)
 	if err != nil {
@@ -220,7 +220,7 @@ func textbook(ctx context.Context, tx *sql.Tx, id string) error {
 	return err
 }
 
-func inTx(db *sql.DB, fn func(context.Context, *sql.Tx, string) error) func(context.Context, string) error {
+func inTx(db *sql.DB, fn func(context.Context, dbtx, string) error) func(context.Context, string) error {
 	return func(ctx context.Context, id string) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {

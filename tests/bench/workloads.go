@@ -28,7 +28,7 @@ type step func(ctx context.Context, o order) error
 // order is an event in its transaction.
 type order struct {
 	db *sql.DB
-	tx *sql.Tx
+	tx dbtx
 	id string
 }
 
