@@ -218,30 +218,33 @@ func TestGuardEngagesInTheMiddleOfABatch(t *testing.T) {
 		db      = open(t)
 		logger  = watermill.NewCaptureLogger()
 		ids     []string
-		engaged atomic.Int64
+		inBatch atomic.Bool // the previous handler was not the last of its transaction
+		engaged atomic.Bool
 	)
 
-	ib := newJoined(t, db, inbox.WithBatching(10), inbox.WithLogger(logger))
-	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		var predecessors int // in this batch, whose rows are not committed yet
+	db.SetMaxOpenConns(1)
 
-		require.OK(t, ib.DB().QueryRowContext(msg.Context(), "SELECT COUNT(*) FROM effects").Scan(&predecessors))
-
-		if predecessors -= db.Int(t, "SELECT COUNT(*) FROM effects"); predecessors != 1 {
-			return nil, runIn(msg.Context(), ib.DB())(insertEffect(msg.UUID))
-		}
-
-		engaged.Add(1)
-
-		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return runIn(msg.Context(), tx)(insertEffect(msg.UUID)) })
-	})
-
-	require.Eventually(t, "a batch's second handler uses InTx", func() bool {
+	require.Eventually(t, "a batch's last handler uses InTx", func() bool {
+		ib := newJoined(t, db, inbox.WithBatching(10), inbox.WithLogger(logger)) // a new inbox batches however slow the machine is
 		round := numbered(fmt.Sprint(len(ids), "-%d"), 30)
 		ids = append(ids, round...)
-		require.Equal(t, "failures", deliver(t, handler, round...), 0)
 
-		return engaged.Load() > 0
+		failures := deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			var claims, effects int
+
+			require.OK(t, ib.DB().QueryRowContext(msg.Context(), "SELECT (SELECT COUNT(*) FROM inbox), COUNT(*) FROM effects").Scan(&claims, &effects))
+
+			if isLast := claims == effects+1; !inBatch.Swap(!isLast) || !isLast {
+				return nil, runIn(msg.Context(), ib.DB())(insertEffect(msg.UUID))
+			}
+
+			engaged.Store(true)
+
+			return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return runIn(msg.Context(), tx)(insertEffect(msg.UUID)) })
+		}), round...)
+		require.Equal(t, "failures", failures, 0)
+
+		return engaged.Load()
 	})
 	require.Equal(t, "a batch has lost its guard", strings.Contains(fmt.Sprint(logger.Captured()), sql.ErrTxDone.Error()), false)
 	db.RequireOnce(t, ids...)
