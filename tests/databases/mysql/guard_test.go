@@ -127,6 +127,39 @@ func TestHandlerContinuesAfterAHarmlessErrorUnderInboxDB(t *testing.T) {
 	db.RequireOnce(t, "e1")
 }
 
+func TestConnectionIsLostBeforeTheGuardEngages(t *testing.T) {
+	t.Parallel()
+
+	db := open(t)
+	ib, calls := newJoined(t, db), 0
+
+	deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		if calls++; calls > 1 {
+			return nil, runIn(msg.Context(), ib.DB())(insertEffect(msg.UUID))
+		}
+
+		var connection int
+
+		require.OK(t, ib.DB().QueryRowContext(msg.Context(), "SELECT CONNECTION_ID()").Scan(&connection))
+		db.Exec(t, fmt.Sprint("KILL ", connection))
+
+		err := inbox.Raw(msg.Context(), func(any) error {
+			t.Error("Raw has passed an unguarded connection on")
+
+			return nil
+		})
+		require.Equal(t, "Raw has failed", err != nil, true)
+
+		_, err = write(db, msg)
+		require.ErrorIs(t, err, sql.ErrTxDone)
+
+		return nil, nil
+	}), "e1")
+
+	require.Equal(t, "calls", calls, 2)
+	db.RequireOnce(t, "e1")
+}
+
 func TestTransactionIsRequestedWhileRowsAreOpen(t *testing.T) {
 	t.Parallel()
 

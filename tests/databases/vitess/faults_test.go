@@ -39,7 +39,7 @@ func TestConnectionsKilledBeforeTheCommit(t *testing.T) {
 
 		tx := s.target(accessOf(msg), msg)
 		require.OK(t, s.QueryRowContext(t.Context(), "SELECT shard FROM xxhash WHERE id = ?", customerOf(msg)).Scan(&shard))
-		require.OK(t, tx.QueryRowContext(t.Context(), "SELECT CONNECTION_ID() FROM "+s.charges+" WHERE customer = ?", customerOf(msg)).Scan(&connection))
+		require.OK(t, tx.QueryRowContext(msg.Context(), "SELECT CONNECTION_ID() FROM "+s.charges+" WHERE customer = ?", customerOf(msg)).Scan(&connection))
 		behind[shard].Exec(t, "KILL "+connection)
 
 		for range len(msg.UUID) % 2 * 3 { // some handlers ignore errors and keep writing
