@@ -26,14 +26,14 @@ require (
 	github.com/redis/go-redis/v9 v9.12.1
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
-	github.com/watermill-inbox/inbox v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/console v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/otelinbox v0.0.0-20261225125129-e58f22799bf9
-	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261225125129-e58f22799bf9
+	github.com/watermill-inbox/inbox v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/console v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/otelinbox v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261225194254-f6db799fba39
 	github.com/yuin/goldmark v1.8.7
 	go.uber.org/goleak v1.3.0
 	golang.org/x/exp v0.0.0-20261014143641-f0251eb4aa3e
@@ -147,7 +147,7 @@ require (
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/sony/gobreaker v1.0.0
 	github.com/stretchr/testify v1.12.1 // indirect
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225125129-e58f22799bf9
+	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261225194254-f6db799fba39
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0 // indirect
