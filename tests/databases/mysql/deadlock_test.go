@@ -178,7 +178,7 @@ func TestBatchWhoseTransactionEndsUnnoticed(t *testing.T) {
 				ids   []string
 			)
 
-			handler := db.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(10)).Middleware(writeAfter(db, func(tx *sql.Tx) {
+			handler := writeAfter(db, func(tx *sql.Tx) {
 				mu.Lock()
 				defer mu.Unlock()
 
@@ -189,12 +189,15 @@ func TestBatchWhoseTransactionEndsUnnoticed(t *testing.T) {
 				case calls[tx] == 4 && ended == tx:
 					panic("the batch fails")
 				}
-			}))
+			})
+
+			pool := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+			pool.SetMaxOpenConns(1) // with one connection, a new inbox batches however slow the machine is
 
 			require.Eventually(t, "events share a transaction", func() bool {
 				round := numbered(fmt.Sprint(len(ids), "-%d"), 30)
 				ids = append(ids, round...)
-				deliver(t, handler, round...)
+				deliver(t, pool.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(10)).Middleware(handler), round...)
 
 				mu.Lock()
 				defer mu.Unlock()
