@@ -17,6 +17,8 @@ var (
 	consumerHold = 3
 )
 
+const pollInterval = 50 * time.Millisecond
+
 type demonstration struct {
 	*setting
 	stdout, stderr io.Writer
@@ -104,7 +106,27 @@ func (d *demonstration) placeOrders(ctx context.Context) error {
 
 	d.say("%d orders were placed", d.orders)
 
-	return nil
+	return d.awaitOlderTransactions(ctx)
+}
+
+// awaitOlderTransactions makes the relays' batches full, so that every run publishes the same events twice. watermill-sql
+// reads a row only after all older transactions on the server have ended.
+func (d *demonstration) awaitOlderTransactions(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, d.patience)
+	defer cancel()
+
+	query := d.query(`SELECT bool_and(transaction_id < pg_snapshot_xmin(pg_current_snapshot())) FROM {schema}.watermill_` + outboxTopic)
+
+	for ; ; time.Sleep(pollInterval) {
+		var ended bool
+		if err := d.db.QueryRowContext(ctx, query).Scan(&ended); err != nil {
+			return fmt.Errorf("waiting for older transactions on the server: %w", err)
+		}
+
+		if ended {
+			return nil
+		}
+	}
 }
 
 func (d *demonstration) relayAndKill(ctx context.Context, hold int) error {
@@ -161,8 +183,6 @@ func (d *demonstration) stop(p *process) error {
 // awaitDeliveries waits until the consumer has handled every event, and as many deliveries as there were publishes. If
 // there is no more progress it returns, and the report shows what is missing.
 func (d *demonstration) awaitDeliveries(ctx context.Context) error {
-	const interval = 50 * time.Millisecond
-
 	for seen, since := int64(-1), time.Now(); time.Since(since) < d.patience; {
 		var events, deliveries int64
 
@@ -181,7 +201,7 @@ func (d *demonstration) awaitDeliveries(ctx context.Context) error {
 		}
 
 		select {
-		case <-time.After(interval):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
