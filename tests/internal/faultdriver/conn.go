@@ -94,7 +94,7 @@ func (c *conn) Close() error {
 	switch {
 	case c.dropped:
 		return nil
-	case c.IsValid() && !c.altered:
+	case c.IsValid() && !c.altered && c.ResetSession(context.Background()) == nil: // pgx shows a closed connection only there
 		c.connector.keep(c.inner)
 
 		return nil

@@ -311,9 +311,11 @@ func TestMessagesThatFail(t *testing.T) {
 		s.plain = true
 		stored := make(chan int, 1)
 		s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
-			if run > 1 {
+			if run == 2 {
 				stored <- s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads"))
+			}
 
+			if run > 1 {
 				return nil, nil
 			}
 

@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	_ "github.com/go-sql-driver/mysql"
+	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/jmoiron/sqlx"
 	_ "github.com/lib/pq"
 
@@ -41,7 +42,7 @@ type settings struct {
 func main() {
 	var set settings
 
-	flag.StringVar(&set.driver, "driver", "", "of the database: postgres or mysql")
+	flag.StringVar(&set.driver, "driver", "", "of the database: postgres, pgx or mysql")
 	flag.StringVar(&set.dsn, "dsn", "", "of the database with the tables")
 	flag.StringVar(&set.schema, "schema", "public", "of the inbox and of the tables that handlers write to")
 	flag.StringVar(&set.broker, "broker", "", "RabbitMQ; without it the worker dispatches what is stored")
