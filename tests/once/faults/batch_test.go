@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -64,7 +65,7 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 	db := sql.OpenDB(s.connector)
 	db.SetMaxOpenConns(1)
 
-	ib, err := inbox.New(db, s.db.Engine.Dialect, inbox.WithTable(s.db.Inbox()), inbox.WithBatching(10))
+	ib, err := inbox.New(db, s.db.Engine.Dialect, inbox.WithTable(s.db.Inbox()), inbox.WithBatching(10), inbox.WithLogger(watermill.NopLogger{}))
 	if err != nil {
 		s.t.Fatal(err)
 	}

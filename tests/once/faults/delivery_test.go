@@ -64,7 +64,8 @@ type process struct {
 func (s *stage) start() process {
 	s.t.Helper()
 
-	opts := append(running.Batching(), inbox.WithTable(s.db.Inbox()))
+	// Each inbox would report the unknown driver and the injected outages, which hides a failure among thousands of lines.
+	opts := append(running.Batching(), inbox.WithTable(s.db.Inbox()), inbox.WithLogger(watermill.NopLogger{}))
 	if s.unprepared {
 		opts = append(opts, inbox.WithoutPreparedStatements())
 	}
