@@ -14,6 +14,7 @@ type Wire struct {
 	Dialed atomic.Int64 // connections that clients have asked for
 
 	listener net.Listener
+	untilCut atomic.Int64 // transfers, see CutAt
 
 	mu     sync.Mutex
 	target string
@@ -86,6 +87,9 @@ func (w *Wire) pipe(from, to net.Conn) {
 
 	for {
 		n, err := from.Read(buffer)
+		if n > 0 && w.untilCut.Add(-1) == 0 {
+			return
+		}
 
 		w.mu.Lock()
 		silent, delay := w.silent, w.delay
@@ -121,6 +125,14 @@ func (w *Wire) Cut() {
 	for conn := range w.open {
 		conn.Close()
 	}
+}
+
+// CutAt drops the n-th transfer from now, a request or a response, and ends its connection. The returned function cancels the cut,
+// and reports whether it has happened.
+func (w *Wire) CutAt(n int) (cancel func() (wasCut bool)) {
+	w.untilCut.Store(int64(n))
+
+	return func() bool { return w.untilCut.Swap(0) <= 0 }
 }
 
 // LeadTo makes new connections go to another server. Those that are open remain.

@@ -1,0 +1,142 @@
+package faults_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
+)
+
+// The fault driver is a wrapper, so the inbox treats it as an unknown driver. Faults in the network reach the code that only runs
+// with a known driver, such as the idle guard on MySQL.
+
+// writeTwice is the body of a handler. It must run the statement twice.
+type writeTwice func(ctx context.Context, joined *sql.DB, statement string) error
+
+func writeThroughInboxDB(ctx context.Context, joined *sql.DB, statement string) error {
+	if _, err := joined.ExecContext(ctx, statement); err != nil {
+		return err
+	}
+
+	tx, err := joined.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+
+	if _, err := tx.ExecContext(ctx, statement); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+
+	return tx.Commit()
+}
+
+func writeIgnoringErrors(ctx context.Context, joined *sql.DB, statement string) error {
+	_, _ = joined.ExecContext(ctx, statement)
+	_, _ = joined.ExecContext(ctx, statement)
+
+	return nil
+}
+
+func writeThroughBothIgnoringErrors(ctx context.Context, joined *sql.DB, statement string) error {
+	_, _ = joined.ExecContext(ctx, statement)
+
+	tx, _ := inbox.TxFromContext(ctx)
+	_, _ = tx.ExecContext(ctx, statement)
+
+	return nil
+}
+
+func TestConnectionIsCutAtEachTransfer(t *testing.T) {
+	t.Parallel()
+
+	for name, write := range map[string]writeTwice{
+		"through Inbox.DB":                       writeThroughInboxDB,
+		"ignoring errors":                        writeIgnoringErrors,
+		"through Inbox.DB, then the transaction": writeThroughBothIgnoringErrors,
+	} {
+		for _, connection := range running.Some("warm", "new") {
+			testdb.ForEach(t, testdb.Servers, name+" on a "+connection+" connection", func(t *testing.T, db *testdb.DB) {
+				cutEachTransfer(t, db, write, connection == "new")
+			})
+		}
+	}
+}
+
+// cutEachTransfer delivers an event for each request and response of a delivery, and loses that transfer with its connection.
+func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bool) {
+	t.Helper()
+
+	pool, line := openThroughWire(t, db)
+	ib := pool.New(t, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
+
+	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, write(msg.Context(), ib.DB(), "INSERT INTO "+db.Table("effects")+" (event) VALUES ('"+msg.UUID+"')")
+	})
+	deliver := func(event string) error {
+		_, err := handler(message.NewMessage(event, nil))
+
+		return err
+	}
+
+	transfer := 1
+
+	for ; ; transfer++ {
+		require.OK(t, deliver(fmt.Sprint("before-", transfer)))
+
+		if reconnect {
+			pool.SetMaxIdleConns(0)
+			pool.SetMaxIdleConns(1)
+		}
+
+		event := fmt.Sprint("cut-", transfer)
+		cancel := line.CutAt(transfer)
+		err := deliver(event)
+		wasCut := cancel()
+
+		if err == nil {
+			require.Equal(t, "effects of the acked event "+event, db.Effects(t)[event], 2)
+		}
+
+		require.OK(t, deliver(event))
+		require.Equal(t, "effects of the redelivered event "+event, db.Effects(t)[event], 2)
+		require.Equal(t, "connections in use after "+event, pool.Stats().InUse, 0)
+
+		if !wasCut {
+			require.OK(t, err)
+
+			break
+		}
+	}
+
+	const fewest = 10 // BEGIN, the claim, two statements and COMMIT, with their responses
+	if cuts := transfer - 1; cuts < fewest {
+		t.Errorf("%d cuts, want at least %d", cuts, fewest)
+	}
+}
+
+var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
+
+// openThroughWire opens a second pool on the database, whose connections pass through the wire.
+func openThroughWire(t *testing.T, db *testdb.DB) (*testdb.DB, *wire.Wire) {
+	t.Helper()
+
+	server := hostAndPort.FindString(db.DSN)
+	line, err := wire.New(server)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, line.Close()) })
+
+	return testdb.Reopen(t, db.Engine, strings.Replace(db.DSN, server, line.Addr(), 1), db.Schema), line
+}
