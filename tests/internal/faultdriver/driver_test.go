@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -94,4 +95,24 @@ func TestEachFaultHasItsEffectOnTheDatabase(t *testing.T) {
 
 func isFault(err error) bool {
 	return errors.Is(err, faultdriver.ErrInjected) || errors.Is(err, driver.ErrBadConn)
+}
+
+// pgx closes its connection after a fatal error, and has no IsValid method to say so.
+func TestConnectionThatTheDriverHasClosedIsNotReused(t *testing.T) {
+	t.Parallel()
+
+	connector, err := faultdriver.Wrap(testdb.PGX.Driver, testdb.Open(t, testdb.PGX).DSN)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, connector.CloseIdle()) })
+
+	first, err := connector.Connect(t.Context())
+	require.OK(t, err)
+
+	_, err = first.(driver.ExecerContext).ExecContext(t.Context(), "SELECT pg_terminate_backend(pg_backend_pid())", nil)
+	require.ErrorNames(t, err, "57P01")
+	require.OK(t, first.Close())
+
+	second, err := connector.Connect(t.Context())
+	require.OK(t, err)
+	require.OK(t, errors.Join(second.(driver.Pinger).Ping(t.Context()), second.Close()))
 }
