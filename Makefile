@@ -97,7 +97,7 @@ test_unsharded: $(SERVERS) ## Run the MySQL suites on unsharded keyspaces of Vit
 		-skip "//(sqlite|postgres)" $(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep)
 
 .PHONY: test_all
-test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; takes hours
+test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; about 90 minutes on two cores
 	@INBOX_TEST_ALL=1 $(SERVERS) -- env $(TEST) -timeout 6h ./tests/...
 
 .PHONY: docs
