@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,7 +14,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 // The fault driver is a wrapper, so the inbox treats it as an unknown driver. Faults in the network reach the code that only runs
@@ -78,7 +75,7 @@ func TestConnectionIsCutAtEachTransfer(t *testing.T) {
 func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bool) {
 	t.Helper()
 
-	pool, line := openThroughWire(t, db)
+	pool, line := db.ThroughWire(t)
 	ib := pool.New(t, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
@@ -125,18 +122,4 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 	if cuts := transfer - 1; cuts < fewest {
 		t.Errorf("%d cuts, want at least %d", cuts, fewest)
 	}
-}
-
-var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
-
-// openThroughWire opens a second pool on the database, whose connections pass through the wire.
-func openThroughWire(t *testing.T, db *testdb.DB) (*testdb.DB, *wire.Wire) {
-	t.Helper()
-
-	server := hostAndPort.FindString(db.DSN)
-	line, err := wire.New(server)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
-
-	return testdb.Reopen(t, db.Engine, strings.Replace(db.DSN, server, line.Addr(), 1), db.Schema), line
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"testing"
 	"time"
 
@@ -258,15 +257,9 @@ func TestStoreWithoutAnAnswer(t *testing.T) {
 		t.Helper()
 		db.New(t)
 
-		dsn, err := url.Parse(db.DSN)
-		require.OK(t, err)
-		w, err := wire.New(dsn.Host)
-		require.OK(t, err)
-		t.Cleanup(func() { require.OK(t, w.Close()) })
+		pool, w := db.ThroughWire(t)
 
-		dsn.Host = w.Addr()
-
-		return start(t, testdb.Reopen(t, db.Engine, dsn.String(), db.Schema).New(t), append(opts, inbox.WithLease(time.Hour))...), w
+		return start(t, pool.New(t), append(opts, inbox.WithLease(time.Hour))...), w
 	}
 
 	testdb.ForEach(t, drivers, "dispatches the message at once, as its first attempt", func(t *testing.T, db *testdb.DB) {
