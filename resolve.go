@@ -66,7 +66,7 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {
-	const patience, pause = 5 * time.Second, 100 * time.Millisecond
+	const pause = 100 * time.Millisecond
 
 	defer ib.workers.Wake()
 
@@ -81,7 +81,7 @@ func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err erro
 			return erased, fmt.Errorf("inbox: erasing: %w", err)
 		case len(remaining) == 0:
 			return erased, nil
-		case time.Since(start) > patience:
+		case time.Since(start) > ib.db.Timing.Erase:
 			return erased, fmt.Errorf("inbox: erasing: %w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
 				ErrInFlight, len(remaining), remaining[0])
 		}

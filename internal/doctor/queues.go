@@ -11,12 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-const (
-	// overdueAfter leaves time for a restart.
-	overdueAfter = 30 * time.Second
-	// confirmAfter is longer than the interval at which workers poll.
-	confirmAfter = 2 * time.Second
-)
+// overdueAfter leaves time for a restart.
+const overdueAfter = 30 * time.Second
 
 // checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two messages, so a
 // queue counts only if the same message is still first a moment later.
@@ -26,7 +22,7 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 		return nil, err
 	}
 
-	store.Sleep(ctx, confirmAfter)
+	store.Sleep(ctx, 2*d.DB.Timing.Poll) // every worker has polled by then
 
 	overdue, paused, err := d.findOverdue(ctx)
 	if err != nil {

@@ -34,10 +34,6 @@ type Batches struct {
 	suspects   map[identity.Key]struct{} // events that failed alone, and so would fail a batch
 }
 
-// slotTimeout is how long a function may run before its slot is given to others, and the events that share its transaction
-// are processed without it. It may be waiting for one of them. A commit that takes longer only gives its slot away.
-const slotTimeout = 5 * time.Second
-
 // maxSuspects limits the memory for events that failed. When it is reached they are forgotten; the next batch with one of
 // them fails, and finds it again.
 const maxSuspects = 10_000
@@ -183,7 +179,7 @@ func (b *Batches) fillSlotsLocked() {
 		if len(members) > 1 {
 			b.start(s, members)
 		} else {
-			s.timer = time.AfterFunc(slotTimeout, func() { b.release(s) })
+			s.timer = time.AfterFunc(b.p.DB.Timing.Slot, func() { b.release(s) })
 			members[0].turn <- turn{slot: s}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/timing"
 )
 
 // batch is one transaction for several events. It works on copies, because members leave it when it takes too long.
@@ -31,7 +32,7 @@ type batch struct {
 }
 
 var (
-	errOverdue = fmt.Errorf("a handler took longer than %s in a batch: its messages are processed one by one", slotTimeout)
+	errOverdue = fmt.Errorf("a handler took longer than %s in a batch: its messages are processed one by one", timing.Default().Slot)
 	errEnded   = errors.New("the batch has ended")
 )
 
@@ -48,7 +49,7 @@ func (b *Batches) start(s *slot, members []*member) {
 		r.works[i] = &copies[i]
 	}
 
-	s.timer = time.AfterFunc(slotTimeout, r.giveUp)
+	s.timer = time.AfterFunc(b.p.DB.Timing.Slot, r.giveUp)
 
 	go r.run()
 }
@@ -77,7 +78,7 @@ func (r *batch) advance(running *Work, committing bool) error {
 	}
 
 	r.running, r.started, r.committing = running, true, committing
-	r.slot.timer.Reset(slotTimeout)
+	r.slot.timer.Reset(r.batches.p.DB.Timing.Slot)
 
 	return nil
 }

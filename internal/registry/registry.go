@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	maxPending  = 256             // consumers that wait for Run
-	settleTime  = 2 * time.Second // for the other handlers of a topic to get their first message
+	maxPending  = 256 // consumers that wait for Run
 	retryDelay  = time.Minute
 	reportedFor = 24 * time.Hour
 )
@@ -97,7 +96,7 @@ var errConflict = errors.New("the consumer's settings conflict with those of an 
 func (r *Registry) registerEventually(ctx context.Context, s sighting) {
 	logger, fields := r.db.Settings.Logger, watermill.LogFields{"consumer": s.consumer}
 
-	for delay := settleTime - time.Since(s.at); ; delay = retryDelay {
+	for delay := r.db.Timing.Settle - time.Since(s.at); ; delay = retryDelay {
 		select {
 		case <-ctx.Done():
 			return

@@ -14,6 +14,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jmoiron/sqlx"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/watermill-inbox/inbox/internal/timing"
 )
 
 // DB has the tables of one inbox, used through one connection pool. It is safe for concurrent use.
@@ -29,6 +31,7 @@ type DB struct {
 	Pool     *sqlx.DB
 	Tables   Tables
 	Settings Settings
+	Timing   timing.Durations
 
 	preparing       singleflight.Group
 	prepared        atomic.Pointer[map[string]*sql.Stmt]
@@ -57,7 +60,7 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	events := withFormerKeys(e)
 	db := &DB{
 		Engine: e, Ledger: events, Upkeep: e, queueStatements: events,
-		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s,
+		Pool: sqlx.NewDb(pool, e.Name()), Tables: t, Settings: s, Timing: timing.For(pool),
 		filled: make(map[string]string), server: new(atomic.Value),
 	}
 	for _, statement := range e.Prepared() {

@@ -35,7 +35,7 @@ func (k KeyOutages) locate(ctx context.Context) *Outages {
 		return k.inbox
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, k.inbox.db.Timing.ProbeTimeout)
 	defer cancel()
 
 	shard, err := k.inbox.db.ShardOf(ctx, k.key)
@@ -175,12 +175,12 @@ func (h *hold) backOff(ctx context.Context, e evidence, cause error) error {
 		return nil
 	}
 
-	if h.backoff == maxProbeBackoff {
+	if h.backoff == h.outages.db.Timing.MaxProbeBackoff {
 		h.outages.logRefusal(cause)
 	}
 
 	Sleep(ctx, h.backoff)
-	h.backoff = min(2*h.backoff, maxProbeBackoff)
+	h.backoff = min(2*h.backoff, h.outages.db.Timing.MaxProbeBackoff)
 
 	switch {
 	case time.Now().After(h.until):

@@ -32,7 +32,6 @@ type Outages struct {
 
 const (
 	firstProbeBackoff = 100 * time.Millisecond
-	maxProbeBackoff   = 3 * time.Second
 	logEvery          = time.Minute
 )
 
@@ -50,7 +49,7 @@ func (o *Outages) NeedsProbe() bool { return o.needsProbe.Load() }
 
 // SinceOutage returns how long ago every process noticed the end of the last outage. Without an outage, that is many years.
 func (o *Outages) SinceOutage() time.Duration {
-	return time.Since(time.UnixMilli(o.ended.Load())) - probeTimeout - maxProbeBackoff
+	return time.Since(time.UnixMilli(o.ended.Load())) - o.db.Timing.ProbeTimeout - o.db.Timing.MaxProbeBackoff
 }
 
 // awaitRecovery waits until a probe that began after the call has succeeded. It returns when the last outage ended.
@@ -62,7 +61,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 
 		for ctx.Err() == nil && !o.probeSince(ctx, called) {
 			Sleep(ctx, o.backoff)
-			o.backoff = min(2*o.backoff, maxProbeBackoff)
+			o.backoff = min(2*o.backoff, o.db.Timing.MaxProbeBackoff)
 		}
 	}
 
@@ -82,7 +81,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 func (o *Outages) checkHealth(ctx context.Context) health {
 	called := time.Now()
 
-	waiting, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
 	if !o.unavailable.Load() && o.takeToken(waiting) {

@@ -12,12 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-const (
-	probeTimeout = 10 * time.Second // enough for a serverless database to wake up
-
-	// spaceProbeBytes is the size of the probe's message after a "disk full" error. A small row would fit into an existing page.
-	spaceProbeBytes = 256 << 10
-)
+// spaceProbeBytes is the size of the probe's message after a "disk full" error. A small row would fit into an existing page.
+const spaceProbeBytes = 256 << 10
 
 // probeKind says how thorough a probe is.
 type probeKind uint8
@@ -30,7 +26,7 @@ const (
 
 // probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
 func (o *Outages) probe(ctx context.Context, kind probeKind) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, o.db.Timing.ProbeTimeout)
 	defer cancel()
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {

@@ -9,10 +9,6 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// reserveTimeout is how long a step waits for a connection of its own while its handler holds another one. If all handlers do
-// so, the pool has none left.
-const reserveTimeout = 5 * time.Second
-
 // StepKeeper keeps the result of a step. Without a connection of its own, it takes one when there is something to keep.
 type StepKeeper struct {
 	db   *DB
@@ -35,7 +31,7 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 		return nil, tooFew
 	}
 
-	ctx, cancel := context.WithTimeoutCause(ctx, reserveTimeout, tooFew)
+	ctx, cancel := context.WithTimeoutCause(ctx, db.Timing.Reserve, tooFew)
 	defer cancel()
 
 	conn, err := db.connect(ctx)

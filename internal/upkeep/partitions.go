@@ -192,7 +192,6 @@ func (u *Upkeep) ListPartitions(ctx context.Context) (partitions []store.Partiti
 // which the consumers go on. They have to last for longer than the transactions of consumers, though, so they double now and
 // then, from 50 to 200 ms. If a transaction never gets its locks, the next pass tries again.
 const (
-	lockPause    = 300 * time.Millisecond // at most
 	lockAttempts = 20
 	lockDoubles  = 7 // after as many attempts
 )
@@ -213,6 +212,6 @@ func (u *Upkeep) patiently(ctx context.Context, limits store.Limits, fn func(tx 
 			return err
 		}
 
-		store.Sleep(ctx, rand.N(lockPause))
+		store.Sleep(ctx, rand.N(u.DB.Timing.LockPause))
 	}
 }

@@ -88,7 +88,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	failing := false                  // to reach the database, which is logged once
 
 	for ctx.Err() == nil {
-		err := u.DB.Outages.Hold(ctx, func() error { return u.take(ctx, owner, leaseTime) })
+		err := u.DB.Outages.Hold(ctx, func() error { return u.take(ctx, owner, u.DB.Timing.UpkeepLease) })
 
 		switch {
 		case err == nil:
@@ -101,7 +101,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 			u.Logger.Error("Inbox could not acquire the upkeep lease and will retry; check the database", err, u.fields())
 		}
 
-		store.Sleep(ctx, jitter(takeInterval))
+		store.Sleep(ctx, jitter(u.takeInterval()))
 	}
 
 	return nil
@@ -148,7 +148,7 @@ func (u *Upkeep) do(ctx context.Context, d duty) {
 			failures++
 		}
 
-		store.Sleep(ctx, pauseAfter(failures, d.every))
+		store.Sleep(ctx, u.pauseAfter(failures, d.every))
 	}
 }
 
@@ -192,18 +192,15 @@ func (u *Upkeep) inTx(ctx context.Context, limits store.Limits, fn func(tx *stor
 	return u.DB.Within(ctx, limits, fn)
 }
 
-// Pauses after a pass that failed.
-const (
-	firstPause = time.Second
-	maxPause   = 5 * time.Minute
-)
+// maxPause is the longest pause after a pass that failed.
+const maxPause = 5 * time.Minute
 
-func pauseAfter(failures int, every time.Duration) time.Duration {
+func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 	if failures == 0 {
 		return jitter(every)
 	}
 
-	return jitter(min(firstPause<<min(failures-1, 20), maxPause, every))
+	return jitter(min(u.DB.Timing.UpkeepRetry<<min(failures-1, 20), maxPause, every))
 }
 
 // jitter returns a random duration with mean d, so that processes that started together do not work in step.

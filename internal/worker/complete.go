@@ -123,7 +123,7 @@ func (s *subscription) completeAll() {
 	shards := newLanes(s.host.DB, &group, eventOfCompletion, s.completeBatch)
 	submit := func(batch []completion) {
 		if s.host.DB.IsSharded() { // a shard that is down must not keep slots from the other shards
-			time.AfterFunc(slowCompletion, func() { s.freeSlots(batch) })
+			time.AfterFunc(s.host.DB.Timing.SlowCompletion, func() { s.freeSlots(batch) })
 		}
 
 		shards.submit(s.life.working, batch)
@@ -148,8 +148,6 @@ func (s *subscription) completeAll() {
 		submit(batch)
 	}
 }
-
-const slowCompletion = 2 * time.Second
 
 // freeSlots releases the slots that the deliveries still have.
 func (s *subscription) freeSlots(batch []completion) {

@@ -23,10 +23,11 @@ const (
 //
 //   - One per soonCommit starts further back. It finds messages that became due in a transaction slower than
 //     soonCommit.
-//   - One per pollInterval starts at the beginning. It finds messages that were returned, that another process was
+//   - One per poll interval starts at the beginning. It finds messages that were returned, that another process was
 //     about to lease, and those of transactions slower than lateCommit. If it is slow, the next one waits for
 //     restAfterFetch times its duration, up to longestRest.
 type cursor struct {
+	poll            time.Duration
 	near, back      store.Cursor
 	backAt, wholeAt time.Time // when to start at back again, and when at the beginning
 	widerAt         time.Time // when to start further back than the last time
@@ -50,7 +51,7 @@ func (c *cursor) next(now time.Time) store.Cursor {
 }
 
 // rewind makes the next fetch start at the beginning.
-func (c *cursor) rewind() { *c = cursor{} }
+func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
 
 // untilWider returns how long there will be no fetch that starts further back than the last one.
 func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
@@ -69,7 +70,7 @@ func (c *cursor) advance(from store.Cursor, f store.Fetched, limit int, took tim
 	}
 
 	if whole {
-		c.wholeAt = now.Add(max(pollInterval, min(restAfterFetch*took, longestRest)))
+		c.wholeAt = now.Add(max(c.poll, min(restAfterFetch*took, longestRest)))
 	}
 
 	if back {

@@ -14,13 +14,13 @@ func TestCursor_fetches_from_further_back_and_from_the_beginning_now_and_then_an
 	const (
 		quick = time.Microsecond
 		soon  = soonCommit
-		poll  = pollInterval
+		poll  = time.Second
 		slow  = poll
 		rest  = restAfterFetch * slow
 	)
 
 	var (
-		cursor cursor
+		cursor = cursor{poll: poll}
 		now    = time.Now()
 		failed = context.DeadlineExceeded
 	)

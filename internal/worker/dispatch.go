@@ -36,7 +36,7 @@ func (s *subscription) offer(d *Delivery) bool {
 
 		return true
 	case <-time.After(wait):
-		s.slots.readerIsAway(s.settings.Lease)
+		s.slots.readerIsAway(s.settings.Lease, s.host.DB.Timing.Poll)
 	case <-s.life.receiving.Done():
 	}
 

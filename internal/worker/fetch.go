@@ -22,7 +22,7 @@ const maxFetch = 512
 func (s *subscription) fetchAll(b *backlog) {
 	var (
 		pause  = store.RetryPause
-		cursor cursor
+		cursor = cursor{poll: s.host.DB.Timing.Poll}
 	)
 
 	for {

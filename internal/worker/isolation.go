@@ -11,15 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-const (
-	// redeliveryQuiet is how long no redelivery must have arrived before a suspect runs. After a restart, this lets the broker's
-	// redeliveries be stored first: each crash costs an unacked message one of its limited deliveries.
-	redeliveryQuiet = 500 * time.Millisecond
-	// isolationWait limits the wait for running handlers, and then for each suspect.
-	isolationWait = 30 * time.Second
-	// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
-	isolationPoll = 5 * time.Millisecond
-)
+// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
+const isolationPoll = 5 * time.Millisecond
 
 // isolation lets one suspect of an inbox run at a time, while no other handler starts.
 type isolation struct {
@@ -60,7 +53,7 @@ func (s *subscription) tryStartUnstored() bool {
 	return true
 }
 
-// noteRedelivery makes suspects wait for redeliveryQuiet from now on.
+// noteRedelivery makes suspects wait for Timing.RedeliveryQuiet from now on.
 func (s *subscription) noteRedelivery() {
 	now := time.Now()
 	s.lastRedelivery.Store(&now)
@@ -69,7 +62,7 @@ func (s *subscription) noteRedelivery() {
 // isIdle reports whether a crash would cost no message of this subscription an attempt.
 func (s *subscription) isIdle() bool {
 	return s.slots.available() >= s.settings.Concurrency && s.unstored.Load() == 0 &&
-		s.storingRedeliveries.Load() == 0 && time.Since(*s.lastRedelivery.Load()) >= redeliveryQuiet
+		s.storingRedeliveries.Load() == 0 && time.Since(*s.lastRedelivery.Load()) >= s.host.DB.Timing.RedeliveryQuiet
 }
 
 // setAside returns a leased message to the table without counting the attempt, and marks it if it is a suspect.
@@ -92,7 +85,7 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*Delivery) (isol
 
 	for _, d := range deliveries {
 		if d.lease.suspect { // another suspect is running
-			s.setAside(d, store.Completion{Outcome: store.Postponed, Delay: pollInterval})
+			s.setAside(d, store.Completion{Outcome: store.Postponed, Delay: s.host.DB.Timing.Poll})
 		} else {
 			s.ready <- d
 		}
@@ -161,7 +154,7 @@ func (s *subscription) dispatchOne(b *backlog) *Delivery {
 
 // awaitBriefly waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
 func (s *subscription) awaitBriefly(condition func() bool) bool {
-	ctx, cancel := context.WithTimeout(s.life.receiving, isolationWait)
+	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.IsolationWait)
 	defer cancel()
 
 	return pollUntil(ctx, condition)

@@ -6,13 +6,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
-)
-
-// When a subscription ends, running handlers' contexts remain valid for closeGrace, and messages can still be stored. After
-// closeTimeout it stops waiting for handlers, and their leases expire. closeTimeout is the default CloseTimeout of Watermill's router.
-const (
-	closeGrace   = 10 * time.Second
-	closeTimeout = 30 * time.Second
+	"github.com/watermill-inbox/inbox/internal/timing"
 )
 
 // statementTimeout limits the inbox's own transactions, in case the database does not answer.
@@ -43,9 +37,9 @@ func newLifetime(subscribing, open context.Context) (l lifetime) {
 }
 
 // windDown starts the timers that limit how long ending may take. done is called when everything has ended.
-func (l *lifetime) windDown() (done func()) {
-	timeout := time.AfterFunc(closeTimeout, func() { l.endWorking(errClosed) })
-	grace := time.AfterFunc(closeGrace, func() { l.endMessages(errClosed) })
+func (l *lifetime) windDown(d timing.Durations) (done func()) {
+	timeout := time.AfterFunc(d.CloseTimeout, func() { l.endWorking(errClosed) })
+	grace := time.AfterFunc(d.CloseGrace, func() { l.endMessages(errClosed) })
 
 	return func() {
 		l.endMessages(errClosed)

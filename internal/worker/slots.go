@@ -87,10 +87,10 @@ func (s *slots) readerIsBack() {
 }
 
 // readerIsAway leaves the messages to other processes for about as long as a lease.
-func (s *slots) readerIsAway(lease time.Duration) {
+func (s *slots) readerIsAway(lease, poll time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	wait := max(lease, pollInterval)
+	wait := max(lease, poll)
 	s.noReader, s.retryAt = true, time.Now().Add(wait/2+rand.N(wait))
 }

@@ -98,7 +98,7 @@ func (s *subscription) run() {
 		s.host.Logger.Error("Inbox subscriber is stopping, because the broker's subscriber has stopped; find out why, and subscribe again", errBrokerEnded, s.fields())
 	}
 
-	end := s.life.windDown()
+	end := s.life.windDown(s.host.DB.Timing)
 
 	s.drainArrivals()
 	s.backlogs.awaitFetches()

@@ -11,10 +11,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// pollInterval is how often a process looks for messages that it was not told about: stored by a process that died or has
-// no time for them, requeued by another process, or due again after a pause.
-const pollInterval = time.Second
-
 // watch looks for consumers that are paused, and for due messages of all subscriptions that have nothing to do. One look for all
 // of them costs the database the same whether there are one or a hundred. While a look is slow, it rests like the fetches, see
 // cursor.
@@ -37,13 +33,13 @@ func (w *Workers) watch(ctx context.Context) {
 			}
 		}
 
-		restAfterLook(ctx, w.look(ctx, w.host.DB, nil))
+		w.restAfterLook(ctx, w.look(ctx, w.host.DB, nil))
 	}
 }
 
 func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 	for ctx.Err() == nil && !shard.IsRetired() {
-		restAfterLook(ctx, w.look(ctx, shard, w.wakeBusy(shard)))
+		w.restAfterLook(ctx, w.look(ctx, shard, w.wakeBusy(shard)))
 	}
 
 	if shard.IsRetired() {
@@ -52,8 +48,9 @@ func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 }
 
 // restAfterLook sleeps for a random time, so that processes do not work in step.
-func restAfterLook(ctx context.Context, took time.Duration) {
-	store.Sleep(ctx, max(pollInterval/2+rand.N(pollInterval/2), min(restAfterFetch*took, longestRest)))
+func (w *Workers) restAfterLook(ctx context.Context, took time.Duration) {
+	poll := w.host.DB.Timing.Poll
+	store.Sleep(ctx, max(poll/2+rand.N(poll/2), min(restAfterFetch*took, longestRest)))
 }
 
 // wakeBusy wakes subscriptions that know of due messages, and returns the queues of the others.

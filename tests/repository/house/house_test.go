@@ -29,7 +29,7 @@ var floors = [][]string{
 	{"internal/store"},
 	{"internal/wire", "internal/producer"},
 	{"internal/identity"},
-	{"internal/call", "internal/ordering"},
+	{"internal/call", "internal/ordering", "internal/timing"},
 }
 
 type pkg struct {

@@ -1,0 +1,90 @@
+// Package timing has the fixed durations that tests wait for, and lets a test shorten them for one connection pool.
+// Users cannot change them.
+package timing
+
+import (
+	"database/sql"
+	"sync"
+	"time"
+)
+
+// Durations are the fixed durations of one inbox. All must be positive.
+type Durations struct {
+	// Poll is how often a process looks for messages that it was not told about: stored by a process that died or is busy,
+	// requeued by another process, or due again after a pause.
+	Poll time.Duration
+	// RedeliveryQuiet is how long no redelivery must have arrived before a suspect runs. After a restart, this lets the
+	// broker's redeliveries be stored first: each crash costs an unacked message one of its limited deliveries.
+	RedeliveryQuiet time.Duration
+	// IsolationWait limits an isolation's wait for running handlers, and then for each suspect.
+	IsolationWait time.Duration
+	// SlowCompletion is how long a completion may keep the slots of its handlers.
+	SlowCompletion time.Duration
+	// CloseGrace is how long running handlers' contexts remain valid, and messages can be stored, when a subscription ends.
+	CloseGrace time.Duration
+	// CloseTimeout is how long an ending subscription waits for handlers. Afterwards their leases expire.
+	CloseTimeout time.Duration
+
+	// Slot is how long a function may run before its batch slot is given away, and the events that share its transaction
+	// are processed without it. The function may be waiting for one of them. A slower commit only gives its slot away.
+	Slot time.Duration
+	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
+	Reserve time.Duration
+	// Erase is how long an erasure waits for running handlers.
+	Erase time.Duration
+
+	// ProbeTimeout limits a probe of the database.
+	ProbeTimeout time.Duration
+	// MaxProbeBackoff is the longest pause between probes during an outage.
+	MaxProbeBackoff time.Duration
+
+	// UpkeepLease is the duration of the upkeep's lease. Another process takes over within 1.5 times that.
+	UpkeepLease time.Duration
+	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
+	UpkeepRetry time.Duration
+	// LockPause is the longest pause between two attempts to lock the ledger for a change of its partitions.
+	LockPause time.Duration
+	// Settle is how long a consumer's registration waits for the other handlers of its topic to get their first message.
+	Settle time.Duration
+}
+
+// Default returns the durations that users get.
+func Default() Durations {
+	return Durations{
+		Poll:            time.Second,
+		RedeliveryQuiet: 500 * time.Millisecond,
+		IsolationWait:   30 * time.Second,
+		SlowCompletion:  2 * time.Second,
+		CloseGrace:      10 * time.Second,
+		CloseTimeout:    30 * time.Second, // the default of Watermill's router
+		Slot:            5 * time.Second,
+		Reserve:         5 * time.Second,
+		Erase:           5 * time.Second,
+		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
+		MaxProbeBackoff: 3 * time.Second,
+		UpkeepLease:     10 * time.Second,
+		UpkeepRetry:     time.Second,
+		LockPause:       300 * time.Millisecond,
+		Settle:          2 * time.Second,
+	}
+}
+
+var changed sync.Map // Durations by *sql.DB
+
+// For returns the durations for a new inbox on a pool.
+func For(pool *sql.DB) Durations {
+	if d, ok := changed.Load(pool); ok {
+		return d.(Durations)
+	}
+
+	return Default()
+}
+
+// Set changes the durations of the inboxes that are created on a pool until reset is called. Only tests call it.
+func Set(pool *sql.DB, change func(d *Durations)) (reset func()) {
+	d := For(pool)
+	change(&d)
+	changed.Store(pool, d)
+
+	return func() { changed.Delete(pool) }
+}
