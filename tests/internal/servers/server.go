@@ -103,7 +103,7 @@ func FromEnv(name string) (string, error) {
 	if addr := os.Getenv(Variable(name)); addr != "" {
 		return addr, nil
 	}
-	return "", fmt.Errorf("%s is not set: run `make test`, or set it to the address of a %s server that already runs",
+	return "", fmt.Errorf("%s is not set: run `make test_full`, or set it to the address of a %s server that already runs",
 		Variable(name), name)
 }
 

@@ -4,16 +4,45 @@ import (
 	"hash/fnv"
 	"io"
 	"os"
+	"slices"
 	"testing"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
-// ForEach runs fn as a subtest for each engine, in parallel. Each subtest has its own database with an effects table.
-// sentence says what behaviour fn tests.
+// Included returns the engines whose servers this run includes, see [servers.Included].
+func Included(t testing.TB, engines ...Engine) []Engine {
+	t.Helper()
+
+	return slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool {
+		return e.Dialect != inbox.SQLite && !servers.Included(t, e.Server())
+	})
+}
+
+// Default returns the engine for a test that needs any database: lib/pq, or SQLite in a run without PostgreSQL.
+func Default() Engine {
+	if servers.Omitted(PQ.Server()) {
+		return SQLite
+	}
+
+	return PQ
+}
+
+// ForEach runs fn as a subtest for each included engine, in parallel. Each subtest has its own database with an effects table.
+// sentence says what behaviour fn tests. With -short, it uses only one of the two PostgreSQL drivers.
 func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing.T, db *DB)) {
 	t.Helper()
+
+	if testing.Short() {
+		engines = withOneDriver(engines, hashName(t, sentence))
+	}
+
+	if engines = Included(t, engines...); len(engines) == 0 {
+		return
+	}
+
 	t.Run(sentence, func(t *testing.T) {
 		t.Parallel()
 
@@ -38,16 +67,36 @@ func ForEachDialect(t *testing.T, sentence string, fn func(t *testing.T, db *DB)
 	engines := All
 
 	if !running.All() {
-		h := fnv.New32a()
-		_, _ = io.WriteString(h, t.Name()+sentence)
-		engines = []Engine{[]Engine{PQ, PGX}[h.Sum32()%2], SQLite}
+		hash := hashName(t, sentence)
+		engines = withOneDriver([]Engine{PQ, PGX, SQLite}, hash)
 
-		if h.Sum32()/2%2 == 0 || isMySQLSelected() {
+		if hash/2%2 == 0 || isMySQLSelected() {
 			engines = append(engines, MySQL)
 		}
 	}
 
 	ForEach(t, engines, sentence, fn)
+}
+
+// withOneDriver removes one of the PostgreSQL drivers if engines has both.
+func withOneDriver(engines []Engine, hash uint32) []Engine {
+	if !slices.Contains(engines, PQ) || !slices.Contains(engines, PGX) {
+		return engines
+	}
+
+	removed := []Engine{PGX, PQ}[hash%2]
+
+	return slices.DeleteFunc(slices.Clone(engines), func(e Engine) bool { return e == removed })
+}
+
+// hashName spreads tests over engines in the same way in every run.
+func hashName(t *testing.T, sentence string) uint32 {
+	t.Helper()
+
+	h := fnv.New32a()
+	_, _ = io.WriteString(h, t.Name()+sentence)
+
+	return h.Sum32()
 }
 
 func isMySQLSelected() bool {

@@ -77,18 +77,15 @@ func Open(t testing.TB, e Engine) *DB {
 	t.Helper()
 
 	if e.Dialect == inbox.SQLite {
+		t.Attr(servers.UsedAttr, "sqlite")
+
 		file := filepath.Join(t.TempDir(), "test.db")
 
 		// Without syncing to disk, as on the test's servers.
 		return open(t, e, "file:"+file+"?_pragma=journal_mode(wal)&_pragma=synchronous(off)&_pragma=busy_timeout(10000)", "main")
 	}
 
-	dsn, err := servers.FromEnv(e.Server())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return OpenOn(t, e, dsn)
+	return OpenOn(t, e, servers.Addr(t, e.Server()))
 }
 
 // OpenOn creates a schema on a server that the test has started itself.
