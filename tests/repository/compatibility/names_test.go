@@ -48,9 +48,12 @@ func findNames(t *testing.T, dir, pattern string) map[string]bool {
 	files, err := filepath.Glob(filepath.Join(dir, "*.*"))
 	require.OK(t, err)
 
+	commands, err := filepath.Glob(filepath.Join(dir, "cli", "*.go")) // earlier releases have them in dir itself
+	require.OK(t, err)
+
 	names, declaration := make(map[string]bool), regexp.MustCompile(pattern)
 
-	for _, file := range files {
+	for _, file := range append(files, commands...) {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

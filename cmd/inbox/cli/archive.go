@@ -1,0 +1,187 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/archive"
+)
+
+func (a *app) archive() *cobra.Command {
+	var prefix string
+
+	c := &cobra.Command{
+		Use:   "archive",
+		Short: "Move old events to a bucket, and search them there",
+		Long: `Move old events to a bucket, and search them there. A bucket is given as a URL:
+file:///folder, s3://bucket?region=..., gs://bucket or azblob://container.
+Credentials come from the provider's default environment variables and files.`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error { return usage("specify a subcommand: export or search") },
+	}
+	c.PersistentFlags().StringVar(&prefix, "prefix", "", "the prefix that your services pass to archive.WithPrefix")
+	c.AddCommand(a.archiveExport(&prefix), a.archiveSearch(&prefix))
+
+	return c
+}
+
+// openArchive opens a bucket as the services do that write to it.
+func openArchive(ctx context.Context, bucket, prefix string) (*archive.Archive, error) {
+	var opts []archive.Option
+	if prefix != "" {
+		opts = append(opts, archive.WithPrefix(prefix))
+	}
+
+	store, err := archive.Open(ctx, bucket, opts...)
+	if err != nil {
+		return nil, usageError{err}
+	}
+
+	return store, nil
+}
+
+const bucketHelp = `
+
+BUCKET is a URL such as file:///folder or s3://bucket?region=eu-central-1; see
+inbox archive --help.`
+
+func (a *app) archiveExport(prefix *string) *cobra.Command {
+	var age time.Duration
+
+	c := &cobra.Command{
+		Use:   "export BUCKET --older-than 30d",
+		Short: "Move old processed events to a bucket",
+		Long:  "Move old processed events to a bucket." + bucketHelp,
+		Args:  cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if !c.Flags().Changed("older-than") {
+				return usage("--older-than is missing")
+			}
+
+			return a.exportOlder(c.Context(), age, args[0], *prefix)
+		},
+	}
+	a.addPurgeFlags(c, &age)
+
+	return c
+}
+
+func (a *app) exportOlder(ctx context.Context, age time.Duration, bucket, prefix string) (err error) {
+	store, err := openArchive(ctx, bucket, prefix)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+
+	return a.purgeOlder(ctx, age, inbox.WithArchive(store.Write))
+}
+
+// maxFailures is how many objects and folders may be unreadable before a search gives up.
+const maxFailures = 10
+
+func (a *app) archiveSearch(prefix *string) *cobra.Command {
+	var (
+		q        archive.Query
+		from, to string
+	)
+
+	c := &cobra.Command{
+		Use:   "search BUCKET",
+		Short: "Find events in a bucket",
+		Long:  "Find events in a bucket." + bucketHelp,
+		Args:  cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if q.From, err = timeOf(from); err != nil {
+				return err
+			}
+
+			if q.To, err = timeOf(to); err != nil {
+				return err
+			}
+
+			if q.ID == "" && q.Consumer == "" && q.Source == "" && q.From.IsZero() && q.To.IsZero() {
+				return usage("specify at least one of --id, --consumer, --source, --from, --to")
+			}
+
+			store, err := openArchive(c.Context(), args[0], *prefix)
+			if err != nil {
+				return err
+			}
+			defer func() { err = errors.Join(err, store.Close()) }()
+
+			var (
+				found    bool
+				page     []inbox.Entry
+				unread   error // the first error
+				failures int
+			)
+
+			for e, err := range store.Search(c.Context(), q) {
+				if err != nil { // what is asked for may be in another object
+					unread = cmp.Or(unread, err)
+
+					if failures++; failures == maxFailures || c.Context().Err() != nil {
+						break
+					}
+
+					continue
+				}
+
+				found = true
+
+				if page = append(page, withoutPayload(e)); a.flags.json || len(page) == 200 {
+					if err := a.printList(page); err != nil {
+						return err
+					}
+
+					page = page[:0]
+				}
+			}
+
+			if err := a.printList(page); err != nil {
+				return err
+			}
+
+			if unread != nil {
+				return fmt.Errorf("the result may be incomplete, because some objects could not be read: %w", unread)
+			}
+
+			if !found && *prefix == "" {
+				return answerNo("nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
+			}
+
+			if !found {
+				return answerNo("nothing in the archive matches")
+			}
+
+			return nil
+		},
+	}
+	c.Flags().StringVar(&q.ID, "id", "", "the event's id")
+	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
+	c.Flags().StringVar(&q.Source, "source", "", "only events from this source")
+	c.Flags().StringVar(&from, "from", "", "only events from this time on")
+	c.Flags().StringVar(&to, "to", "", "only events before this time")
+
+	return c
+}
+
+func timeOf(text string) (t time.Time, err error) {
+	if text == "" {
+		return t, nil
+	}
+
+	for _, layout := range []string{time.RFC3339Nano, time.DateOnly} {
+		if t, err = time.Parse(layout, text); err == nil {
+			return t, nil
+		}
+	}
+
+	return t, usage("time %q: want 2006-01-02 or 2006-01-02T15:04:05Z", text)
+}

@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// confirmPurge asks on a terminal, and warns elsewhere, before a purge deletes records that still protect against redeliveries.
+func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
+	stats, err := ib.Stats(ctx)
+	if err != nil {
+		return err
+	}
+
+	safeAge, limit := day, "a day" // for services that have recorded no retention
+	if stats.RecordedRetention > 0 {
+		safeAge, limit = stats.RecordedRetention, "the services' retention of "+spellDuration(stats.RecordedRetention)
+	}
+
+	if age >= safeAge {
+		return nil
+	}
+
+	fmt.Fprintf(a.err, "warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n", spellDuration(age), limit)
+
+	if a.flags.purgeConfirmed || !isTerminal(os.Stdin) || !isTerminal(a.err) {
+		return nil
+	}
+
+	count, err := countOlder(ctx, ib, age)
+	if err != nil {
+		return err
+	}
+
+	if !a.ask(ctx, fmt.Sprintf("Delete events older than %s; %s?", spellDuration(age), count)) {
+		return cmp.Or(ctx.Err(), answerNo("nothing was deleted"))
+	}
+
+	return nil
+}
+
+// countOlder describes how many records a purge would delete. On a large table the result is a lower bound.
+func countOlder(ctx context.Context, ib *inbox.Inbox, age time.Duration) (string, error) {
+	scan, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+
+	var n int64
+
+	for e, err := range ib.Entries(scan, inbox.Filter{State: inbox.StateProcessed, Brief: true}) {
+		switch {
+		case errors.Is(scan.Err(), context.DeadlineExceeded):
+			return "at least " + plural(n, "record"), nil
+		case err != nil:
+			return "", err
+		case time.Since(e.ProcessedAt) >= age:
+			n++
+		}
+	}
+
+	return plural(n, "record"), nil
+}
+
+// ask reports whether the user answers yes. End of input and Ctrl-C mean no.
+func (a *app) ask(ctx context.Context, question string) bool {
+	fmt.Fprintf(a.err, "%s [y/N] ", question)
+
+	answers := make(chan string, 1)
+
+	go func() {
+		line, _ := bufio.NewReader(os.Stdin).ReadString('\n')
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+
+	select {
+	case answer := <-answers:
+		return answer == "y" || answer == "yes"
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,232 @@
+package cli
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgconn"
+	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "modernc.org/sqlite"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// dsn returns the database's DSN from the flag, the file or the environment, in this order.
+func (a *app) dsn() (string, error) {
+	dsn := a.flags.dsn
+
+	if dsn == "" && a.flags.dsnFile != "" {
+		text, err := os.ReadFile(a.flags.dsnFile)
+		if err != nil {
+			return "", usage("--dsn-file: %w", err)
+		}
+
+		dsn = strings.TrimSpace(string(text))
+	}
+
+	if dsn == "" {
+		dsn = os.Getenv("INBOX_DSN")
+	}
+
+	if dsn == "" {
+		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
+	}
+
+	return normalizeDSN(dsn), nil
+}
+
+var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
+
+// hide keeps a DSN and its password out of all output.
+func (a *app) hide(dsn string) {
+	a.secrets = append(a.secrets, dsn)
+
+	if u, err := url.Parse(dsn); err == nil && u.User != nil {
+		if password, ok := u.User.Password(); ok && password != "" {
+			a.secrets = append(a.secrets, password, url.QueryEscape(password), url.PathEscape(password))
+		}
+	}
+
+	if c, err := mysqlConfig(dsn); err == nil && c.Passwd != "" {
+		a.secrets = append(a.secrets, c.Passwd)
+	}
+
+	if found := keywordPassword.FindStringSubmatch(dsn); found != nil {
+		a.secrets = append(a.secrets, found[1], strings.Trim(found[1], "'"))
+	}
+}
+
+// connect returns the inbox that the flags name.
+func (a *app) connect(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+	dsn, err := a.dsn()
+	if err != nil {
+		return nil, err
+	}
+
+	_, ib, err := a.connectTo(ctx, dsn, a.flags.table, opts...)
+
+	return ib, err
+}
+
+// connectTo connects to a database and returns it with an inbox.
+func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Option) (db *sql.DB, ib *inbox.Inbox, err error) {
+	a.hide(dsn)
+
+	driver, dialect := "pgx", inbox.Postgres
+	if rest, ok := strings.CutPrefix(dsn, "sqlite:"); ok {
+		driver, dialect, dsn = "sqlite", inbox.SQLite, withBusyTimeout(rest)
+
+		if err := checkFileExists(rest); err != nil && !a.creates {
+			return nil, nil, err
+		}
+	} else if isMySQL(dsn) {
+		c, err := mysqlConfig(dsn)
+		if err != nil {
+			return nil, nil, usage("--dsn: %w: want mysql://user:password@host/shop, or user:password@tcp(host)/shop", err)
+		}
+
+		needed, err := adaptToServer(ctx, c, table)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		driver, dialect, dsn, opts = "mysql", inbox.MySQL, c.FormatDSN(), append(needed, opts...)
+	} else {
+		dsn = withoutClientParameters(dsn)
+	}
+
+	db, err = sql.Open(driver, dsn)
+	if err != nil {
+		return nil, nil, usage("--dsn: %w", err)
+	}
+
+	a.closers = append(a.closers, db)
+	db.SetMaxOpenConns(4)
+
+	if ib, err = inbox.New(db, dialect, append([]inbox.Option{inbox.WithTable(table)}, opts...)...); err != nil {
+		return nil, nil, usageError{err}
+	}
+
+	if err := db.PingContext(ctx); err != nil {
+		var unreadable *pgconn.ParseConfigError
+		if errors.As(err, &unreadable) {
+			err = fmt.Errorf("%w: want postgres://user:password@host/shop, mysql://user:password@host/shop, or sqlite:/path/shop.db", err)
+		}
+
+		return nil, nil, err
+	}
+
+	return db, ib, nil
+}
+
+// isMySQL recognises URLs, and the DSNs of the driver, which have the network before the address.
+func isMySQL(dsn string) bool {
+	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") || strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
+}
+
+func mysqlConfig(dsn string) (*mysql.Config, error) {
+	if !isMySQL(dsn) {
+		return nil, errors.New("no DSN of MySQL")
+	}
+
+	if scheme, _, _ := strings.Cut(dsn, ":"); scheme == "mysql" || scheme == "mariadb" {
+		u, err := url.Parse(dsn)
+		if err != nil {
+			return nil, errors.New("unreadable URL") // the error has the password
+		}
+
+		password, _ := u.User.Password()
+		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s", u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
+	}
+
+	return mysql.ParseDSN(dsn)
+}
+
+// checkFileExists keeps SQLite from creating a database if the name is mistyped.
+func checkFileExists(dsn string) error {
+	name := strings.TrimPrefix(dsn, "file:")
+	name, _, _ = strings.Cut(name, "?")
+
+	if _, err := os.Stat(name); err != nil {
+		return usage("sqlite: %w", err)
+	}
+
+	return nil
+}
+
+// withBusyTimeout makes SQLite wait for other writers, unless the DSN says how long to wait.
+func withBusyTimeout(dsn string) string {
+	separator := "?"
+	if strings.Contains(dsn, "?") {
+		separator = "&"
+	}
+
+	if strings.Contains(dsn, "busy_timeout") {
+		return dsn
+	}
+
+	return dsn + separator + "_pragma=busy_timeout(10000)"
+}
+
+// open is connect for commands that need the tables of this version.
+func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+	ib, err := a.connect(ctx, opts...)
+	if err != nil {
+		return nil, err
+	}
+
+	return ib, checkMigrated(ctx, ib, a.flags.table)
+}
+
+// checkMigrated returns an error unless the tables are of this version.
+func checkMigrated(ctx context.Context, ib *inbox.Inbox, table string) error {
+	m, err := ib.Migrations(ctx)
+
+	switch {
+	case err != nil:
+		return err
+	case m.Applied > m.Known:
+		return newerTablesError(m)
+	case m.Applied == 0:
+		return noInboxError(table, m.Others)
+	case m.Pending != "":
+		return fmt.Errorf("the tables of %s have version %d, and this program needs %d: run inbox migrate", table, m.Applied, m.Known)
+	}
+
+	return nil
+}
+
+// noInboxError names the inboxes that are there, since most often one of them was meant.
+func noInboxError(table string, others []string) error {
+	if len(others) == 0 {
+		return errors.New("there is no inbox in this database: check INBOX_DSN, or create one with inbox migrate")
+	}
+
+	return fmt.Errorf("there is no inbox %q in this database, only %s: choose one with --table or INBOX_TABLE, or create this one with inbox migrate",
+		table, few(others))
+}
+
+// few lists names, the first of them if there are many.
+func few(names []string) string {
+	const most = 5
+
+	list := fmt.Sprintf("%q", names[:min(len(names), most)])
+	list = strings.ReplaceAll(strings.Trim(list, "[]"), " ", ", ")
+
+	if len(names) > most {
+		list += ", ..."
+	}
+
+	return list
+}
+
+func newerTablesError(m inbox.Migrations) error {
+	return fmt.Errorf("the tables have version %d, and this program knows %d: upgrade the program", m.Applied, m.Known)
+}

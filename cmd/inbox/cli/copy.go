@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) copy() *cobra.Command {
+	var stopped bool
+
+	c := &cobra.Command{
+		Use:   "copy",
+		Short: "Copy the inbox to another database or database engine",
+		Long: `Copy the inbox to the database in INBOX_NEW_DSN, which may use another engine.
+
+Without --stopped, only the records of processed events are copied, and services
+may keep running. You can interrupt the copy, and repeat it to add newer events.
+
+With --stopped, unprocessed messages and dead letters are copied too. Stop your
+services first, or these messages are handled in both databases.
+
+The source tables are only read. The target tables must exist (inbox migrate)
+and contain no unfinished events. If their name differs, set INBOX_NEW_TABLE.`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			from, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			to, err := a.openNew(c.Context())
+			if err != nil {
+				return fmt.Errorf("the new database: %w", err)
+			}
+
+			return a.copyTo(c.Context(), from, to, stopped)
+		},
+	}
+	c.Flags().BoolVar(&stopped, "stopped", false, "confirm that all services are stopped, and copy everything")
+
+	return c
+}
+
+func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
+	dsn := normalizeDSN(os.Getenv("INBOX_NEW_DSN"))
+	if dsn == "" {
+		return nil, usage("set INBOX_NEW_DSN, which has the same format as INBOX_DSN")
+	}
+
+	table := cmp.Or(os.Getenv("INBOX_NEW_TABLE"), a.flags.table)
+
+	_, ib, err := a.connectTo(ctx, dsn, table)
+	if err != nil {
+		return nil, err
+	}
+
+	return ib, checkMigrated(ctx, ib, table)
+}
+
+func (a *app) copyTo(ctx context.Context, from, to *inbox.Inbox, all bool) error {
+	var processed, unfinished int64
+
+	bar := a.progress("copied", 0)
+	err := from.CopyProcessed(ctx, to, func(events int64) {
+		processed = events
+		bar.at(events)
+	})
+
+	if err == nil && all {
+		unfinished, err = from.CopyUnfinished(ctx, to)
+	}
+
+	bar.end()
+
+	switch {
+	case err != nil:
+		return err
+	case a.flags.json:
+		return a.printJSON(map[string]int64{"processed": processed, "unfinished": unfinished})
+	case all:
+		_, err = fmt.Fprintf(a.out, "%d processed and %d unfinished events copied\n", processed, unfinished)
+	default:
+		_, err = fmt.Fprintf(a.out, "%d processed events copied\n", processed)
+	}
+
+	return err
+}

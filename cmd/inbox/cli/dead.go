@@ -1,0 +1,103 @@
+package cli
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) dead() *cobra.Command {
+	var (
+		f     filter
+		limit int
+	)
+
+	c := &cobra.Command{
+		Use:   "dead",
+		Short: "List and search dead letters, oldest first",
+		Args:  cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if limit < 0 {
+				return usage("--limit %d must not be negative", limit)
+			}
+
+			if err := refuseEmpty(c); err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			var (
+				found = 0
+				page  []inbox.Entry
+			)
+
+			for e, err := range f.list(c.Context(), ib, time.Now(), a.isBrief()) {
+				if err != nil {
+					return err
+				}
+
+				if limit > 0 && found == limit {
+					fmt.Fprintf(a.err, "there are more: --limit 0 lists all\n")
+
+					break
+				}
+
+				found++
+
+				if page = append(page, withoutPayload(e)); len(page) == 200 {
+					if err := a.printDead(page); err != nil {
+						return err
+					}
+
+					page = page[:0]
+				}
+			}
+
+			defer a.warnOfOtherCase(&f) // below the table, where it stays visible
+
+			if found == 0 {
+				return answerNo("no dead letter matches")
+			}
+
+			return a.printDead(page)
+		},
+	}
+	f.addTo(c, inbox.StateDead)
+	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")
+
+	return c
+}
+
+func (a *app) printDead(entries []inbox.Entry) error {
+	var rows [][]string
+
+	for _, e := range entries {
+		if a.flags.json {
+			if err := a.printJSON(entryOf(e, false)); err != nil {
+				return err
+			}
+
+			continue
+		}
+
+		why := plural(int64(e.Attempts), "attempt")
+		if e.Rejected {
+			why = "rejected"
+		}
+
+		if e.Blocking {
+			why += ", blocks its ordering key"
+		}
+
+		rows = append(rows, []string{e.Key.String(), short(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError})
+	}
+
+	return a.printTable("KEY DEAD EVENT", rows)
+}

@@ -1,0 +1,300 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// decision is a change that a command applies to events.
+type decision struct {
+	verb, done string
+	noun       string // describes the events in state
+	state      inbox.State
+	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
+	hint       string // follows the message that nothing was changed
+}
+
+var (
+	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Requeue}
+	discarded = decision{
+		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Discard,
+		hint: "; for a waiting event, use inbox cancel",
+	}
+	cancelled = decision{
+		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, apply: (*inbox.Inbox).Cancel,
+		hint: "; an event cannot be cancelled while its handler runs, and a dead letter needs inbox discard",
+	}
+)
+
+func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
+
+func (a *app) requeue() *cobra.Command {
+	return a.decisionCommand(requeued, "Handle dead letters again", `
+A subscriber of their consumer and topic dispatches them, with the full number
+of attempts. Use --limit to try a fix on a few dead letters first.`)
+}
+
+func (a *app) discard() *cobra.Command {
+	return a.decisionCommand(discarded, "Discard dead letters", `
+Their messages are deleted. Their events stay on record as processed, so a
+redelivery is skipped.`)
+}
+
+func (a *app) cancel() *cobra.Command {
+	return a.decisionCommand(cancelled, "Cancel waiting or delayed events", `
+Their messages are deleted without being handled, which releases their ordering
+keys. Their events stay on record as processed, so a redelivery is skipped.`)
+}
+
+func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
+	var (
+		f        filter
+		all, yes bool
+		limit    int64
+	)
+
+	c := &cobra.Command{
+		Use:   d.verb + " [KEY|EVENT-ID...]",
+		Short: short,
+		Long: short + "." + long + "\n\n" + namesHelp + `
+
+With filters, --limit or --all instead, the command only counts the matches
+until you add --yes. It commits in batches, so you can interrupt it.`,
+		RunE: func(c *cobra.Command, args []string) error {
+			if c.Flags().Changed("limit") && limit < 1 {
+				return usage("--limit %d must be positive", limit)
+			}
+
+			names, err := selectedNames(c, args, &f, all || limit > 0)
+			if err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			if len(names) == 0 {
+				return a.decideMatching(c.Context(), ib, d, &f, limit, yes)
+			}
+
+			events, err := a.resolveAll(c.Context(), ib, d, f.scope, names)
+			if err != nil {
+				return err
+			}
+
+			return a.decideEvents(c.Context(), ib, d, events)
+		},
+	}
+	f.addTo(c, d.state)
+	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s")
+	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
+	c.Flags().BoolVar(&yes, "yes", false, d.verb+" the matches instead of counting them")
+
+	return c
+}
+
+// selectedNames returns the keys and event ids in the arguments, or none if flags select the events.
+func selectedNames(c *cobra.Command, args []string, f *filter, all bool) ([]string, error) {
+	if err := refuseEmpty(c); err != nil {
+		return nil, err
+	}
+
+	switch byFlags := all || f.searches(); {
+	case len(args) > 0 && !byFlags:
+		return readNames(args)
+	case len(args) == 0 && (byFlags || f.consumer != "" || f.source != ""):
+		return nil, nil
+	default:
+		return nil, usage("select events either by key or id, or with filters or --all")
+	}
+}
+
+func byKey(ctx context.Context, ib *inbox.Inbox, keys ...inbox.Key) ([]inbox.Entry, error) {
+	if len(keys) == 0 {
+		return nil, nil
+	}
+
+	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys}))
+}
+
+func keysOf(entries []inbox.Entry) []inbox.Key {
+	keys := make([]inbox.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	return keys
+}
+
+func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err error) {
+	for e, err := range entries {
+		if err != nil {
+			return nil, err
+		}
+
+		found = append(found, e)
+	}
+
+	return found, nil
+}
+
+// resolveAll is resolve for decisions that apply to all named events or to none.
+func (a *app) resolveAll(ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string) ([]inbox.Entry, error) {
+	events, missing, err := a.resolve(ctx, ib, s, names)
+	if len(missing) > 0 {
+		return nil, answerNo("%s, so nothing was %s%s", d.describeMissing(missing), d.done, d.hint)
+	}
+
+	return events, err
+}
+
+func (d decision) describeMissing(names []string) string {
+	text := fmt.Sprintf("no %s has the key or id %q", d.noun, names[0])
+	if len(names) > 1 {
+		text += fmt.Sprintf(" (%d more not found)", len(names)-1)
+	}
+
+	return text
+}
+
+func (d decision) describeSkipped(n int64) string {
+	return fmt.Sprintf("%s could not be %s in the current state%s", plural(n, "event"), d.done, d.hint)
+}
+
+// decideEvents applies a decision to named events, and fails if it has no effect on some of them.
+func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
+	n, err := d.apply(ib, ctx, keysOf(events)...)
+
+	switch left := int64(len(events)) - n; {
+	case errors.Is(err, inbox.ErrInFlight):
+		err = answerNo("%w", err)
+	case err != nil:
+		return err
+	case left > 0:
+		err = answerNo("%s", d.describeSkipped(left))
+	}
+
+	return errors.Join(a.printDone(d, n), err)
+}
+
+// decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive.
+func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
+	now := time.Now()
+	total, newest, err := count(f.list(ctx, ib, now, true), limit)
+	a.warnOfOtherCase(f)
+
+	switch {
+	case err != nil:
+		return err
+	case total == 0:
+		return d.noMatch()
+	case !yes && total == limit:
+		return answerNo("add --yes to %s the oldest %s", d.verb, plural(total, "matching "+d.noun))
+	case !yes && total == 1:
+		return answerNo("1 %s matches: add --yes to %s it", d.noun, d.verb)
+	case !yes:
+		return answerNo("%s match: add --yes to %s them", plural(total, d.noun), d.verb)
+	}
+
+	var done int64
+
+	bar := a.progress(d.done, total)
+	err = inBatches(f.list(ctx, ib, now, true), total, newest, func(batch []inbox.Entry) error {
+		if limit > 0 { // the operator will want to follow these events
+			bar.end()
+			a.listOnStderr(batch)
+		}
+
+		n, err := d.apply(ib, ctx, keysOf(batch)...)
+		done += n
+		bar.at(done)
+
+		return err
+	})
+
+	bar.end()
+
+	switch {
+	case err != nil:
+		fmt.Fprintf(a.err, "%d %s\n", done, d.done)
+
+		return err
+	case done == 0: // the events have changed their state since they were counted
+		return d.noMatch()
+	case done < total:
+		fmt.Fprintln(a.err, "warning:", d.describeSkipped(total-done))
+	}
+
+	return a.printDone(d, done)
+}
+
+// inBatches passes on at most total events. It skips dead letters after newest, which were not counted or have failed again.
+func inBatches(events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error) error {
+	const batchSize = 200
+
+	var batch []inbox.Entry
+
+	for e, err := range events {
+		if err != nil {
+			return err
+		}
+
+		if e.DeadAt.After(newest) {
+			continue
+		}
+
+		batch = append(batch, e)
+
+		if total--; total == 0 {
+			break
+		}
+
+		if len(batch) == batchSize {
+			if err := apply(batch); err != nil {
+				return err
+			}
+
+			batch = batch[:0]
+		}
+	}
+
+	return apply(batch)
+}
+
+// count returns the number of events, up to a positive limit, and the time of the newest dead letter among them.
+func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest time.Time, err error) {
+	for e, err := range events {
+		if err != nil {
+			return 0, newest, err
+		}
+
+		if e.DeadAt.After(newest) {
+			newest = e.DeadAt
+		}
+
+		if n++; n == limit {
+			break
+		}
+	}
+
+	return n, newest, nil
+}
+
+func (a *app) printDone(d decision, n int64) error {
+	if a.flags.json {
+		return a.printJSON(map[string]int64{d.done: n})
+	}
+
+	_, err := fmt.Fprintf(a.out, "%d %s\n", n, d.done)
+
+	return err
+}

@@ -1,0 +1,78 @@
+package cli
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+)
+
+var (
+	sqliteFile   = regexp.MustCompile(`^(file:|[^=:@?]+\.(db|sqlite3?)(\?|$))`)
+	sqliteScheme = regexp.MustCompile(`^sqlite3?:(//)?`)
+	pgxScheme    = regexp.MustCompile(`^pgx[45]?://`)
+	mysqlScheme  = regexp.MustCompile(`^mysql://(.*@(tcp|unix)\()`) // before a DSN in the driver's syntax
+)
+
+// normalizeDSN converts a DSN from a service's configuration, an env file or a migration tool to a form that connectTo recognises.
+func normalizeDSN(dsn string) string {
+	dsn = trimPasted(dsn)
+
+	if last := len(dsn) - 1; last > 1 && dsn[0] == dsn[last] && (dsn[0] == '"' || dsn[0] == '\'') {
+		dsn = dsn[1:last]
+	}
+
+	if sqliteFile.MatchString(dsn) {
+		return "sqlite:" + dsn
+	}
+
+	dsn = sqliteScheme.ReplaceAllString(dsn, "sqlite:")
+	dsn = pgxScheme.ReplaceAllString(dsn, "postgres://")
+
+	return mysqlScheme.ReplaceAllString(dsn, "$1")
+}
+
+// clientParameter matches settings of other PostgreSQL clients and tools that pgx would send to the server, which refuses
+// them. Settings that select the server or secure the connection are not listed, because ignoring them would be unsafe.
+var clientParameter = regexp.MustCompile(
+	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|keepalives\w*|` +
+		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
+
+// withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another PostgreSQL client.
+func withoutClientParameters(dsn string) string {
+	config, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return dsn // connecting reports the error
+	}
+
+	// Services use these settings behind PgBouncer, where named prepared statements fail.
+	params := config.RuntimeParams
+	pooled := config.StatementCacheCapacity == 0 ||
+		cmp.Or(params["binary_parameters"], params["statement_cache_mode"], params["prefer_simple_protocol"], params["pgbouncer"]) != ""
+
+	if pooled && config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+		const defaultCapacity = 512
+
+		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+		config.DescriptionCacheCapacity = cmp.Or(config.DescriptionCacheCapacity, defaultCapacity)
+	}
+
+	if mode := params["gssencmode"]; mode == "disable" || mode == "prefer" { // pgx cannot honour "require"
+		delete(params, "gssencmode")
+	}
+
+	maps.DeleteFunc(params, func(name, _ string) bool { return clientParameter.MatchString(name) })
+
+	return stdlib.RegisterConnConfig(config)
+}
+
+// trimPasted removes the byte order mark, white space and line ending that surround a value taken from a file.
+func trimPasted(text string) string { return strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")) }
+
+// trimLineEnd removes only the byte order mark and line ending, from a name in which spaces are significant.
+func trimLineEnd(text string) string {
+	return strings.TrimRight(strings.TrimPrefix(text, "\ufeff"), "\r\n")
+}

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+var erased = decision{verb: "erase", done: "erased", noun: "event", apply: (*inbox.Inbox).Erase}
+
+func (a *app) erase() *cobra.Command {
+	var (
+		s   scope
+		yes bool
+	)
+
+	c := &cobra.Command{
+		Use:   "erase KEY|EVENT-ID...",
+		Short: "Erase the payloads, outputs, step results and history of events",
+		Long: `Erase the payloads, outputs, step results and history of events, for example
+after an erasure request. The events stay on record as processed, so unprocessed
+events are never handled, and redeliveries are skipped. Archives and backups are
+not changed.
+
+` + namesHelp,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			names, err := selectedNames(c, args, &filter{scope: s}, false)
+			if err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			events, err := a.resolveAll(c.Context(), ib, erased, s, names)
+			if err != nil {
+				return err
+			}
+
+			if !yes {
+				a.listOnStderr(events)
+
+				return answerNo("add --yes to erase %s; this cannot be undone", plural(int64(len(events)), "event"))
+			}
+
+			return a.decideEvents(c.Context(), ib, erased, events)
+		},
+	}
+	s.addTo(c)
+	c.Flags().BoolVar(&yes, "yes", false, "erase the events instead of listing them")
+
+	return c
+}

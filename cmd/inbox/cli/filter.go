@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// filter selects stored messages by flags.
+type filter struct {
+	scope
+
+	errorText, payload   string
+	olderThan, newerThan time.Duration
+	blocking, ignoreCase bool
+
+	otherCase int64 // events that the last listing skipped only because of their error's case
+}
+
+// addTo adds the flags that apply to a state.
+func (f *filter) addTo(c *cobra.Command, state inbox.State) {
+	f.states = []inbox.State{state}
+	f.scope.addTo(c)
+	c.Flags().StringVar(&f.errorText, "error", "", "only events whose last error contains this `text`")
+	c.Flags().BoolVar(&f.ignoreCase, "ignore-case", false, "match --error in any case, as the console does")
+
+	if state != inbox.StateDead {
+		return
+	}
+
+	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains this `text`")
+	c.Flags().BoolVar(&f.blocking, "blocking", false, "only dead letters that block an ordering key")
+	c.Flags().Var((*durationFlag)(&f.olderThan), "older-than", "only events that have been dead for longer than this")
+	c.Flags().Var((*durationFlag)(&f.newerThan), "newer-than", "only events that have been dead for less than this")
+}
+
+// refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty filter would
+// match everything.
+func refuseEmpty(c *cobra.Command) error {
+	for _, name := range []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"} {
+		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
+			return usage("--%s is empty", name)
+		}
+	}
+
+	if c.Flags().Changed("ignore-case") && !c.Flags().Changed("error") {
+		return usage("--ignore-case applies only to --error")
+	}
+
+	return nil
+}
+
+// searches reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
+func (f *filter) searches() bool {
+	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
+}
+
+func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
+	return f.contains(e) && (e.Blocking || !f.blocking) &&
+		(f.errorText == "" || strings.Contains(strings.ToLower(e.LastError), strings.ToLower(f.errorText))) &&
+		(f.olderThan == 0 || now.Sub(e.DeadAt) > f.olderThan) &&
+		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
+}
+
+// list iterates over the events that match at the time now, oldest first.
+func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time, brief bool) iter.Seq2[inbox.Entry, error] {
+	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: brief})
+	if f.payload != "" {
+		candidates = searchPayloads(ctx, ib, inbox.DeadLetterQuery{Consumer: f.consumer, Payload: f.payload}, brief)
+	} else if f.blocking {
+		candidates = sortByDeadAt(candidates)
+	}
+
+	return func(yield func(inbox.Entry, error) bool) {
+		f.otherCase = 0
+
+		for e, err := range candidates {
+			switch {
+			case err == nil && !f.matchesInAnyCase(e, now):
+			case err == nil && !f.ignoreCase && !strings.Contains(e.LastError, f.errorText):
+				f.otherCase++
+			case !yield(e, err):
+				return
+			}
+		}
+	}
+}
+
+// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default, because
+// scripts delete what it selects.
+func (a *app) warnOfOtherCase(f *filter) {
+	if f.otherCase > 0 {
+		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))
+	}
+}
+
+// searchPayloads searches all dead letters in bounded steps, and then yields the matches oldest first.
+func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuery, brief bool) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		var found []inbox.Entry
+
+		for more := true; more; more = q.Cursor != "" {
+			page, next, err := ib.SearchDeadLetters(ctx, q)
+			if err != nil {
+				yield(inbox.Entry{}, err)
+
+				return
+			}
+
+			found, q.Cursor = append(found, page...), next
+		}
+
+		for _, e := range slices.Backward(found) {
+			var err error
+			if !brief {
+				e, err = withMessage(ctx, ib, e)
+			}
+
+			if !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// withMessage adds the message and topic, which a search omits.
+func withMessage(ctx context.Context, ib *inbox.Inbox, e inbox.Entry) (inbox.Entry, error) {
+	found, err := byKey(ctx, ib, e.Key)
+	if len(found) > 0 {
+		e.Message, e.Topic = found[0].Message, found[0].Topic
+	}
+
+	return e, err
+}
+
+// sortByDeadAt reads all dead letters, and then yields them oldest first, without payloads.
+func sortByDeadAt(letters iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		var found []inbox.Entry
+
+		for e, err := range letters {
+			if err != nil {
+				yield(e, err)
+
+				return
+			}
+
+			found = append(found, withoutPayload(e))
+		}
+
+		slices.SortStableFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
+
+		for _, e := range found {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) forget() *cobra.Command {
+	var (
+		w   eventFlags
+		yes bool
+	)
+
+	c := &cobra.Command{
+		Use:   "forget EVENT-ID --consumer NAME [--source NAME]",
+		Short: "Forget an event, so that its next delivery is handled again",
+		Args:  cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			ev, err := w.event(args[0])
+			if err != nil {
+				return err
+			}
+
+			if ev.Consumer == "" {
+				return usage("--consumer is missing: each consumer has its own record of an event")
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			found, err := byKey(c.Context(), ib, inbox.KeyOf(ev))
+
+			switch {
+			case err != nil:
+				return err
+			case len(found) == 0:
+				return answerNo("%s", notFound(args[0], w, false))
+			case found[0].Message != nil:
+				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, retry, cancel or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)
+			case !yes:
+				return answerNo("the event is %s: add --yes to delete its record, so that its next delivery is handled again", found[0].State)
+			}
+
+			if _, err := ib.Forget(c.Context(), ev); err != nil {
+				return err
+			}
+
+			if a.flags.json {
+				return a.printJSON(map[string]int64{"forgotten": 1})
+			}
+
+			_, err = fmt.Fprintln(a.out, "forgotten")
+
+			return err
+		},
+	}
+	w.addTo(c)
+	c.Flags().BoolVar(&yes, "yes", false, "confirm the deletion")
+
+	return c
+}

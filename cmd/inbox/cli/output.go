@@ -1,0 +1,261 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/term"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// isTerminal reports whether w is a terminal.
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON allows.
+func (a *app) printJSON(object any) error {
+	var line strings.Builder
+
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false)
+
+	if err := encoder.Encode(object); err != nil {
+		return err
+	}
+
+	var escaped bytes.Buffer
+
+	for _, r := range line.String() {
+		if r > '~' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
+			fmt.Fprintf(&escaped, `\u%04x`, r)
+		} else {
+			escaped.WriteRune(r)
+		}
+	}
+
+	_, err := escaped.WriteTo(a.out)
+
+	return err
+}
+
+// width returns the width of the terminal in columns.
+func (a *app) width() int {
+	if f, ok := a.out.(*os.File); ok {
+		if columns, _, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
+			return columns
+		}
+	}
+
+	return 80
+}
+
+// printTable prints rows under a header, or nothing if there are no rows. Cells beyond the header are printed below their row.
+func (a *app) printTable(head string, rows [][]string) error {
+	if len(rows) == 0 {
+		return nil
+	}
+
+	const gap = 2
+
+	rows = append([][]string{strings.Fields(head)}, rows...)
+	last := len(rows[0]) - 1
+	widths := make([]int, last)
+
+	for i := range widths {
+		for _, row := range rows {
+			widths[i] = max(widths[i], utf8.RuneCountInString(bridge.Escape(row[i]))+gap)
+		}
+	}
+
+	var b strings.Builder
+
+	for _, row := range rows {
+		for i, width := range widths {
+			fmt.Fprintf(&b, "%-*s", width, bridge.Escape(row[i]))
+		}
+
+		fmt.Fprintln(&b, bridge.Escape(row[last]))
+
+		for _, text := range row[last+1:] {
+			if text != "" {
+				fmt.Fprintln(&b, a.indent(bridge.Escape(text)))
+			}
+		}
+	}
+
+	_, err := fmt.Fprint(a.out, b.String())
+
+	return err
+}
+
+// indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped error ends in
+// its root cause. A pipe gets the whole line, for grep.
+func (a *app) indent(text string) string {
+	const (
+		margin     = "    "
+		head, tail = 100, 200
+	)
+
+	if !isTerminal(a.out) {
+		return margin + text
+	}
+
+	if runes := []rune(text); len(runes) > head+tail {
+		text = string(runes[:head]) + " … " + string(runes[len(runes)-tail:])
+	}
+
+	var lines []string
+
+	width := a.width()
+
+	for word := range strings.SplitSeq(text, " ") {
+		if last := len(lines) - 1; last >= 0 && utf8.RuneCountInString(lines[last]+word) < width {
+			lines[last] += " " + word
+		} else {
+			lines = append(lines, margin+word)
+		}
+	}
+
+	return strings.Join(lines, "\n")
+}
+
+// cut shortens a text to the width of a column.
+func cut(s string, width int) string {
+	s = strings.Join(strings.Fields(s), " ")
+	if utf8.RuneCountInString(s) <= width {
+		return s
+	}
+
+	return string([]rune(s)[:width-1]) + "…"
+}
+
+// plural returns a number with a regular noun.
+func plural(n int64, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+
+	return fmt.Sprintf("%d %s", n, noun)
+}
+
+// ago returns how long ago a time was, or how far away it is.
+func ago(t time.Time) string {
+	if t.IsZero() {
+		return "never"
+	}
+
+	if until := time.Until(t); until > time.Second {
+		return "in " + short(until)
+	}
+
+	return short(max(time.Since(t), 0)) + " ago"
+}
+
+func short(d time.Duration) string {
+	switch {
+	case d < time.Minute:
+		return d.Round(time.Second).String()
+	case d < time.Hour:
+		return fmt.Sprintf("%dm", int(d.Minutes()))
+	case d < 2*day:
+		return fmt.Sprintf("%dh%dm", int(d.Hours()), int(d.Minutes())%60)
+	default:
+		return fmt.Sprintf("%dd", int(d/day))
+	}
+}
+
+func size(bytes int64) string {
+	const unit = 1000
+
+	value, units := float64(bytes), "BkMGTP"
+	for value >= unit && len(units) > 1 {
+		value, units = value/unit, units[1:]
+	}
+
+	if units[0] == 'B' {
+		return fmt.Sprintf("%d B", bytes)
+	}
+
+	return fmt.Sprintf("%.1f %cB", value, units[0])
+}
+
+// entry is the JSON form of an event. Fields are never removed or renamed.
+type entry struct {
+	Key         string            `json:"key"`
+	Consumer    string            `json:"consumer"`
+	Source      string            `json:"source"`
+	EventID     string            `json:"event_id"`
+	EventType   string            `json:"event_type"`
+	State       string            `json:"state"`
+	Topic       string            `json:"topic,omitempty"`
+	ReceivedAt  *time.Time        `json:"received_at"`
+	ProcessedAt *time.Time        `json:"processed_at"`
+	Attempts    int               `json:"attempts"`
+	Rejected    bool              `json:"rejected,omitempty"` // a dead letter that was not out of attempts
+	LastError   string            `json:"last_error,omitempty"`
+	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
+	DeadAt      *time.Time        `json:"dead_at,omitempty"`
+	Outputs     int               `json:"outputs,omitempty"`
+	Steps       []string          `json:"steps,omitempty"` // whose results are kept
+	MessageUUID string            `json:"message_uuid,omitempty"`
+	Metadata    map[string]string `json:"metadata,omitempty"`
+	Payload     []byte            `json:"payload,omitempty"`          // in base64
+	Original    []byte            `json:"original_payload,omitempty"` // before the first edit
+	Revision    string            `json:"revision,omitempty"`
+	Blocking    bool              `json:"blocking,omitempty"`
+	History     []historyRecord   `json:"history,omitempty"`
+}
+
+func entryOf(e inbox.Entry, payload bool) entry {
+	j := entry{
+		Key: e.Key.String(), Consumer: e.Event.Consumer, Source: e.Event.Source, EventID: e.Event.ID, EventType: e.Event.Type,
+		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
+		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
+		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
+	}
+
+	if payload && e.Original != nil {
+		j.Original = e.Original.Payload
+	}
+
+	if e.Message != nil {
+		j.MessageUUID = e.Message.UUID
+		if payload {
+			j.Metadata, j.Payload = e.Message.Metadata, e.Message.Payload
+		}
+	}
+
+	return j
+}
+
+// isBrief reports whether a list needs no messages: only JSON has their topics and UUIDs.
+func (a *app) isBrief() bool { return !a.flags.json }
+
+// withoutPayload is for lists, which would otherwise keep up to 256 MB of each message.
+func withoutPayload(e inbox.Entry) inbox.Entry {
+	if e.Message != nil {
+		e.Message.Payload = nil
+	}
+
+	return e
+}
+
+func orNull(t time.Time) *time.Time {
+	if t.IsZero() {
+		return nil
+	}
+
+	return &t
+}

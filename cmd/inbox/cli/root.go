@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"cmp"
+	"io"
+	"os"
+	"runtime/debug"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// app is one run of the program.
+type app struct {
+	out, err io.Writer
+	flags    struct {
+		dsn, dsnFile, table  string
+		json, purgeConfirmed bool
+	}
+
+	started bool // a command is running, so errors are not about usage
+	creates bool // the command may create a file for SQLite
+	secrets []string
+	closers []io.Closer
+}
+
+// root returns the root command with all others.
+func (a *app) root() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "inbox",
+		Short: "Inspect and maintain the inbox of a Watermill service",
+		Long: `Inspect and maintain the inbox of a Watermill service: see unfinished events and
+dead letters, and find out what happened to an event.
+
+The database is taken from --dsn, --dsn-file or INBOX_DSN, in this order:
+  postgres://user:password@host/shop   host=... password=...   sqlite:/path/shop.db
+  mysql://user:password@host/shop      user:password@tcp(host)/shop
+Other users of the machine can see --dsn in the process list.
+
+Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
+
+` + exitHelp,
+		Version:       version(),
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		PersistentPreRun: func(*cobra.Command, []string) {
+			a.started = true
+		},
+		PersistentPostRun: func(*cobra.Command, []string) { a.close() },
+	}
+
+	flags := root.PersistentFlags()
+	flags.StringVar(&a.flags.dsn, "dsn", "", "the database's DSN; visible in the process list, so prefer INBOX_DSN")
+	flags.StringVar(&a.flags.dsnFile, "dsn-file", "", "a `file` that contains the DSN")
+	flags.StringVar(&a.flags.table, "table", cmp.Or(os.Getenv("INBOX_TABLE"), "inbox"),
+		"the inbox's table, \"name\" or \"schema.name\"; also INBOX_TABLE")
+	flags.BoolVar(&a.flags.json, "json", false, "print JSON, one object per line")
+
+	root.AddCommand(
+		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.show(), a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(),
+		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
+	)
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 80"))
+	root.SetHelpCommand(&cobra.Command{
+		Use:   "help [COMMAND]",
+		Short: "Describe a command",
+		RunE: func(_ *cobra.Command, args []string) error {
+			c, rest, err := root.Find(args)
+			if err != nil || len(rest) > 0 {
+				return usage("there is no command %q", strings.Join(args, " "))
+			}
+
+			return c.Help()
+		},
+	})
+
+	return root
+}
+
+// version returns the version of the module.
+func version() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return "unknown"
+	}
+
+	return info.Main.Version
+}
+
+func (a *app) close() {
+	for _, c := range a.closers {
+		_ = c.Close() // the program ends anyway
+	}
+
+	a.closers = nil
+}

@@ -1,0 +1,155 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) schema() *cobra.Command {
+	var (
+		dialect, format, dir, vindex string
+		onlyVSchema                  bool
+		period                       time.Duration
+	)
+
+	c := &cobra.Command{
+		Use:   "schema",
+		Short: "Print the SQL that creates the tables, or write files for a migration tool",
+		Args:  cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			d, ok := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}[dialect]
+			if !ok {
+				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
+			}
+
+			sharded := c.Flags().Changed("shard-key")
+			if (onlyVSchema || c.Flags().Changed("vindex")) && (!sharded || format != "") {
+				return usage("--vindex and --vschema need --shard-key, without --format")
+			}
+
+			if format != "" || dir != "" {
+				versions, err := inbox.SchemaVersions(d, a.options(c, period)...)
+				if err != nil {
+					return usageError{err}
+				}
+
+				return a.writeMigrationFiles(format, dir, versions)
+			}
+
+			ddl, err := inbox.Schema(d, a.options(c, period)...)
+			if err != nil {
+				return usageError{err}
+			}
+
+			if vschema := vschemaOf(a.flags.table, vindex); onlyVSchema {
+				ddl = vschema + "\n"
+			} else if sharded {
+				ddl = "-- First merge this into the keyspace's VSchema:\n-- " + strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
+			}
+
+			_, err = fmt.Fprint(a.out, ddl)
+
+			return err
+		},
+	}
+	c.Flags().StringVar(&dialect, "dialect", "postgres", "postgres, mysql or sqlite")
+	c.Flags().StringVar(&format, "format", "", "write one file per version for this `tool`: goose or golang-migrate")
+	c.Flags().StringVar(&dir, "dir", "", "the `directory` for the files of --format")
+	c.Flags().StringVar(&vindex, "vindex", "xxhash", "the `type` of the vindex that shards your own tables")
+	c.Flags().BoolVar(&onlyVSchema, "vschema", false, "print only the VSchema, as JSON")
+	a.partitioning(c, &period)
+	addRowSecurityFlag(c)
+	addShardKeyFlag(c)
+
+	return c
+}
+
+func (a *app) migrate() *cobra.Command {
+	var (
+		dryRun bool
+		period time.Duration
+	)
+
+	c := &cobra.Command{
+		Use:   "migrate",
+		Short: "Create the tables, or update them to this version",
+		Args:  cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			a.creates = !dryRun
+
+			ib, err := a.connect(c.Context(), a.options(c, period)...)
+			if err != nil {
+				return err
+			}
+
+			m, err := ib.Migrations(c.Context())
+
+			switch {
+			case err != nil:
+				return err
+			case m.Applied > m.Known:
+				return newerTablesError(m)
+			case dryRun:
+				_, err := fmt.Fprint(a.out, m.Pending)
+
+				return err
+			}
+
+			if err := ib.Migrate(c.Context()); err != nil {
+				return partlyDone{err}
+			}
+
+			text := fmt.Sprintf("the tables of %s have version %d now", a.flags.table, m.Known)
+			if period > 0 {
+				text += ", and the inbox table is partitioned"
+			}
+
+			switch {
+			case m.Pending == "":
+				text = fmt.Sprintf("nothing to do: the tables of %s have version %d", a.flags.table, m.Known)
+			case len(m.Others) > 0:
+				text += "; other inboxes in this database: " + few(m.Others)
+			}
+
+			_, err = fmt.Fprintln(a.err, text)
+
+			return err
+		},
+	}
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the SQL without running it")
+	a.partitioning(c, &period)
+	addRowSecurityFlag(c)
+	addShardKeyFlag(c)
+
+	return c
+}
+
+func (a *app) partitioning(c *cobra.Command, period *time.Duration) {
+	c.Flags().Var((*durationFlag)(period), "partitioning", "partition the inbox table by this `period`, such as 24h")
+}
+
+func addRowSecurityFlag(c *cobra.Command) {
+	c.Flags().Bool("row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
+}
+
+func (a *app) options(c *cobra.Command, period time.Duration) []inbox.Option {
+	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
+	if c.Flags().Changed("partitioning") {
+		opts = append(opts, inbox.WithPartitioning(period))
+	}
+
+	if on, _ := c.Flags().GetBool("row-level-security"); on { // false for commands without the flag
+		opts = append(opts, inbox.WithRowLevelSecurity())
+	}
+
+	if c.Flags().Changed("shard-key") {
+		opts = append(opts, shardKeyOptions[c.Flag("shard-key").Value.String()])
+	}
+
+	return opts
+}

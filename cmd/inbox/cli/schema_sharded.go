@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/go-sql-driver/mysql"
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+var errNoMessages = errors.New("the command line handles no messages")
+
+// shardKeyOptions has an option for each type of shard key.
+var shardKeyOptions = map[string]inbox.Option{
+	"integer": inbox.WithShardKey(func(*message.Message) (int64, error) { return 0, errNoMessages }),
+	"text":    inbox.WithShardKey(func(*message.Message) (string, error) { return "", errNoMessages }),
+}
+
+// shardKeyFlag is a key of shardKeyOptions, or "".
+type shardKeyFlag string
+
+func (f *shardKeyFlag) String() string { return string(*f) }
+
+func (*shardKeyFlag) Type() string { return "type" }
+
+func (f *shardKeyFlag) Set(value string) error {
+	if shardKeyOptions[value] == nil {
+		return errors.New("want integer or text")
+	}
+
+	*f = shardKeyFlag(value)
+
+	return nil
+}
+
+func addShardKeyFlag(c *cobra.Command) {
+	c.Flags().Var(new(shardKeyFlag), "shard-key", "give the tables a shard key of this `type`, for Vitess: integer or text")
+}
+
+// vschemaOf returns the part of a keyspace's VSchema that shards an inbox.
+func vschemaOf(table, vindex string) string {
+	type object = map[string]any
+
+	tables := make(object)
+	for _, suffix := range []string{"", "_outputs", "_payloads", "_steps", "_upkeep", "_migrations"} {
+		tables[table[strings.Index(table, ".")+1:]+suffix] = object{"column_vindexes": []object{{"column": "shard_key", "name": vindex}}}
+	}
+
+	text, _ := json.MarshalIndent(object{"sharded": true, "vindexes": object{vindex: object{"type": vindex}}, "tables": tables}, "", "  ") // cannot fail
+
+	return string(text)
+}
+
+// adaptToServer completes a MySQL configuration, and returns the options that the existing tables need.
+func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.Option, error) {
+	db, err := sql.Open("mysql", c.FormatDSN())
+	if err != nil {
+		return nil, err
+	}
+	defer db.Close()
+
+	if err := db.PingContext(ctx); err != nil {
+		return nil, err
+	}
+
+	// People quote names in the same way on all databases, but Vitess refuses that mode.
+	if isVitess := db.QueryRowContext(ctx, "SELECT @@transaction_mode").Scan(new(string)) == nil; !isVitess {
+		if err := c.Apply(mysql.AddParam("sql_mode", "CONCAT(@@sql_mode, ',ANSI_QUOTES')")); err != nil {
+			return nil, err
+		}
+	}
+
+	if option := shardKeyOptions[findShardKeyType(ctx, db, table)]; option != nil {
+		return []inbox.Option{option}, nil
+	}
+
+	return nil, nil
+}
+
+// findShardKeyType returns "" if the table has no shard key or cannot be read. The inbox reports the latter.
+func findShardKeyType(ctx context.Context, db *sql.DB, table string) string {
+	name := strings.NewReplacer("`", "``", ".", "`.`").Replace(table)
+
+	rows, err := db.QueryContext(ctx, "SELECT shard_key FROM `"+name+"` WHERE shard_key = '0' LIMIT 0") // asks only one shard
+	if err != nil {
+		return ""
+	}
+	defer rows.Close()
+
+	switch types, err := rows.ColumnTypes(); {
+	case err != nil || rows.Err() != nil:
+		return ""
+	case strings.HasSuffix(types[0].DatabaseTypeName(), "INT"):
+		return "integer"
+	default:
+		return "text"
+	}
+}

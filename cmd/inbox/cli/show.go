@@ -1,0 +1,288 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// eventFlags has the flags that identify an event together with its id.
+type eventFlags struct {
+	consumer, source, at string
+}
+
+func (w *eventFlags) addTo(c *cobra.Command) {
+	c.Flags().StringVar(&w.consumer, "consumer", "", "name of the handler or subscriber")
+	c.Flags().StringVar(&w.source, "source", "", "the event's source, by default the topic")
+	c.Flags().StringVar(&w.at, "time", "", "the event's time as 2006-01-02T15:04:05.999Z, if it came from WithEventTime")
+}
+
+func (w *eventFlags) event(id string) (inbox.Event, error) {
+	ev := inbox.Event{Consumer: w.consumer, Source: w.source, ID: trimLineEnd(id)}
+	if ev.ID == "" {
+		return ev, usage("the event id is empty")
+	}
+
+	if w.at != "" {
+		at, err := time.Parse(time.RFC3339Nano, w.at)
+		if err != nil {
+			return ev, usage("--time: %w", err)
+		}
+
+		ev.Time = at
+	}
+
+	return ev, nil
+}
+
+func (a *app) show() *cobra.Command {
+	var (
+		w                  eventFlags
+		scan, payload, raw bool
+	)
+
+	c := &cobra.Command{
+		Use:   "show EVENT-ID|KEY",
+		Short: "Show what happened to an event",
+		Long: `Show what happened to an event: its state, and its history of failed attempts
+and operator actions.
+
+Keys, ids that contain a time (UUIDv7, ULID), and ids with --consumer and
+--source are found by an index. For other ids the table is searched for up to
+three seconds, or completely with --scan.`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if raw && (a.flags.json || isTerminal(a.out)) {
+				return usage("--raw writes unescaped bytes: redirect the output, and omit --json")
+			}
+
+			ev, err := w.event(args[0])
+			if err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			entries, err := find(c.Context(), ib, ev, scan)
+			if pasted := trimPasted(ev.ID); err == nil && len(entries) == 0 && pasted != ev.ID && pasted != "" {
+				ev.ID = pasted
+				entries, err = find(c.Context(), ib, ev, scan)
+			}
+
+			if err != nil {
+				return err
+			}
+
+			if len(entries) == 0 {
+				return answerNo("%s", notFound(args[0], w, scan))
+			}
+
+			if raw {
+				return a.printRaw(entries)
+			}
+
+			return a.printEntries(entries, payload)
+		},
+	}
+	w.addTo(c)
+	c.Flags().BoolVar(&scan, "scan", false, "search the whole table for the id")
+	c.Flags().BoolVar(&payload, "payload", false, "also show the message's metadata and payload")
+	c.Flags().BoolVar(&raw, "raw", false, "write only the payload's exact bytes, to a file or pipe")
+
+	return c
+}
+
+// scanTimeout limits table scans that the user has not asked for.
+const scanTimeout = 3 * time.Second
+
+// find returns the entries for an event, whose id may also be a key.
+func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]inbox.Entry, error) {
+	const most = 100
+
+	var keys []inbox.Key
+	if key, ok := keyOf(trimPasted(ev.ID)); ok {
+		keys = append(keys, key)
+	}
+
+	if ev.Consumer != "" && !scan {
+		keys = append(keys, inbox.KeyOf(ev))
+	}
+
+	entries, err := byKey(ctx, ib, keys...)
+	if err != nil || len(entries) > 0 || ev.Consumer != "" && ev.Source != "" && !scan {
+		return entries, err
+	}
+
+	search, within := ctx, scope{}
+
+	if !scan {
+		var cancel context.CancelFunc
+
+		search, cancel = context.WithTimeout(ctx, scanTimeout)
+		defer cancel()
+
+		within = scope{consumer: ev.Consumer, source: ev.Source}
+	}
+
+	entries, err = collect(ib.Entries(search, inbox.Filter{EventID: ev.ID, Limit: most, Brief: true}))
+
+	switch {
+	case err != nil && errors.Is(search.Err(), context.DeadlineExceeded):
+		return nil, answerNo("%q was not found within %s: add --consumer and --source, or --scan to read the whole table", ev.ID, scanTimeout)
+	case err != nil:
+		return nil, err
+	}
+
+	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return !within.contains(e) })
+
+	return byKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
+}
+
+// isTimed reports whether an event's id contains its time, see [inbox.KeyOf].
+func isTimed(id string) bool { return inbox.KeyOf(inbox.Event{ID: id})[0] < 0x80 }
+
+func keyOf(text string) (inbox.Key, bool) {
+	id, err := uuid.Parse(text)
+
+	return inbox.Key(id), err == nil
+}
+
+func notFound(id string, w eventFlags, scan bool) string {
+	const causes = "it never arrived, is still in the broker, or was deleted after the retention period"
+
+	if scan || w.consumer == "" && w.source == "" {
+		return fmt.Sprintf("%q is not on record: %s", id, causes)
+	}
+
+	return fmt.Sprintf("event %q of consumer %q and source %q is not on record: %s; inbox show --scan searches all consumers and sources",
+		id, w.consumer, w.source, causes)
+}
+
+// printRaw writes the payload of the only entry that has a message.
+func (a *app) printRaw(entries []inbox.Entry) error {
+	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return e.Message == nil })
+
+	switch {
+	case len(entries) == 0:
+		return answerNo("the event has no stored message")
+	case len(entries) > 1:
+		return a.ambiguous(entries)
+	case entries[0].Revision != "":
+		fmt.Fprintln(a.err, "revision", entries[0].Revision)
+	}
+
+	_, err := a.out.Write(entries[0].Message.Payload)
+
+	return err
+}
+
+func (a *app) printEntries(entries []inbox.Entry, payload bool) error {
+	for i, e := range entries {
+		if a.flags.json {
+			if err := a.printJSON(entryOf(e, payload)); err != nil {
+				return err
+			}
+
+			continue
+		}
+
+		if i > 0 {
+			fmt.Fprintln(a.out)
+		}
+
+		if err := a.printEntry(e, payload); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+const timeLayout = "2006-01-02 15:04:05.000 UTC"
+
+func (a *app) printEntry(e inbox.Entry, payload bool) error {
+	var b strings.Builder
+
+	field := func(name, value string) {
+		if value != "" {
+			fmt.Fprintf(&b, "%-13s %s\n", name, bridge.Escape(value))
+		}
+	}
+	when := func(name string, t time.Time) {
+		if !t.IsZero() {
+			field(name, t.UTC().Format(timeLayout)+", "+ago(t))
+		}
+	}
+
+	field("event", e.Event.ID)
+	field("consumer", e.Event.Consumer)
+	field("source", e.Event.Source)
+	field("type", e.Event.Type)
+	field("key", e.Key.String())
+	field("state", string(e.State))
+	when("created", e.Key.Time())
+	when("received", e.ReceivedAt)
+	when("processed", e.ProcessedAt)
+	when("dead since", e.DeadAt)
+
+	if e.Blocking {
+		field("blocks", "its ordering key, until it is requeued or discarded")
+	}
+
+	if e.Attempts > 0 {
+		field("attempts", fmt.Sprint(e.Attempts))
+	}
+
+	field("last error", e.LastError)
+
+	if !e.NextAttemptAt.IsZero() {
+		field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
+	} else if e.State == inbox.StateReceived && e.Message != nil {
+		field("next attempt", "after earlier events of its ordering key")
+	}
+
+	field("revision", e.Revision)
+	field("topic", e.Topic)
+	field("steps done", strings.Join(e.Steps, ", "))
+
+	for _, output := range e.Outputs {
+		field("output", fmt.Sprintf("message %s, %d bytes", output.UUID, len(output.Payload)))
+	}
+
+	if e.Message != nil {
+		field("message", fmt.Sprintf("%s, %d bytes", e.Message.UUID, len(e.Message.Payload)))
+	}
+
+	if payload && e.Message != nil {
+		for _, name := range slices.Sorted(maps.Keys(e.Message.Metadata)) {
+			field("metadata", fmt.Sprintf("%q: %q", name, e.Message.Metadata[name]))
+		}
+	}
+
+	writeHistory(&b, e.History)
+
+	if payload && e.Original != nil {
+		fmt.Fprintf(&b, "\noriginal payload\n%s\n", e.Original.Payload)
+	}
+
+	if payload && e.Message != nil {
+		fmt.Fprintf(&b, "\npayload\n%s\n", e.Message.Payload)
+	}
+
+	_, err := fmt.Fprint(a.out, bridge.EscapeLines(b.String()))
+
+	return err
+}

@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) stale() *cobra.Command {
+	var age time.Duration
+
+	c := &cobra.Command{
+		Use:   "stale",
+		Short: "List old events that are neither processed nor dead",
+		Long: `List events that were received a while ago and are neither processed nor dead.
+At most the oldest 1,000 events are listed.`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			var entries []inbox.Entry
+
+			for e, err := range ib.Entries(c.Context(), inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: a.isBrief()}) {
+				if err != nil {
+					return err
+				}
+
+				entries = append(entries, withoutPayload(e))
+			}
+
+			if len(entries) == 0 {
+				return answerNo("no event has waited for longer than %s", short(age))
+			}
+
+			return a.printList(entries)
+		},
+	}
+	age = 10 * time.Minute
+	c.Flags().Var((*durationFlag)(&age), "older-than", "events received longer ago than this")
+
+	return c
+}
+
+// printList prints entries as a table or as JSON.
+func (a *app) printList(entries []inbox.Entry) error {
+	var rows [][]string
+
+	for _, e := range entries {
+		if a.flags.json {
+			if err := a.printJSON(entryOf(e, false)); err != nil {
+				return err
+			}
+
+			continue
+		}
+
+		rows = append(rows, []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), string(e.State), e.LastError})
+	}
+
+	return a.printTable("KEY CONSUMER RECEIVED STATE", rows)
+}

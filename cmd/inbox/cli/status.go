@@ -1,0 +1,218 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// status is the JSON form of the state. Fields are never removed or renamed.
+type status struct {
+	Consumers       []consumerStatus `json:"consumers"`
+	Upkeep          []dutyStatus     `json:"upkeep"`
+	Paused          []string         `json:"paused"` // consumers
+	Partitions      int              `json:"partitions"`
+	OldestPartition *time.Time       `json:"oldest_partition_ends,omitempty"`
+	Bytes           int64            `json:"bytes"`
+}
+
+type consumerStatus struct {
+	Consumer      string  `json:"consumer"`
+	Received      int64   `json:"received"`
+	Leased        int64   `json:"leased"`
+	Waiting       int64   `json:"waiting"`
+	Dead          int64   `json:"dead"`
+	OldestSeconds float64 `json:"oldest_unprocessed_seconds"`
+	AtLeast       bool    `json:"at_least"`
+	BlockedKeys   int64   `json:"blocked_keys"`
+}
+
+type dutyStatus struct {
+	Duty        string     `json:"duty"`
+	LastSuccess *time.Time `json:"last_success"`
+	LastFailure *time.Time `json:"last_failure"`
+	LastError   string     `json:"last_error,omitempty"`
+}
+
+func (a *app) status() *cobra.Command {
+	var (
+		watch, failIfStale time.Duration
+		failIfDead         int64
+	)
+
+	c := &cobra.Command{
+		Use:   "status",
+		Short: "Show unfinished events, dead letters and the state of the upkeep",
+		Long: `Show unfinished events, dead letters and the state of the upkeep (the background
+maintenance that Inbox.Run performs). A number with a + is a lower bound.
+
+For cron jobs and probes, --fail-if-stale 10m sets the exit code to 1 if an
+event has been unprocessed for longer than that, and --fail-if-dead 5 if there
+are 5 or more dead letters.`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().Changed("watch") && watch <= 0 || failIfDead < 0 {
+				return usage("--watch must be positive, and --fail-if-dead must not be negative")
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			for {
+				stats, err := ib.Stats(c.Context())
+				if err != nil {
+					return err
+				}
+
+				if err := a.printStatus(stats, watch > 0); err != nil {
+					return err
+				}
+
+				if watch == 0 {
+					return check(stats, failIfStale, failIfDead)
+				}
+
+				if err := sleep(c.Context(), watch); err != nil {
+					return err
+				}
+			}
+		},
+	}
+	c.Flags().Var((*durationFlag)(&watch), "watch", "repeat at this interval")
+	c.Flags().Lookup("watch").NoOptDefVal = "2s"
+	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if an event has been unprocessed for longer")
+	c.Flags().Int64Var(&failIfDead, "fail-if-dead", 0, "exit with 1 if there are this many dead letters")
+
+	return c
+}
+
+func check(stats inbox.Stats, stale time.Duration, dead int64) error {
+	var letters int64
+
+	for _, s := range stats.Consumers {
+		letters += s.Dead
+
+		if stale > 0 && s.OldestUnprocessed > stale {
+			return answerNo("the oldest unprocessed event of %q has waited for %s, longer than %s", s.Consumer, short(s.OldestUnprocessed), stale)
+		}
+	}
+
+	if dead > 0 && letters >= dead {
+		return answerNo("there are %d dead letters", letters)
+	}
+
+	return nil
+}
+
+func (a *app) printStatus(stats inbox.Stats, again bool) error {
+	if a.flags.json {
+		return a.printJSON(statusOf(stats))
+	}
+
+	if again && isTerminal(a.out) {
+		fmt.Fprint(a.out, "\x1b[H\x1b[2J")
+	}
+
+	var (
+		consumers, duties [][]string
+		failures          strings.Builder
+	)
+
+	for _, s := range stats.Consumers {
+		number := func(n int64) string {
+			if s.AtLeast && n > 0 {
+				return strconv.FormatInt(n, 10) + "+"
+			}
+
+			return strconv.FormatInt(n, 10)
+		}
+
+		oldest := "-"
+		if s.Received+s.Leased+s.Waiting > 0 {
+			oldest = short(s.OldestUnprocessed)
+		}
+
+		consumers = append(consumers, []string{
+			cut(s.Consumer, 24), number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest,
+		})
+	}
+
+	for _, u := range stats.Upkeep {
+		duties = append(duties, []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)})
+
+		if u.LastFailure.After(u.LastSuccess) {
+			fmt.Fprintf(&failures, "\n%s fails: %s\n", u.Duty, u.LastError)
+		}
+	}
+
+	if len(consumers) == 0 {
+		fmt.Fprintln(a.out, "No unfinished events, no dead letters.")
+	}
+
+	if err := a.printTable("CONSUMER RECEIVED LEASED WAITING DEAD OLDEST", consumers); err != nil {
+		return err
+	}
+
+	for _, s := range stats.Consumers {
+		if s.BlockedKeys > 0 {
+			fmt.Fprintf(a.out, "%s has %s: inbox dead --blocking\n", bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
+		}
+	}
+
+	for _, consumer := range stats.Paused {
+		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
+	}
+
+	fmt.Fprintln(a.out)
+
+	if len(duties) == 0 {
+		fmt.Fprintln(a.out, "Upkeep has never run: call Inbox.Run in your service.")
+	}
+
+	if err := a.printTable("UPKEEP DONE FAILED", duties); err != nil {
+		return err
+	}
+
+	_, err := fmt.Fprintf(a.out, "%s\n%s in tables, %d partitions\n", bridge.EscapeLines(failures.String()), size(stats.Bytes), stats.Partitions)
+
+	return err
+}
+
+func statusOf(stats inbox.Stats) status {
+	s := status{
+		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
+		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
+	}
+	for _, c := range stats.Consumers {
+		s.Consumers = append(s.Consumers, consumerStatus{
+			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys,
+		})
+	}
+
+	for _, u := range stats.Upkeep {
+		s.Upkeep = append(s.Upkeep, dutyStatus{u.Duty, orNull(u.LastSuccess), orNull(u.LastFailure), u.LastError})
+	}
+
+	return s
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
