@@ -3,6 +3,8 @@ package inbox
 import (
 	"context"
 	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/operator"
 )
 
 // CopyProcessed copies the records of processed events, with their outputs and [Once] results, to an inbox in another
@@ -20,7 +22,7 @@ func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(eve
 		progress = func(int64) {}
 	}
 
-	if err := ib.db.Operator.CopyProcessed(ctx, to.db, progress); err != nil {
+	if err := operator.For(ib.db).CopyProcessed(ctx, to.db, progress); err != nil {
 		return fmt.Errorf("inbox: copying processed events: %w", err)
 	}
 
@@ -38,7 +40,7 @@ func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, e
 		return 0, errShardedCopy
 	}
 
-	if events, err = ib.db.Operator.CopyUnfinished(ctx, to.db); err != nil {
+	if events, err = operator.For(ib.db).CopyUnfinished(ctx, to.db); err != nil {
 		return 0, fmt.Errorf("inbox: copying unfinished events: %w", err)
 	}
 

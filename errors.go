@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -38,7 +39,7 @@ var (
 	ErrSkip = process.ErrSkip
 
 	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.
-	ErrChanged = store.ErrChanged
+	ErrChanged = operator.ErrChanged
 
 	// ErrNotMigrated is returned when the inbox's tables are missing or outdated, see [Inbox.Migrate].
 	ErrNotMigrated = store.ErrNotMigrated

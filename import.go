@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -37,7 +38,7 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 	)
 
 	flush := func() error {
-		n, err := ib.db.Operator.Import(ctx, batch)
+		n, err := operator.For(ib.db).Import(ctx, batch)
 		if err != nil {
 			return fmt.Errorf("inbox: importing into %s: %w", ib.tables.Ledger, err)
 		}

@@ -13,8 +13,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/registry"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/mysql"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
@@ -69,6 +71,7 @@ const minIdle = time.Minute
 func newInbox(pool *sql.DB, c *config) *Inbox {
 	db := store.New(pool, c.engine, c.tables, store.Settings{
 		Unprepared: c.unprepared, Period: c.period, Idle: max(minIdle, c.txTimeout+minIdle/4), Logger: c.logger,
+		CheckTables: func(ctx context.Context, db *store.DB) error { return schema.For(db).Ready(ctx) },
 	})
 	c.deprecated.configure(db)
 
@@ -96,7 +99,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 }
 
 type config struct {
-	engine     store.Engine
+	engine     engine
 	tables     store.Tables
 	eventID    []func(*message.Message) string
 	source     func(*message.Message) string
@@ -254,14 +257,21 @@ func (d Dialect) String() string {
 	return fmt.Sprintf("Dialect(%d)", uint8(d))
 }
 
+// engine is everything that the inbox asks of a database.
+type engine interface {
+	store.Engine
+	schema.Migrator
+	operator.Statements
+}
+
 // engines are the supported databases. A new one needs a folder in internal/store and a line here.
-var engines = map[Dialect]store.Engine{
+var engines = map[Dialect]engine{
 	Postgres: postgres.Engine{},
 	SQLite:   sqlite.Engine{},
 	MySQL:    mysql.Engine{},
 }
 
-func (d Dialect) engine() (store.Engine, error) {
+func (d Dialect) engine() (engine, error) {
 	e, ok := engines[d]
 	if !ok {
 		return nil, fmt.Errorf("dialect %s is unknown: use one of the constants, such as inbox.Postgres", d)

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -109,7 +110,7 @@ func (f Filter) check() error {
 	}
 }
 
-func (f Filter) matches(e store.Entry) bool {
+func (f Filter) matches(e operator.Entry) bool {
 	since := e.ReceivedAt
 	if !e.DeadAt.IsZero() {
 		since = e.DeadAt
@@ -136,7 +137,7 @@ func (f Filter) matches(e store.Entry) bool {
 func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		found := 0
-		each := func(e store.Entry) bool {
+		each := func(e operator.Entry) bool {
 			if !f.matches(e) {
 				return true
 			}
@@ -160,43 +161,43 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 }
 
 // list calls each for all events that may match.
-func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool) error {
+func (ib *Inbox) list(ctx context.Context, f Filter, each func(operator.Entry) bool) error {
 	var (
-		entries []store.Entry
+		entries []operator.Entry
 		err     error
 	)
 
 	switch {
 	case f.Keys != nil:
-		entries, err = ib.db.Operator.Find(ctx, identityKeys(f.Keys), f.Brief)
+		entries, err = operator.For(ib.db).Find(ctx, identityKeys(f.Keys), f.Brief)
 	case f.EventID != "":
-		entries, err = ib.db.Operator.FindID(ctx, f.EventID, f.Brief)
+		entries, err = operator.For(ib.db).FindID(ctx, f.EventID, f.Brief)
 	case f.Blocking:
-		return ib.db.Operator.Each(ctx, store.BlockingDeadLetters, store.Position{}, f.Brief, each)
+		return operator.For(ib.db).Each(ctx, operator.BlockingDeadLetters, store.Position{}, f.Brief, each)
 	case f.Newest:
 		from := store.Position{At: store.Time(time.Now().Add(-f.OlderThan).UnixMicro()), Seq: math.MaxInt64}
 		if f.OlderThan == 0 {
 			from.At = store.Never
 		}
 
-		return ib.db.Operator.Each(ctx, store.NewestDeadLetters, from, f.Brief, each)
+		return operator.For(ib.db).Each(ctx, operator.NewestDeadLetters, from, f.Brief, each)
 	case f.State == StateDead:
-		return ib.db.Operator.Each(ctx, store.DeadLetters, store.Position{}, f.Brief, each)
+		return operator.For(ib.db).Each(ctx, operator.DeadLetters, store.Position{}, f.Brief, each)
 	case f.State == StateReceived, f.State == StateLeased, f.State == StateWaiting, f.State == StateUnprocessed:
 		more := true
 
-		err = ib.db.Operator.Each(ctx, store.Unprocessed, store.Position{}, f.Brief, func(e store.Entry) bool {
+		err = operator.For(ib.db).Each(ctx, operator.Unprocessed, store.Position{}, f.Brief, func(e operator.Entry) bool {
 			more = each(e)
 
 			return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan) // those that follow are younger
 		})
 		if err == nil && more {
-			err = ib.db.Operator.Each(ctx, store.Unpublished, store.Position{}, f.Brief, each)
+			err = operator.For(ib.db).Each(ctx, operator.Unpublished, store.Position{}, f.Brief, each)
 		}
 
 		return err
 	default:
-		return ib.db.Operator.Each(ctx, store.All, store.Position{}, f.Brief, each)
+		return operator.For(ib.db).Each(ctx, operator.All, store.Position{}, f.Brief, each)
 	}
 
 	if err != nil {
@@ -217,7 +218,7 @@ func (ib *Inbox) list(ctx context.Context, f Filter, each func(store.Entry) bool
 // topic: at once in this process, and within a second in others. A requeued dead letter goes first within its ordering
 // key.
 func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := ib.db.Operator.RequeueAll(ctx, identityKeys(keys))
+	n, err := operator.For(ib.db).RequeueAll(ctx, identityKeys(keys))
 	if err != nil {
 		return 0, fmt.Errorf("inbox: requeueing: %w", err)
 	}
@@ -230,7 +231,7 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 // Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
 // recorded as processed, so a redelivery is a duplicate.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := ib.db.Operator.DiscardAll(ctx, identityKeys(keys))
+	n, err := operator.For(ib.db).DiscardAll(ctx, identityKeys(keys))
 	if err != nil {
 		return 0, fmt.Errorf("inbox: discarding: %w", err)
 	}
@@ -260,7 +261,7 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error 
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
 	}
 
-	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return ib.db.Operator.Pause(ctx, tx, consumer, paused) }); err != nil {
+	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return operator.For(ib.db).Pause(ctx, tx, consumer, paused) }); err != nil {
 		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
 	}
 
@@ -285,7 +286,7 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 	known := false
 
 	for _, key := range append(identity.FormerKeys(identity.Event(ev)), identity.Key(KeyOf(ev))) {
-		found, err := ib.db.Operator.ForgetEvent(ctx, key)
+		found, err := operator.For(ib.db).ForgetEvent(ctx, key)
 		if err != nil {
 			return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
 		}
@@ -352,7 +353,7 @@ type UpkeepStats struct {
 // Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it
 // can be called every few seconds. On SQLite, however, it reads all unfinished messages.
 func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
-	r, err := ib.db.Operator.Report(ctx)
+	r, err := operator.For(ib.db).Report(ctx)
 	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
 	}
@@ -391,7 +392,7 @@ type Rate struct {
 // Rates returns the last hour's throughput of each active consumer, ordered by name. It samples a few thousand events
 // and extrapolates the rest (see [Rate].Estimated), so its cost does not depend on the throughput.
 func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
-	found, err := ib.db.Operator.Rates(ctx)
+	found, err := operator.For(ib.db).Rates(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: counting recent events: %w", err)
 	}
@@ -412,7 +413,7 @@ func identityKeys(keys []Key) []identity.Key {
 	return converted
 }
 
-func entriesOf(found []store.Entry) (entries []Entry) {
+func entriesOf(found []operator.Entry) (entries []Entry) {
 	for _, f := range found {
 		entries = append(entries, entryOf(f))
 	}
@@ -420,7 +421,7 @@ func entriesOf(found []store.Entry) (entries []Entry) {
 	return entries
 }
 
-func entryOf(f store.Entry) Entry {
+func entryOf(f operator.Entry) Entry {
 	e := Entry{
 		Key: Key(f.Key), Event: Event(f.Event), State: State(f.State), Topic: f.Topic,
 		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
@@ -439,7 +440,7 @@ func entryOf(f store.Entry) Entry {
 }
 
 // detailedEntry also reads the outputs and steps, if wanted.
-func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, filter Filter) (e Entry, err error) {
+func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
 	e = entryOf(f)
 	if filter.Keys == nil {
 		return e, nil
@@ -448,7 +449,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, filter Filter
 	e.Revision = f.Revision()
 	e.History = historyOf(f.History)
 
-	outputs, steps, err := ib.db.Operator.Details(ctx, f.Key)
+	outputs, steps, err := operator.For(ib.db).Details(ctx, f.Key)
 	if err == nil {
 		e.Outputs, err = wire.DecodeMessages(outputs)
 	}
@@ -458,7 +459,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f store.Entry, filter Filter
 	}
 
 	for _, s := range slices.DeleteFunc(steps, store.Step.IsLink) {
-		if s.Name != store.OriginalStep {
+		if s.Name != operator.OriginalStep {
 			e.Steps = append(e.Steps, s.Name)
 		} else if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 && !filter.Brief {
 			e.Original = original[0]

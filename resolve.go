@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -23,7 +24,7 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 	case len(payload) > worker.MaxStoredBytes:
 		err = fmt.Errorf("the payload has %d bytes, more than the %d that can be stored", len(payload), worker.MaxStoredBytes)
 	default:
-		err = ib.db.Operator.RequeueEdited(ctx, identity.Key(key), revision, payload)
+		err = operator.For(ib.db).RequeueEdited(ctx, identity.Key(key), revision, payload)
 	}
 
 	if err != nil {
@@ -42,7 +43,7 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 // It skips events that are being handled, processed events whose outputs are not published yet, and dead letters (see
 // [Inbox.Discard]).
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := ib.db.Operator.CancelAll(ctx, identityKeys(keys))
+	n, err := operator.For(ib.db).CancelAll(ctx, identityKeys(keys))
 	if err != nil {
 		return 0, fmt.Errorf("inbox: cancelling: %w", err)
 	}
@@ -73,7 +74,7 @@ func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err erro
 	for start, remaining := time.Now(), identityKeys(keys); ; store.Sleep(ctx, pause) {
 		var n int64
 
-		n, remaining, err = ib.db.Operator.EraseAll(ctx, remaining)
+		n, remaining, err = operator.For(ib.db).EraseAll(ctx, remaining)
 		erased += n
 
 		switch {

@@ -9,7 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/upkeep"
 )
 
@@ -111,7 +111,7 @@ func (ib *Inbox) warnOfNoUpkeep() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	r, err := ib.db.Operator.Report(ctx)
+	r, err := operator.For(ib.db).Report(ctx)
 	if err != nil { // there may be no tables yet, or no database any more
 		return
 	}
@@ -220,14 +220,14 @@ func (ib *Inbox) newUpkeep() *upkeep.Upkeep {
 				ib.guard(Event{}, "hook", func() { ib.hooks.Purging(rows, read) })
 			}
 		},
-		Stale: func(ctx context.Context, entries []store.Entry) {
+		Stale: func(ctx context.Context, entries []operator.Entry) {
 			if ib.hooks.Stale != nil {
 				ib.guard(Event{}, "hook", func() { ib.hooks.Stale(ctx, entriesOf(entries)) })
 			}
 		},
 	}
 	if ib.archive != nil {
-		u.Archive = func(ctx context.Context, entries []store.Entry) error { return ib.archive(ctx, entriesOf(entries)) }
+		u.Archive = func(ctx context.Context, entries []operator.Entry) error { return ib.archive(ctx, entriesOf(entries)) }
 	}
 
 	return u

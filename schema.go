@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -16,7 +17,7 @@ import (
 // the option is an error.
 func WithRowLevelSecurity() Option {
 	return optionFunc(func(c *config) error {
-		if _, ok := c.engine.(store.AccessControl); !ok {
+		if _, ok := c.engine.(schema.AccessControl); !ok {
 			return fmt.Errorf("WithRowLevelSecurity: %s has no row-level security", c.engine.Name())
 		}
 
@@ -26,8 +27,8 @@ func WithRowLevelSecurity() Option {
 	})
 }
 
-func (c *config) layout() store.Layout {
-	return store.Layout{Period: c.period, RowSecurity: c.rowSecurity}
+func (c *config) layout() schema.Layout {
+	return schema.Layout{Period: c.period, RowSecurity: c.rowSecurity}
 }
 
 // Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
@@ -42,7 +43,7 @@ func Schema(dialect Dialect, opts ...Option) (string, error) {
 		statements = append(statements, v.Statements...)
 	}
 
-	return store.Script(statements), err
+	return schema.Script(statements), err
 }
 
 // SchemaVersion is one migration of the inbox's tables.
@@ -60,7 +61,7 @@ func SchemaVersions(dialect Dialect, opts ...Option) ([]SchemaVersion, error) {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
 
-	migrations, err := store.ExportMigrations(c.engine, c.tables, c.layout())
+	migrations, err := schema.ExportMigrations(c.engine, c.tables, c.layout())
 	if err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
@@ -81,7 +82,7 @@ func SchemaVersions(dialect Dialect, opts ...Option) ([]SchemaVersion, error) {
 // of the pool; limit that with ctx. With [WithShardKey], the inbox is ready as long as one shard is.
 func (ib *Inbox) Ready(ctx context.Context) error {
 	err := ib.db.AnyShard(ctx, func(shard *store.DB) error {
-		if err := shard.Schema.Ready(ctx); err != nil {
+		if err := schema.For(shard).Ready(ctx); err != nil {
 			return err
 		}
 
@@ -109,7 +110,7 @@ type Migrations struct {
 
 // Migrations returns what [Inbox.Migrate] would do. It changes nothing.
 func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
-	m.Applied, m.Known, m.Pending, err = ib.db.Schema.Pending(ctx, ib.layout())
+	m.Applied, m.Known, m.Pending, err = schema.For(ib.db).Pending(ctx, ib.layout())
 	if err != nil {
 		return m, fmt.Errorf("inbox: reading the migrations of %s: %w", ib.tables.Ledger, err)
 	}
@@ -126,7 +127,7 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 	}
 
 	if m.Applied == 0 {
-		if m.Others, err = ib.db.Schema.InboxNames(ctx); err != nil {
+		if m.Others, err = schema.For(ib.db).InboxNames(ctx); err != nil {
 			return m, fmt.Errorf("inbox: looking for inboxes beside %s: %w", ib.tables.Ledger, err)
 		}
 	}
@@ -142,7 +143,7 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 // Migrate converts tables of the legacy format, see docs/upgrading.md. If it finds another program's table or an unknown
 // schema, it changes nothing and returns an error that describes them.
 func (ib *Inbox) Migrate(ctx context.Context) error {
-	first, err := ib.db.Schema.Migrate(ctx, ib.layout())
+	first, err := schema.For(ib.db).Migrate(ctx, ib.layout())
 	if err != nil {
 		return fmt.Errorf("inbox: migrating %s: %w", ib.tables.Ledger, err)
 	}
@@ -162,7 +163,7 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 
 // tellOfOthers logs that there are other inboxes in the database, in case this one was meant to be one of them.
 func (ib *Inbox) tellOfOthers(ctx context.Context) {
-	if all, err := ib.db.Schema.InboxNames(ctx); err == nil && len(all) > 1 {
+	if all, err := schema.For(ib.db).InboxNames(ctx); err == nil && len(all) > 1 {
 		ib.logger.Info("Inbox created new tables, which do not contain the events recorded by other inboxes in this database", watermill.LogFields{
 			"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
 		})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -39,9 +40,9 @@ func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entr
 		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Limit %d must not be negative", q.Limit)
 	}
 
-	search := store.Search{Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit)}
+	search := operator.Search{Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit)}
 
-	found, last, err := ib.db.Operator.SearchDeadLetters(ctx, search, from)
+	found, last, err := operator.For(ib.db).SearchDeadLetters(ctx, search, from)
 	if err != nil {
 		return nil, "", fmt.Errorf("inbox: searching dead letters: %w", err)
 	}

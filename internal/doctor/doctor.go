@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -53,9 +54,9 @@ func (d Doctor) isForbidden(err error) bool { return d.DB.Engine.ClassifyError(e
 
 // checkAccess reports missing privileges and row-level security. Any other reason why the tables are unusable is an error.
 func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
-	findings, err := d.DB.Schema.Risks(ctx)
+	findings, err := schema.For(d.DB).Risks(ctx)
 	if err == nil && !lacksPrivileges(findings) {
-		err = d.DB.Schema.Ready(ctx)
+		err = schema.For(d.DB).Ready(ctx)
 	}
 
 	if d.DB.Engine.ClassifyError(err) == store.Misconfigured { // checkDurability names the setting

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -31,7 +32,7 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 
 	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
 
-	entries, err := d.DB.Operator.Find(ctx, overdue, false) // only the message has the topic
+	entries, err := operator.For(d.DB).Find(ctx, overdue, false) // only the message has the topic
 	for _, e := range entries {
 		findings = append(findings, describeOverdue(e, paused))
 	}
@@ -50,7 +51,7 @@ func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused
 	}
 
 	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		paused, err = d.DB.Operator.Paused(ctx, tx)
+		paused, err = operator.For(d.DB).Paused(ctx, tx)
 
 		return err
 	})
@@ -58,7 +59,7 @@ func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused
 	return overdue, paused, err
 }
 
-func describeOverdue(first store.Entry, paused []string) Finding {
+func describeOverdue(first operator.Entry, paused []string) Finding {
 	consumer, topic := identity.Printable(first.Event.Consumer), identity.Printable(first.Topic)
 
 	if slices.Contains(paused, consumer) {

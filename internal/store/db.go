@@ -20,13 +20,11 @@ import (
 
 // DB has the tables of one inbox, used through one connection pool. It is safe for concurrent use.
 type DB struct {
-	Engine   Dialect
-	Ledger   Ledger
-	Upkeep   Upkeep
-	Queue    *Queue
-	Operator *Operator
-	Schema   *Schema
-	Outages  *Outages
+	Engine  Dialect
+	Ledger  Ledger
+	Upkeep  Upkeep
+	Queue   *Queue
+	Outages *Outages
 
 	Pool     *sqlx.DB
 	Tables   Tables
@@ -53,6 +51,9 @@ type Settings struct {
 	Period     time.Duration // of a partition of the ledger; 0: not partitioned
 	Idle       time.Duration // how long a handler's transaction may be idle before the server ends it
 	Logger     watermill.LoggerAdapter
+
+	// CheckTables fails unless the role can use the tables. It tells a missing privilege of the inbox from a handler's.
+	CheckTables func(ctx context.Context, db *DB) error
 }
 
 // New returns a DB without connecting.
@@ -68,8 +69,6 @@ func New(pool *sql.DB, e Engine, t Tables, s Settings) *DB {
 	}
 
 	db.Queue = &Queue{LeaseStatements: e, db: db}
-	db.Operator = &Operator{OperatorStatements: e, db: db}
-	db.Schema = &Schema{Migrator: e, db: db}
 	db.Outages = newOutages(db)
 	db.cluster = newCluster(db, e)
 

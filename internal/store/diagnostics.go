@@ -46,3 +46,8 @@ func FindRisks(ctx context.Context, tx *Tx, queries []RiskQuery) (risks []Schema
 
 	return risks, nil
 }
+
+// SchemaRisk is a dangerous setting of the tables.
+type SchemaRisk struct {
+	Name, Problem, Fix string
+}

@@ -18,7 +18,7 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *Tx, arrivals []Ar
 		}
 	}
 
-	fresh, err := tx.markProcessed(ctx, formers)
+	fresh, err := tx.MarkProcessed(ctx, formers)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -69,3 +69,18 @@ func (q *Queue) isOnlyFormerOnRecord(ctx context.Context, tx *Tx, e Event, fresh
 
 	return !current.Known, err
 }
+
+// MarkProcessed claims events, which may repeat and be in any order, in one of the inbox's own transactions.
+func (tx *Tx) MarkProcessed(ctx context.Context, events []Event) (Keys, error) {
+	if len(events) == 0 {
+		return Keys{}, nil
+	}
+
+	events = slices.SortedFunc(slices.Values(events), compareKeys)
+	events = slices.CompactFunc(events, func(a, b Event) bool { return a.Key == b.Key })
+	tx.Batch = true
+
+	return tx.db.Ledger.Claim(ctx, tx, events)
+}
+
+func compareKeys(a, b Event) int { return a.Key.Compare(b.Key) }

@@ -128,7 +128,7 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 		h.scope.locate(ctx).needsProbe.Store(true)
 
 		return f.Err
-	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Schema.Ready(ctx) != nil:
+	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Settings.CheckTables(ctx, db) != nil:
 		e.origin = FromInbox // the handler has not changed the role: the inbox's own role lacks the privilege
 	}
 

@@ -8,7 +8,7 @@ import (
 )
 
 // linkPrefix begins the name of a step whose result is another key of the same event. A dead letter without an id has a generated
-// key, and gets a second key when its id is found. The tab is there for the same reason as in [OriginalStep].
+// key, and gets a second key when its id is found. The tab is there for the same reason as in operator.OriginalStep.
 const linkPrefix = "\tsame event as "
 
 // IsLink reports whether [DB.LinkEvents] has written the step.
@@ -29,8 +29,8 @@ func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
 	return link(b, a)
 }
 
-// readLinks returns the other keys of an event.
-func (tx *Tx) readLinks(ctx context.Context, key identity.Key) (linked []identity.Key, err error) {
+// ReadLinks returns the other keys of an event.
+func (tx *Tx) ReadLinks(ctx context.Context, key identity.Key) (linked []identity.Key, err error) {
 	steps, err := tx.db.Ledger.Steps(ctx, tx, key)
 	for _, s := range steps {
 		if s.IsLink() && len(s.Result) == len(key) {

@@ -46,7 +46,7 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 // probeOnce counts a sharded inbox as available if it can list its shards. The outage of a shard ends when the shard is replaced.
 func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
 	if o.db.IsSharded() {
-		if _, err := o.db.cluster.readTopology(ctx, 0); err != nil || o.db.hasShards() || o.db.IsRetired() {
+		if _, err := o.db.cluster.readTopology(ctx, 0); err != nil || o.db.HasShards() || o.db.IsRetired() {
 			return err
 		}
 	}
@@ -91,7 +91,7 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	switch {
 	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict: // a conflict proves that another transaction writes
 		return nil
-	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden): // Schema.Ready reports these; an operator's role needs no INSERT
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden): // package schema reports these; an operator's role needs no INSERT
 		return nil
 	default:
 		return err

@@ -151,17 +151,17 @@ func (db *DB) HomeKey() ShardKey {
 	return db.cluster.sharder.HomeKey()
 }
 
-// hasShards reports whether db is a sharded inbox as a whole.
-func (db *DB) hasShards() bool { return db.cluster != nil && db.cluster.root == db }
+// HasShards reports whether db is a sharded inbox as a whole.
+func (db *DB) HasShards() bool { return db.cluster != nil && db.cluster.root == db }
 
 // IsRetired reports whether db is a shard that resharding has replaced.
 func (db *DB) IsRetired() bool {
-	return db.IsSharded() && !db.hasShards() && !slices.Contains(db.cluster.topology.Load().shards, db)
+	return db.IsSharded() && !db.HasShards() && !slices.Contains(db.cluster.topology.Load().shards, db)
 }
 
 // KnownShards is Shards without asking the database.
 func (db *DB) KnownShards() []*DB {
-	if !db.hasShards() {
+	if !db.HasShards() {
 		return []*DB{db}
 	}
 
@@ -170,7 +170,7 @@ func (db *DB) KnownShards() []*DB {
 
 // Shards returns the shards that serve, including those that are down. The caller must not change the slice.
 func (db *DB) Shards(ctx context.Context) ([]*DB, error) {
-	if db.hasShards() {
+	if db.HasShards() {
 		if _, err := db.cluster.readTopology(ctx, topologyTTL); err != nil {
 			return nil, err
 		}
@@ -181,7 +181,7 @@ func (db *DB) Shards(ctx context.Context) ([]*DB, error) {
 
 // EachShard calls fn for one shard after another, also after an error.
 func (db *DB) EachShard(ctx context.Context, fn func(shard *DB) error) error {
-	if !db.hasShards() {
+	if !db.HasShards() {
 		return fn(db)
 	}
 
@@ -265,7 +265,7 @@ func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 
 // ShardOf returns the shard that has all keys, or ErrResharded.
 func (db *DB) ShardOf(ctx context.Context, keys ...ShardKey) (*DB, error) {
-	if !db.hasShards() {
+	if !db.HasShards() {
 		return db, nil
 	}
 
@@ -288,7 +288,7 @@ func (db *DB) pinnedShard(ctx context.Context, limits *Limits) (string, error) {
 		return "", nil
 	case db.IsRetired():
 		return "", ErrResharded
-	case !db.hasShards():
+	case !db.HasShards():
 		return db.shard, nil
 	}
 

@@ -13,16 +13,14 @@ import (
 
 // Engine is a database. An implementation has no state. Its statements name the tables of an inbox as {ledger}, {outputs},
 // {payloads} and so on, see [Tables.Fill]. Unless said otherwise, operations work in a transaction that the caller ends.
-// All times are on the database's clock.
+// All times are on the database's clock. The packages operator and schema declare the rest of an engine.
 type Engine interface {
 	Dialect
 	Ledger
 	LeaseStatements
 	QueueStatements
-	OperatorStatements
 	ConsumerStatements
 	Upkeep
-	Migrator
 	Diagnostics
 }
 
@@ -122,3 +120,11 @@ func (t *Time) Scan(src any) error {
 
 	return err
 }
+
+// SchemaError is an ErrNotMigrated with specific advice.
+type SchemaError string
+
+func (e SchemaError) Error() string { return string(e) }
+
+// Unwrap returns [ErrNotMigrated].
+func (SchemaError) Unwrap() error { return ErrNotMigrated }

@@ -174,3 +174,12 @@ func StartOfPeriod(t time.Time, period time.Duration) time.Time {
 
 	return time.UnixMilli(t.UnixMilli() / ms * ms).UTC()
 }
+
+// Named returns the ledger for "ledger", and otherwise the side table with that suffix.
+func (t Tables) Named(name string) Table {
+	if name == "ledger" {
+		return t.Ledger
+	}
+
+	return t.Side(name)
+}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"database/sql"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -51,3 +52,25 @@ type Partitioner interface {
 
 // Run runs a transaction within limits.
 type Run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error
+
+// Duty tells when a duty of the upkeep last succeeded and last failed; 0: never.
+type Duty struct {
+	Name              string
+	Succeeded, Failed Time
+	Err               string // of the last failure
+}
+
+// ScanDuty reads the columns duty, succeeded, failed and error.
+func ScanDuty(rows *sql.Rows, p *Duty) error {
+	return rows.Scan(&p.Name, &p.Succeeded, &p.Failed, &p.Err)
+}
+
+// Position is a place in a list of events, which is ordered by these fields.
+type Position struct {
+	At  Time
+	Seq int64 // of dead letters, the order of storing; 0 for others
+	Key identity.Key
+}
+
+// ScanPosition reads the columns time, seq and key.
+func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &p.Seq, &p.Key) }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -246,7 +247,7 @@ func (u *Upkeep) archiveAndDelete(
 	ctx context.Context, shard *store.DB,
 	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
 ) (n int64, err error) {
-	var entries []store.Entry
+	var entries []operator.Entry
 
 	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
 		n = 0
@@ -259,9 +260,9 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			entries, err = u.DB.Operator.Entries(ctx, tx, keys, true)
+			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true)
 			// A dead letter without its message was stored by a newer version, which has to archive it.
-			entries = slices.DeleteFunc(entries, func(e store.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
+			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
 		}
 
 		return err
@@ -292,8 +293,8 @@ func (u *Upkeep) archiveAndDelete(
 const archiveTimeout = 5 * time.Minute
 
 // callArchive passes entries to the archive function, ordered by key.
-func (u *Upkeep) callArchive(ctx context.Context, entries []store.Entry) error {
-	slices.SortFunc(entries, func(a, b store.Entry) int { return a.Key.Compare(b.Key) })
+func (u *Upkeep) callArchive(ctx context.Context, entries []operator.Entry) error {
+	slices.SortFunc(entries, func(a, b operator.Entry) int { return a.Key.Compare(b.Key) })
 
 	err := guard(func() error {
 		u.archiving.Lock()
@@ -336,7 +337,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			}
 
 			before = cutoff(now, u.DeadLetterRetention)
-			dead, err = u.DB.Operator.Page(ctx, tx, store.DeadLetters, from, maxDead)
+			dead, err = operator.For(u.DB).Page(ctx, tx, operator.DeadLetters, from, maxDead)
 			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
 
 			for _, d := range dead {
@@ -349,7 +350,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 			return u.withoutBlocking(ctx, tx, keys)
 		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
-			gone, err := u.DB.Operator.Discard(ctx, tx, keys, before)
+			gone, err := operator.For(u.DB).Discard(ctx, tx, keys, before)
 
 			return int64(len(gone)), err
 		})
@@ -364,7 +365,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 }
 
 func (u *Upkeep) withoutBlocking(ctx context.Context, tx *store.Tx, dead []identity.Key) (keys []identity.Key, err error) {
-	entries, err := u.DB.Operator.Entries(ctx, tx, dead, false)
+	entries, err := operator.For(u.DB).Entries(ctx, tx, dead, false)
 	for _, e := range entries {
 		if !e.Blocking {
 			keys = append(keys, e.Key)
@@ -383,9 +384,9 @@ const (
 
 // findStale reports events that were received a while ago and are neither processed nor dead.
 func (u *Upkeep) findStale(ctx context.Context) error {
-	var entries []store.Entry
+	var entries []operator.Entry
 
-	err := u.DB.Operator.Each(ctx, store.Unprocessed, store.Position{}, true, func(e store.Entry) bool {
+	err := operator.For(u.DB).Each(ctx, operator.Unprocessed, store.Position{}, true, func(e operator.Entry) bool {
 		if time.Since(e.ReceivedAt) <= staleAge {
 			return false // and all others are younger
 		}

@@ -17,6 +17,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -32,7 +34,7 @@ type Upkeep struct {
 	PurgingShare float64
 
 	// Archive gets rows before they are deleted. They stay if it returns an error. It may be nil.
-	Archive   func(ctx context.Context, entries []store.Entry) error
+	Archive   func(ctx context.Context, entries []operator.Entry) error
 	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
 	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
 
@@ -42,7 +44,7 @@ type Upkeep struct {
 	Archived func(ctx context.Context, rows int64)
 	Purged   func(ctx context.Context, rows int64)
 	Purging  func(rows int64, read float64) // rows deleted so far, and the share of the ledger that was read, or 0 if unknown
-	Stale    func(ctx context.Context, entries []store.Entry)
+	Stale    func(ctx context.Context, entries []operator.Entry)
 }
 
 // duty is one kind of upkeep. A pass of it can be interrupted at any point: its work is committed in batches.
@@ -78,7 +80,7 @@ func (u *Upkeep) duties() []duty {
 // Run does the upkeep while it has the lease, and stands by otherwise, until ctx ends. If the tables are missing, it
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
-	if err := u.DB.Schema.CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
+	if err := schema.For(u.DB).CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
 		u.Logger.Error("Inbox cannot run the upkeep in this process; migrate the tables, then call Inbox.Run again", err, u.fields())
 
 		return err

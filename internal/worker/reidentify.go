@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -74,7 +75,7 @@ func (s *subscription) storeReplacement(d *Delivery, a store.Arrival) error {
 	}
 
 	return hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
-		_, err := shard.Operator.RequeueAll(ctx, []identity.Key{a.Key})
+		_, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err
 	})

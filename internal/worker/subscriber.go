@@ -10,6 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -58,11 +60,11 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	)
 
 	err := s.host.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		if err = s.host.DB.Schema.Probe(ctx, tx); err != nil {
+		if err = schema.For(s.host.DB).Probe(ctx, tx); err != nil {
 			return err
 		}
 
-		if paused, err = s.host.DB.Operator.Paused(ctx, tx); err != nil {
+		if paused, err = operator.For(s.host.DB).Paused(ctx, tx); err != nil {
 			return err
 		}
 

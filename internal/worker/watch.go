@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -85,7 +86,7 @@ func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (
 		start := time.Now()
 		err = db.Read(ctx, func(tx *store.Tx) (err error) {
 			if hasPauses {
-				paused, err = db.Operator.Paused(ctx, tx)
+				paused, err = operator.For(db).Paused(ctx, tx)
 			}
 
 			if err == nil && len(idle) > 0 {

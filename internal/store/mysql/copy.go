@@ -1,9 +1,9 @@
 package mysql
 
-import "github.com/watermill-inbox/inbox/internal/store"
+import "github.com/watermill-inbox/inbox/internal/operator"
 
 // CopyStatements returns what copies a part to another database, or from there.
-func (Engine) CopyStatements(part store.Part) store.CopyStatements {
+func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
 	c.OnConflict = ` ON DUPLICATE KEY UPDATE "key" = "key"`
 
@@ -17,21 +17,21 @@ const (
 
 var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.processed_at") + `, l.consumer, l.source, l.event_id, l.event_type FROM {ledger} AS l `
 
-var copying = map[store.Part]store.CopyStatements{
-	store.ProcessedEvents:  {Read: readEvents + `WHERE l.processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
-	store.UnfinishedEvents: {Read: readEvents + `WHERE l.processed_at IS NULL`, Write: writeEvents, Row: asEvent},
-	store.Outputs: {
+var copying = map[operator.Part]operator.CopyStatements{
+	operator.ProcessedEvents:  {Read: readEvents + `WHERE l.processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.UnfinishedEvents: {Read: readEvents + `WHERE l.processed_at IS NULL`, Write: writeEvents, Row: asEvent},
+	operator.Outputs: {
 		Read:  `SELECT o.key, o.messages FROM {outputs} AS o`,
 		Write: `INSERT INTO {outputs} ("key", messages) VALUES `,
 		Row:   `(?, ?)`,
 	},
-	store.Steps: {
+	operator.Steps: {
 		Read:  `SELECT s.key, s.step, s.result, ` + micros("s.made_at") + ` FROM {steps} AS s`,
 		Write: `INSERT INTO {steps} ("key", step, result, made_at) VALUES `,
 		Row:   `(?, ?, ?, ` + moment + `)`,
 	},
 	// Of an ordering key, the message that is due comes first, and then those that were requeued.
-	store.StoredMessages: {
+	operator.StoredMessages: {
 		Read: `SELECT p.key, p.queue, p.ordering_key, ` + micros("p.due_at") + `, p.attempts, ` + micros("p.dead_at") + `, p.last_error,
 			` + micros("p.not_before") + `, p.rejected, p.message
 			FROM {payloads} AS p ORDER BY p.due_at IS NULL, NOT p.requeued, p.seq`,

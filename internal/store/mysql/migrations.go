@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -17,7 +18,7 @@ var files embed.FS
 
 // Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be killed
 // between any two.
-func (e Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, error) {
+func (e Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
 	database := "DATABASE()"
 	if t.Ledger.Schema != "" {
 		database = "'" + t.Ledger.Schema + "'"
@@ -25,7 +26,7 @@ func (e Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, e
 
 	names := strings.NewReplacer("{database_name}", database, "{ledger_name}", "'"+t.Ledger.Name+"'", "{payloads_name}", "'"+t.Side("payloads").Name+"'")
 
-	migrations, err := store.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
+	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
 	if err == nil && t.Ledger.Schema != "" {
 		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0, e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
 	}
@@ -49,7 +50,7 @@ func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string
 	return nil
 }
 
-// AdaptStatements implements [store.StatementAdapter] for Vitess.
+// AdaptStatements implements [schema.StatementAdapter] for Vitess.
 func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []string) {
 	if !isVitess(tx) {
 		return statements
@@ -122,7 +123,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 func isAbsent(err error) bool { return number(err) == 1146 || number(err) == 1049 }
 
 // ProbeTable neither reads rows nor takes locks.
-func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	columns, indexes := shape.Columns(), "PRIMARY"
 
 	switch shape.Name {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -109,24 +110,24 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 }
 
 // Page reads an index from a position on. MySQL does not use an index to compare several columns at once.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after store.Position, limit int) (page []store.Position, err error) {
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
 	switch l {
-	case store.Unprocessed:
+	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.received_at")+`, 0, l.key FROM {ledger} AS l
 			WHERE l.processed_at IS NULL AND l.received_at >= `+moment+` AND (l.received_at > `+moment+` OR l.key > ?)
 				AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY l.received_at, l.key LIMIT ?`, int64(after.At), int64(after.At), after.Key[:], limit)
-	case store.Unpublished:
+	case operator.Unpublished:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
 			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
-	case store.BlockingDeadLetters:
+	case operator.BlockingDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p FORCE INDEX (blocking)
 			WHERE `+isBlocking+` AND p.ordering_key > ? ORDER BY p.ordering_key LIMIT ?`, after.Seq, limit)
-	case store.DeadLetters:
+	case operator.DeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at >= `+moment+` AND (p.dead_at > `+moment+` OR p.seq > ?)
 			ORDER BY p.dead_at, p.seq LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
-	case store.NewestDeadLetters:
+	case operator.NewestDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
@@ -150,7 +151,7 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
 	err = streaming(ctx, tx, func() (err error) {
 		entries, err = readEntries(ctx, tx, keys, messages)
 
@@ -160,8 +161,8 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 	return entries, err
 }
 
-func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]store.Entry, error) {
-	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
+func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]operator.Entry, error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
 			COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
@@ -169,11 +170,11 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 }
 
 // Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
-func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limit int) (counts []store.Count, err error) {
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
 	for i, s := range spans {
 		from, to := identity.FirstKeyAt(s.From.Time()), identity.FirstKeyAt(s.To.Time())
 
-		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *store.Count) error {
+		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
 			c.Span = i
 
 			return rows.Scan(&c.Timed, &c.Consumer, &c.Events, &c.Last)
@@ -204,7 +205,7 @@ const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not
 // which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's name and the age it
 // looks up the message that was stored first. A delayed message ages from the end of its delay. It finds the
 // queues one after another: DISTINCT may read the whole index.
-func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []store.ConsumerStats, err error) {
+func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
 	var queues [][]byte
 
 	for last := []byte{}; ; last = queues[len(queues)-1] {
@@ -237,7 +238,7 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 		}
 	}
 
-	return store.Rows(ctx, tx, store.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
+	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
 			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
 				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
 		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
@@ -252,7 +253,7 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 }
 
 // Size asks the catalog, whose figures are estimates.
-func (Engine) Size(ctx context.Context, tx *store.Tx) (s store.Size, err error) {
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	t := tx.Tables
 	if isVitess(tx) { // the database behind a keyspace has another name
 		t.Ledger.Schema = ""

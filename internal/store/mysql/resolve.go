@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -74,13 +75,13 @@ func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.K
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]store.Candidate, error) {
+func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
 	test, args := `0, true`, []any{}
 	if len(text) > 0 {
 		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text)}
 	}
 
-	return store.Rows(ctx, tx, store.ScanCandidate, `SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
 		FROM {payloads} AS p FORCE INDEX (dead) WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
 		ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`,
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -15,7 +16,7 @@ import (
 var shardedFiles embed.FS
 
 // Migrations returns the migrations of sharded tables, which have the same versions as the migrations of [Engine].
-func (e Sharded) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, error) {
+func (e Sharded) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
 	column := strings.NewReplacer("{shard_key_type}", "BIGINT", "{home_key}", "0")
 	if e.TextKeys {
 		column = strings.NewReplacer("{shard_key_type}", "VARBINARY(255)", "{home_key}", "'0'")
@@ -26,7 +27,7 @@ func (e Sharded) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, 
 		return nil, err
 	}
 
-	return store.ReadMigrations(folder, func(text string) string { return e.Fill(t, column.Replace(text)) })
+	return schema.ReadMigrations(folder, func(text string) string { return e.Fill(t, column.Replace(text)) })
 }
 
 // ApplyStatement unpins the session, so that vtgate sends DDL to all shards.
@@ -54,7 +55,7 @@ func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) (
 }
 
 // ProbeTable also checks the column shard_key.
-func (e Sharded) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+func (e Sharded) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	if _, err := e.Columns(ctx, tx, tx.Tables.Named(shape.Name)); err != nil {
 		return err
 	}

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-var _ store.AccessControl = Engine{}
+var _ schema.AccessControl = Engine{}
 
 // inboxTables selects the catalog rows c of the inbox's existing tables and partitions. It compares names, because a cast to
 // regclass needs a privilege on the schema.
@@ -135,8 +136,8 @@ const accessGaps = `WITH used AS MATERIALIZED (
 	FROM policies WHERE NOT polpermissive AND expression = 'false' GROUP BY name, polname`
 
 // AccessGaps reads the catalog, so that one call finds all gaps.
-func (Engine) AccessGaps(ctx context.Context, tx *store.Tx) ([]store.AccessGap, error) {
-	scan := func(rows *sql.Rows, gap *store.AccessGap) error {
+func (Engine) AccessGaps(ctx context.Context, tx *store.Tx) ([]schema.AccessGap, error) {
+	scan := func(rows *sql.Rows, gap *schema.AccessGap) error {
 		return rows.Scan(&gap.Problem, &gap.Fix, &gap.Silent)
 	}
 

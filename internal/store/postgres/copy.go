@@ -1,9 +1,9 @@
 package postgres
 
-import "github.com/watermill-inbox/inbox/internal/store"
+import "github.com/watermill-inbox/inbox/internal/operator"
 
 // CopyStatements returns what copies a part to another database, or from there.
-func (Engine) CopyStatements(part store.Part) store.CopyStatements {
+func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
 	c.OnConflict = ` ON CONFLICT DO NOTHING`
 
@@ -24,21 +24,21 @@ var (
 	asStored = `(` + asKey + `, ` + asKey + `, ?::bigint, ` + asTime + `, ?::bigint, ` + asTime + `, ?::text, ` + asTime + `, ?::bigint <> 0, ?::bytea)`
 )
 
-var copying = map[store.Part]store.CopyStatements{
-	store.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
-	store.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
-	store.Outputs: {
+var copying = map[operator.Part]operator.CopyStatements{
+	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
+	operator.Outputs: {
 		Read:  `SELECT uuid_send(key), messages FROM {outputs}`,
 		Write: `INSERT INTO {outputs} (key, messages) VALUES `,
 		Row:   `(` + asKey + `, ?::bytea)`,
 	},
-	store.Steps: {
+	operator.Steps: {
 		Read:  `SELECT uuid_send(key), step, result, (extract(epoch FROM made_at) * 1000000)::bigint FROM {steps}`,
 		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
 		Row:   `(` + asKey + `, ?::text, ?::bytea, ` + asTime + `)`,
 	},
 	// Of an ordering key, the message that is due comes first, and then those that were requeued.
-	store.StoredMessages: {
+	operator.StoredMessages: {
 		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key, (extract(epoch FROM due_at) * 1000000)::bigint, attempts,
 			(extract(epoch FROM dead_at) * 1000000)::bigint, last_error, (extract(epoch FROM not_before) * 1000000)::bigint, rejected::int, message
 			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,

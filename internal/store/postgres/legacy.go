@@ -4,14 +4,18 @@ import (
 	"context"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-var _ store.Converter = Engine{}
+var (
+	_ schema.Converter    = Engine{}
+	_ store.LegacyRecords = Engine{}
+)
 
 // Conversion changes the tables in place, and drops the indexes that migration 1 defines differently. A partitioned ledger keeps
 // its partition for untimed events, which is purged like the default partition.
-func (Engine) Conversion(t store.Tables, found store.Catalog) (before, after []string) {
+func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []string) {
 	side := func(suffix string) string { return t.Side(suffix).String() }
 
 	before = []string{
@@ -68,7 +72,7 @@ const (
 
 // LegacyEvents reads the timed part of the ledger.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
-	return store.Rows(ctx, tx, store.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger}
+	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger}
 		WHERE key > $1::uuid AND `+isTimedKey+` AND (NOT `+hasPlausibleTime+` OR octet_length(event_id) = 26 AND event_id ~ '^[0-7][0-9]+$')
 		ORDER BY key LIMIT $2`, after.String(), limit)
 }

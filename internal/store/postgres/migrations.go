@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -16,13 +17,13 @@ import (
 var files embed.FS
 
 // Migrations returns the embedded migrations, adapted to the layout.
-func (e Engine) Migrations(t store.Tables, layout store.Layout) ([]store.Migration, error) {
+func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migration, error) {
 	by := ""
 	if layout.Period > 0 {
 		by = " PARTITION BY RANGE (key)"
 	}
 
-	migrations, err := store.ReadMigrations(files, func(text string) string {
+	migrations, err := schema.ReadMigrations(files, func(text string) string {
 		return t.Fill(strings.ReplaceAll(text, "{partition_by}", by))
 	})
 	if err != nil {
@@ -83,7 +84,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 }
 
 // ProbeTable has an insertion planned that names all columns and the key.
-func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
 

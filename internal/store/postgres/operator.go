@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -90,19 +91,19 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 
 // Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same name
 // in the result.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after store.Position, limit int) (page []store.Position, err error) {
-	statement := map[store.Listing]string{
-		store.All:         `SELECT 0, 0, key FROM {ledger} AS l WHERE $1::bigint + $4::bigint IS NOT NULL AND key > $2::uuid ORDER BY l.key LIMIT $3`,
-		store.Unprocessed: unprocessed,
-		store.Unpublished: `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+	statement := map[operator.Listing]string{
+		operator.All:         `SELECT 0, 0, key FROM {ledger} AS l WHERE $1::bigint + $4::bigint IS NOT NULL AND key > $2::uuid ORDER BY l.key LIMIT $3`,
+		operator.Unprocessed: unprocessed,
+		operator.Unpublished: `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
 				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
 			SELECT 0, 0, due.key FROM due WHERE $1::bigint + $4::bigint IS NOT NULL AND due.key > $2::uuid
 				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $3`,
-		store.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
+		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
 			AND ` + isBlocking + ` AND p.ordering_key > $4::bigint ORDER BY p.ordering_key LIMIT $3`,
-		store.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+		operator.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at, p.seq LIMIT $3`,
-		store.NewestDeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+		operator.NewestDeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
 	}[l]
 
@@ -144,8 +145,8 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highe
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
-	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > now() THEN 'leased'
 				WHEN `+attempted+` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 				WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END,
@@ -157,15 +158,15 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 }
 
 // Counts reads the primary key, which begins with the time, and the index of events without one.
-func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limit int) ([]store.Count, error) {
-	args := lists(spans, 4, func(s store.Span) []string {
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) ([]operator.Count, error) {
+	args := lists(spans, 4, func(s operator.Span) []string {
 		return []string{
 			identity.FirstKeyAt(s.From.Time()).String(), identity.FirstKeyAt(s.To.Time()).String(),
 			strconv.FormatInt(int64(s.From), 10), strconv.FormatInt(int64(s.To), 10),
 		}
 	})
 
-	return store.Rows(ctx, tx, func(rows *sql.Rows, c *store.Count) error {
+	return store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
 		return rows.Scan(&c.Span, &c.Timed, &c.Consumer, &c.Events, &c.Last)
 	}, `SELECT s.n - 1, e.timed, e.consumer, count(*), max(e.at)
 		FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS s (low, high, since, until, n) CROSS JOIN LATERAL (
@@ -223,7 +224,7 @@ func countOf(kind string) string {
 }
 
 // Stats counts unfinished messages and dead letters by consumer.
-func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []store.ConsumerStats, err error) {
+func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
 	var counts, keys string
 
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&counts, &keys) }, stats, limit, leastOfQueue)
@@ -231,11 +232,11 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 		return nil, err
 	}
 
-	return store.Rows(ctx, tx, store.ScanConsumer, statsByConsumer, counts, keys)
+	return store.Rows(ctx, tx, operator.ScanConsumer, statsByConsumer, counts, keys)
 }
 
 // Size asks the catalog.
-func (Engine) Size(ctx context.Context, tx *store.Tx) (s store.Size, err error) {
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&s.Partitions, &s.OldestEnds, &s.Bytes) },
 		`SELECT count(*) FILTER (WHERE c.relispartition),
 			COALESCE(min(substring(pg_catalog.pg_get_expr(c.relpartbound, c.oid) FROM 'TO [(]''([^'']*)''[)]'))::uuid, '00000000-0000-0000-0000-000000000000'),

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -76,8 +77,8 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]store.Candidate, error) {
-	return store.Rows(ctx, tx, store.ScanCandidate, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
+func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
 			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
 			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
 		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+at("$1")+`, $2::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,

@@ -5,13 +5,17 @@ import (
 	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-var _ store.Converter = Engine{}
+var (
+	_ schema.Converter    = Engine{}
+	_ store.LegacyRecords = Engine{}
+)
 
 // Conversion changes the tables in place, and drops the indexes that migration 1 replaces.
-func (Engine) Conversion(t store.Tables, found store.Catalog) (before, after []string) {
+func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []string) {
 	side := func(suffix string) string { return t.Side(suffix).String() }
 
 	before = []string{
@@ -51,7 +55,7 @@ FROM pragma_table_info('%s', '%s') WHERE name = 'lane'`, text, t.Side("payloads"
 
 // LegacyEvents reads the timed part of the ledger.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
-	return store.Rows(ctx, tx, store.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
+	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
 		AND (key < x'01' OR key >= x'04' OR length(event_id) = 26 AND event_id GLOB '[0-7]*' AND event_id NOT GLOB '*[^0-9]*')
 		ORDER BY key LIMIT ?2`, after[:], limit)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -14,19 +15,19 @@ import (
 var files embed.FS
 
 // Migrations returns those in the files.
-func (Engine) Migrations(t store.Tables, _ store.Layout) ([]store.Migration, error) {
-	return store.ReadMigrations(files, t.Fill)
+func (Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
+	return schema.ReadMigrations(files, t.Fill)
 }
 
 // LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait that has
 // read, so it begins again.
 func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
-	all, err := e.Migrations(tx.Tables, store.Layout{})
+	all, err := e.Migrations(tx.Tables, schema.Layout{})
 	if err != nil {
 		return err
 	}
 
-	found, err := store.ReadCatalog(ctx, tx, e)
+	found, err := schema.ReadCatalog(ctx, tx, e)
 	if err == nil && (found.Version < all[len(all)-1].Version || !found.IsComplete()) {
 		_, err = tx.Exec(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
 	}
@@ -52,7 +53,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 }
 
 // ProbeTable has an insertion planned that names all columns and the key.
-func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape store.Shape) error {
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
 	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -88,19 +89,19 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 const moment = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`
 
 // Page reads an index from a position on.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l store.Listing, after store.Position, limit int) (page []store.Position, err error) {
-	statement := map[store.Listing]string{
-		store.All: `SELECT 0, 0, key FROM {ledger} WHERE ?2 + ?4 IS NOT NULL AND key > ?1 ORDER BY key LIMIT ?3`,
-		store.Unprocessed: `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE ?4 IS NOT NULL AND processed_at IS NULL
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+	statement := map[operator.Listing]string{
+		operator.All: `SELECT 0, 0, key FROM {ledger} WHERE ?2 + ?4 IS NOT NULL AND key > ?1 ORDER BY key LIMIT ?3`,
+		operator.Unprocessed: `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE ?4 IS NOT NULL AND processed_at IS NULL
 			AND (received_at, key) > (` + moment + `, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY received_at, key LIMIT ?3`,
-		store.Unpublished: `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+		operator.Unpublished: `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
 			WHERE ?2 + ?4 IS NOT NULL AND p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?3`,
-		store.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE ?1 IS NOT NULL AND ?2 IS NOT NULL
+		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE ?1 IS NOT NULL AND ?2 IS NOT NULL
 			AND ` + isBlocking + ` AND p.ordering_key > ?4 ORDER BY p.ordering_key LIMIT ?3`,
-		store.DeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (?2 / 1000, ?4)
+		operator.DeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (?2 / 1000, ?4)
 			ORDER BY dead_at, seq LIMIT ?3`,
-		store.NewestDeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (?2 / 1000, ?4)
+		operator.NewestDeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (?2 / 1000, ?4)
 			ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
 	}[l]
 
@@ -121,19 +122,19 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []store.Entry, err error) {
-	return store.Rows(ctx, tx, store.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, {ms:received_at} * 1000, {ms:processed_at} * 1000,
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, {ms:received_at} * 1000, {ms:processed_at} * 1000,
 			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
 }
 
 // Counts reads the ledger, which is stored in the order of its keys, and the index of events without a time.
-func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limit int) (counts []store.Count, err error) {
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
 	for i, s := range spans {
 		err := tx.Each(ctx, func(rows *sql.Rows) error {
 			var (
-				c    = store.Count{Span: i, Timed: true}
+				c    = operator.Count{Span: i, Timed: true}
 				last identity.Key
 			)
 
@@ -149,7 +150,7 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []store.Span, limi
 		}
 
 		err = tx.Each(ctx, func(rows *sql.Rows) error {
-			c := store.Count{Span: i}
+			c := operator.Count{Span: i}
 			err := rows.Scan(&c.Consumer, &c.Events, &c.Last)
 			counts = append(counts, c)
 
@@ -172,8 +173,8 @@ func keyAt(t store.Time) []byte {
 }
 
 // Stats reads all unfinished messages. A delayed message ages from the end of its delay.
-func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []store.ConsumerStats, err error) {
-	return store.Rows(ctx, tx, store.ScanConsumer, `SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
+func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []operator.ConsumerStats, err error) {
+	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
 			count(*) FILTER (WHERE state = 'waiting'), count(*) FILTER (WHERE state = 'dead'),
 			COALESCE(max({now} - since) FILTER (WHERE state <> 'dead' AND since <= {now}), 0), false
 		FROM (SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}) AS since, `+entryState+` AS state
@@ -184,7 +185,7 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []stor
 }
 
 // Size is that of the database file.
-func (Engine) Size(ctx context.Context, tx *store.Tx) (s store.Size, err error) {
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
 	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT page_count * page_size FROM pragma_page_count(?1), pragma_page_size(?1)`, tx.Tables.Ledger.Schema)
 
 	return s, err

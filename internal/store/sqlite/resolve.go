@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -64,8 +65,8 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]store.Candidate, error) {
-	return store.Rows(ctx, tx, store.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
+func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
 			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END, CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
 		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
 		int64(after.At), after.Seq, limit, hex.EncodeToString(text))

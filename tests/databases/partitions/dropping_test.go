@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -116,14 +117,14 @@ func TestDrop(t *testing.T) {
 		refused, archived := errors.New("refused"), 0
 		d := duty(t, db.DB, db, retention)
 		d.Purging = func(int64, float64) {}
-		d.Archive = func(context.Context, []store.Entry) error { return refused }
+		d.Archive = func(context.Context, []operator.Entry) error { return refused }
 		require.OK(t, d.KeepPartitions(t.Context()))
 
 		_, err := d.Purge(t.Context(), retention)
 		require.ErrorIs(t, err, refused)
 		require.Equal(t, "events", in(t, db, end), 2)
 
-		d.Archive = func(_ context.Context, entries []store.Entry) error {
+		d.Archive = func(_ context.Context, entries []operator.Entry) error {
 			archived += len(entries)
 
 			return nil

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -79,7 +80,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 				return err
 			},
 			"stats":  func(ctx context.Context, tx *store.Tx) error { _, err := e.Stats(ctx, tx, 10, 10); return err },
-			"probe":  s.Schema.Probe,
+			"probe":  schema.For(s).Probe,
 			"finish": func(ctx context.Context, tx *store.Tx) error { _, err := e.Finish(ctx, tx, tokens, nil); return err },
 			"discard": func(ctx context.Context, tx *store.Tx) error {
 				_, err := e.Discard(ctx, tx, keys, store.Never)

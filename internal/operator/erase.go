@@ -1,4 +1,4 @@
-package store
+package operator
 
 import (
 	"context"
@@ -6,24 +6,25 @@ import (
 	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
 // returns how many of the given keys were on record, and the keys that it has left alone because their messages are in use.
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
-	return o.eraseWithLinks(ctx, keys, make(Keys))
+	return o.eraseWithLinks(ctx, keys, make(store.Keys))
 }
 
 // eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again.
-func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited Keys) (n int64, busy []identity.Key, err error) {
+func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys) (n int64, busy []identity.Key, err error) {
 	for _, key := range keys {
 		visited[key] = true
 	}
 
 	links := make(map[identity.Key][]identity.Key)
 
-	err = o.db.EachShard(ctx, func(shard *DB) error {
-		erased, left, err := shard.Operator.eraseOnShard(ctx, keys, visited)
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited)
 		n, busy = n+erased, append(busy, left.busy...)
 		maps.Copy(links, left.links)
 
@@ -59,9 +60,9 @@ type unerased struct {
 	links map[identity.Key][]identity.Key // to keys that were not visited yet
 }
 
-func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited Keys) (n int64, left unerased, err error) {
-	n, err = o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, tx, keys, order, false)
+func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys) (n int64, left unerased, err error) {
+	n, err = o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err != nil {
 			return 0, err
 		}
@@ -71,7 +72,7 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 		left = unerased{links: make(map[identity.Key][]identity.Key)}
 
 		for _, e := range entries {
-			linked, err := tx.readLinks(ctx, e.Key)
+			linked, err := c.Tx.ReadLinks(ctx, e.Key)
 			linked = slices.DeleteFunc(linked, func(key identity.Key) bool { return visited[key] })
 
 			switch {
@@ -86,7 +87,7 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			}
 		}
 
-		if err := o.db.queueStatements.Abandon(ctx, tx, erased); err != nil {
+		if err := c.Abandon(ctx, erased); err != nil {
 			return 0, err
 		}
 
@@ -95,7 +96,7 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			return slices.Contains(left.busy, key) || left.links[key] != nil
 		})
 
-		return len(erased), o.db.queueStatements.DeleteResults(ctx, tx, idle)
+		return len(erased), c.DeleteResults(ctx, idle)
 	})
 
 	return n, left, err

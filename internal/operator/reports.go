@@ -1,4 +1,4 @@
-package store
+package operator
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
@@ -33,7 +34,7 @@ type Entry struct {
 // dead, attempts, whether it was rejected, last error, whether it is blocking, whether it is stored, and message.
 func ScanEntry(rows *sql.Rows, e *Entry) error {
 	var (
-		received, processed, due, dead Time
+		received, processed, due, dead store.Time
 		data                           []byte
 	)
 
@@ -55,7 +56,7 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 	return nil
 }
 
-func keysOf(positions []Position) []identity.Key {
+func keysOf(positions []store.Position) []identity.Key {
 	keys := make([]identity.Key, len(positions))
 	for i, p := range positions {
 		keys[i] = p.Key
@@ -67,7 +68,7 @@ func keysOf(positions []Position) []identity.Key {
 // Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are messages if
 // brief.
 func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
-	entries, err = Gather(ctx, o.db, func(tx *Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
+	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
 	sortByPlace(entries, placesOf(keys))
 
 	return entries, err
@@ -77,7 +78,7 @@ func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (e
 func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
-	entries, err = Gather(ctx, o.db, func(tx *Tx) ([]Entry, error) {
+	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
 		keys, err := o.Search(ctx, tx, identity.Printable(id), lowest, highest)
 		if err != nil {
 			return nil, err
@@ -91,7 +92,7 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	return entries, err
 }
 
-func (o *Operator) entriesOf(ctx context.Context, tx *Tx, keys []identity.Key, messages bool) ([]Entry, error) {
+func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
@@ -146,21 +147,9 @@ const (
 // Report is the state of an inbox.
 type Report struct {
 	Consumers []ConsumerStats
-	Duties    []Duty
+	Duties    []store.Duty
 	Size      Size
 	Paused    []string // consumers
-}
-
-// Duty tells when a duty of the upkeep last succeeded and last failed; 0: never.
-type Duty struct {
-	Name              string
-	Succeeded, Failed Time
-	Err               string // of the last failure
-}
-
-// ScanDuty reads the columns duty, succeeded, failed and error.
-func ScanDuty(rows *sql.Rows, p *Duty) error {
-	return rows.Scan(&p.Name, &p.Succeeded, &p.Failed, &p.Err)
 }
 
 // Size is the size of the tables on disk.
@@ -172,12 +161,12 @@ type Size struct {
 
 // Report counts messages, and tells about the upkeep and the size of the tables.
 func (o *Operator) Report(ctx context.Context) (r Report, err error) {
-	if !o.db.hasShards() {
+	if !o.db.HasShards() {
 		return o.reportShard(ctx)
 	}
 
-	err = o.db.EachShard(ctx, func(shard *DB) error {
-		part, err := shard.Operator.reportShard(ctx)
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		part, err := For(shard).reportShard(ctx)
 		r.add(part)
 
 		return err
@@ -209,7 +198,7 @@ func (r *Report) add(part Report) {
 }
 
 func (o *Operator) reportShard(ctx context.Context) (r Report, err error) {
-	err = o.db.Read(ctx, func(tx *Tx) (err error) {
+	err = o.db.Read(ctx, func(tx *store.Tx) (err error) {
 		if r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
 			return err
 		}
@@ -237,12 +226,12 @@ func (o *Operator) reportShard(ctx context.Context) (r Report, err error) {
 // maxCountedBlocked limits the blocked keys that a report counts.
 const maxCountedBlocked = 1_000
 
-func (o *Operator) countBlockedKeys(ctx context.Context, tx *Tx, consumers []ConsumerStats) error {
+func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers []ConsumerStats) error {
 	if !slices.ContainsFunc(consumers, func(c ConsumerStats) bool { return c.Dead > 0 || c.AtLeast }) {
 		return nil
 	}
 
-	page, err := o.Page(ctx, tx, BlockingDeadLetters, Position{}, maxCountedBlocked)
+	page, err := o.Page(ctx, tx, BlockingDeadLetters, store.Position{}, maxCountedBlocked)
 	if err != nil {
 		return err
 	}
@@ -263,8 +252,8 @@ func (o *Operator) countBlockedKeys(ctx context.Context, tx *Tx, consumers []Con
 }
 
 // Details returns the encoded outputs of an event, and the results of its steps.
-func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []Step, err error) {
-	steps, err = Gather(ctx, o.db, func(tx *Tx) ([]Step, error) {
+func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byte, steps []store.Step, err error) {
+	steps, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]store.Step, error) {
 		r, err := o.db.Ledger.Record(ctx, tx, key, true)
 		if err != nil {
 			return nil, err
@@ -279,16 +268,6 @@ func (o *Operator) Details(ctx context.Context, key identity.Key) (outputs []byt
 
 	return outputs, steps, err
 }
-
-// Position is a place in a list of events, which is ordered by these fields.
-type Position struct {
-	At  Time
-	Seq int64 // of dead letters, the order of storing; 0 for others
-	Key identity.Key
-}
-
-// ScanPosition reads the columns time, seq and key.
-func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &p.Seq, &p.Key) }
 
 // Listing is a list of events.
 type Listing uint8

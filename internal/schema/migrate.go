@@ -1,50 +1,56 @@
-package store
+// Package schema creates, migrates and checks the tables of an inbox. The engines supply the SQL.
+package schema
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Schema creates, migrates and checks the tables of an inbox.
+// Schema works on the tables of one inbox or shard. It is safe for concurrent use.
 type Schema struct {
 	Migrator
 
-	db *DB
+	db *store.DB
 }
+
+// For returns the Schema of db, whose engine must implement [Migrator].
+func For(db *store.DB) *Schema { return &Schema{Migrator: db.Engine.(Migrator), db: db} }
 
 // Migrator creates an engine's tables.
 type Migrator interface {
 	// Migrations returns all migrations, ordered by version.
-	Migrations(t Tables, layout Layout) ([]Migration, error)
+	Migrations(t store.Tables, layout Layout) ([]Migration, error)
 	// LockMigrations keeps other processes from migrating until the transaction ends.
-	LockMigrations(ctx context.Context, tx *Tx) error
+	LockMigrations(ctx context.Context, tx *store.Tx) error
 	// ApplyStatement runs a statement of a migration.
-	ApplyStatement(ctx context.Context, tx *Tx, statement string) error
+	ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error
 	// Columns returns the column names of a table, or none if the table does not exist.
-	Columns(ctx context.Context, tx *Tx, table Table) ([]string, error)
+	Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error)
 	// Versions returns the versions in the migrations table.
-	Versions(ctx context.Context, tx *Tx) ([]int, error)
+	Versions(ctx context.Context, tx *store.Tx) ([]int, error)
 	// ProbeTable fails unless the table has its columns and its unique key. It neither writes nor waits for writers.
-	ProbeTable(ctx context.Context, tx *Tx, shape Shape) error
+	ProbeTable(ctx context.Context, tx *store.Tx, shape Shape) error
 	// ProbeFingerprints fails if the column for fingerprints is missing. No [Shape] has it, because its table depends on the engine.
-	ProbeFingerprints(ctx context.Context, tx *Tx) error
+	ProbeFingerprints(ctx context.Context, tx *store.Tx) error
 	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
-	ProbeWrites(ctx context.Context, tx *Tx) error
-	// Inboxes returns the names of all inboxes in the database, in the form of [ParseTables].
-	Inboxes(ctx context.Context, tx *Tx) ([]string, error)
+	ProbeWrites(ctx context.Context, tx *store.Tx) error
+	// Inboxes returns the names of all inboxes in the database, in the form of [store.ParseTables].
+	Inboxes(ctx context.Context, tx *store.Tx) ([]string, error)
 }
 
 // StatementAdapter is a [Migrator] with servers that cannot run its migrations as they are written.
 type StatementAdapter interface {
 	// AdaptStatements returns equivalent statements for the transaction's server.
-	AdaptStatements(tx *Tx, statements []string) []string
+	AdaptStatements(tx *store.Tx, statements []string) []string
 }
 
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
 func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err error) {
-	err = s.db.Read(ctx, func(tx *Tx) error { // several processes do this at once: the engine's lock is what counts
+	err = s.db.Read(ctx, func(tx *store.Tx) error { // several processes do this at once: the engine's lock is what counts
 		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // converting a large table takes long
 			return err
 		}
@@ -87,7 +93,7 @@ type migrationPlan struct {
 }
 
 // planMigration inspects the tables, and changes nothing. If a table was dropped, the plan repeats all migrations.
-func (s *Schema) planMigration(ctx context.Context, tx *Tx, layout Layout) (p migrationPlan, err error) {
+func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout) (p migrationPlan, err error) {
 	if p.found, err = s.inspectTables(ctx, tx); err != nil {
 		return p, err
 	}
@@ -132,7 +138,7 @@ func (s *Schema) planMigration(ctx context.Context, tx *Tx, layout Layout) (p mi
 }
 
 // inspectTables reads the catalog, and fails unless Migrate can work with the tables.
-func (s *Schema) inspectTables(ctx context.Context, tx *Tx) (Catalog, error) {
+func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, error) {
 	// Without a policy, the tables would seem to have no version.
 	if err := s.checkAccess(ctx, tx, func(gap AccessGap) bool { return gap.Silent }); err != nil {
 		return Catalog{}, err
@@ -148,7 +154,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *Tx) (Catalog, error) {
 	}
 
 	// Another program's table may have the same columns.
-	if err = s.ProbeTable(ctx, tx, shapes[0]); errors.Is(err, ErrNotMigrated) {
+	if err = s.ProbeTable(ctx, tx, shapes[0]); errors.Is(err, store.ErrNotMigrated) {
 		err = foreignTableError(s.db.Tables.Ledger, "its primary key or its columns differ")
 	}
 
@@ -159,7 +165,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *Tx) (Catalog, error) {
 func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int, pending string, err error) {
 	var p migrationPlan
 
-	err = s.db.Read(ctx, func(tx *Tx) (err error) {
+	err = s.db.Read(ctx, func(tx *store.Tx) (err error) {
 		p, err = s.planMigration(ctx, tx, layout)
 
 		return err
@@ -175,7 +181,7 @@ func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int
 
 // InboxNames returns the names of all inboxes in the database.
 func (s *Schema) InboxNames(ctx context.Context) (names []string, err error) {
-	err = s.db.Read(ctx, func(tx *Tx) error {
+	err = s.db.Read(ctx, func(tx *store.Tx) error {
 		names, err = s.Inboxes(ctx, tx)
 
 		return err
@@ -185,7 +191,7 @@ func (s *Schema) InboxNames(ctx context.Context) (names []string, err error) {
 }
 
 // Probe fails unless the tables have all columns and keys, and the role may use them. It neither writes nor waits for writers.
-func (s *Schema) Probe(ctx context.Context, tx *Tx) error {
+func (s *Schema) Probe(ctx context.Context, tx *store.Tx) error {
 	if err := s.checkAccess(ctx, tx, func(AccessGap) bool { return true }); err != nil {
 		return err
 	}
@@ -193,7 +199,7 @@ func (s *Schema) Probe(ctx context.Context, tx *Tx) error {
 	return s.probeTables(ctx, tx)
 }
 
-func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
+func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 	for _, shape := range shapes {
 		if shape.Name == "migrations" { // services may not write to it
 			continue
@@ -209,12 +215,12 @@ func (s *Schema) probeTables(ctx context.Context, tx *Tx) error {
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
 func (s *Schema) CheckMigrated(ctx context.Context) error {
-	return s.diagnose(ctx, s.db.Read(ctx, func(tx *Tx) error { return s.Probe(ctx, tx) }))
+	return s.diagnose(ctx, s.db.Read(ctx, func(tx *store.Tx) error { return s.Probe(ctx, tx) }))
 }
 
 // Ready is CheckMigrated, and also fails if the ledger cannot be written.
 func (s *Schema) Ready(ctx context.Context) error {
-	return s.diagnose(ctx, s.db.Read(ctx, func(tx *Tx) error {
+	return s.diagnose(ctx, s.db.Read(ctx, func(tx *store.Tx) error {
 		if err := s.Probe(ctx, tx); err != nil {
 			return err
 		}
@@ -225,19 +231,19 @@ func (s *Schema) Ready(ctx context.Context) error {
 
 // diagnose replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the legacy format.
 func (s *Schema) diagnose(ctx context.Context, err error) error {
-	if !errors.Is(err, ErrNotMigrated) {
+	if !errors.Is(err, store.ErrNotMigrated) {
 		return err
 	}
 
-	cause := s.db.Read(ctx, func(tx *Tx) error {
+	cause := s.db.Read(ctx, func(tx *store.Tx) error {
 		found, err := s.inspectTables(ctx, tx)
 		if err == nil && found.isLegacy() {
-			return errLegacy
+			return store.ErrLegacy
 		}
 
 		return err
 	})
-	if errors.As(cause, new(schemaError)) {
+	if errors.As(cause, new(store.SchemaError)) {
 		return cause
 	}
 

@@ -1,13 +1,15 @@
-package store
+package operator
 
 import (
 	"cmp"
 	"context"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false. If brief,
 // it leaves out their messages. It merges the listings of all shards.
-func (o *Operator) Each(ctx context.Context, l Listing, after Position, brief bool, yield func(Entry) bool) error {
+func (o *Operator) Each(ctx context.Context, l Listing, after store.Position, brief bool, yield func(Entry) bool) error {
 	shards, err := o.db.Shards(ctx)
 	if err != nil {
 		return err
@@ -39,31 +41,31 @@ func (o *Operator) Each(ctx context.Context, l Listing, after Position, brief bo
 	}
 }
 
-func (l Listing) isBefore(a, b Position) bool {
+func (l Listing) isBefore(a, b store.Position) bool {
 	if l == NewestDeadLetters {
-		return a.compare(b) > 0
+		return comparePositions(a, b) > 0
 	}
 
-	return a.compare(b) < 0
+	return comparePositions(a, b) < 0
 }
 
-func (p Position) compare(other Position) int {
+func comparePositions(p, other store.Position) int {
 	return cmp.Or(cmp.Compare(p.At, other.At), cmp.Compare(p.Seq, other.Seq), p.Key.Compare(other.Key))
 }
 
 // listed is an entry with its position in a listing.
 type listed struct {
-	position Position
+	position store.Position
 	entry    Entry
 }
 
 // pager reads the listing of one shard.
 type pager struct {
-	shard   *DB
+	shard   *store.DB
 	listing Listing
 	brief   bool
 
-	after  Position
+	after  store.Position
 	unread []listed
 	ended  bool
 }
@@ -77,13 +79,13 @@ func (p *pager) fill(ctx context.Context) error {
 
 	for len(p.unread) == 0 && !p.ended {
 		var (
-			page    []Position
+			page    []store.Position
 			entries []Entry
 		)
 
-		err := p.shard.Read(ctx, func(tx *Tx) (err error) {
-			if page, err = p.shard.Operator.Page(ctx, tx, p.listing, p.after, size); err == nil {
-				entries, err = p.shard.Operator.entriesOf(ctx, tx, keysOf(page), !p.brief)
+		err := p.shard.Read(ctx, func(tx *store.Tx) (err error) {
+			if page, err = For(p.shard).Page(ctx, tx, p.listing, p.after, size); err == nil {
+				entries, err = For(p.shard).entriesOf(ctx, tx, keysOf(page), !p.brief)
 			}
 
 			return err

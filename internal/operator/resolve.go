@@ -1,4 +1,4 @@
-package store
+package operator
 
 import (
 	"context"
@@ -6,16 +6,16 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
-	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // CancelAll gives up unprocessed events whose messages wait, and returns their number.
 func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, tx, keys, order, false)
+	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err != nil {
 			return 0, err
 		}
@@ -28,7 +28,7 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key) (int64, e
 			}
 		}
 
-		return len(waiting), o.db.queueStatements.Abandon(ctx, tx, waiting)
+		return len(waiting), c.Abandon(ctx, waiting)
 	})
 }
 
@@ -54,23 +54,23 @@ func (e Entry) Revision() string {
 func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte) error {
 	keys := []identity.Key{key}
 
-	n, err := o.changeMessages(ctx, keys, func(tx *Tx, order []OrderingKey) (int, error) {
-		entries, locked, err := o.lockEntries(ctx, tx, keys, order, true)
+	n, err := o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+		entries, locked, err := o.lockEntries(ctx, c, keys, true)
 		if err != nil || !locked[key] || len(entries) == 0 || revision == "" || entries[0].Revision() != revision {
 			return 0, err
 		}
 
 		content := entries[0].Stored
-		if err := o.db.Ledger.KeepStep(ctx, tx, key, OriginalStep, wire.AppendMessages(nil, content.Message)); err != nil {
+		if err := o.db.Ledger.KeepStep(ctx, c.Tx, key, OriginalStep, wire.AppendMessages(nil, content.Message)); err != nil {
 			return 0, err
 		}
 
 		content.Message.Payload = payload
-		if err := o.db.queueStatements.ReplaceMessage(ctx, tx, key, wire.AppendStored(nil, content)); err != nil {
+		if err := c.ReplaceMessage(ctx, key, wire.AppendStored(nil, content)); err != nil {
 			return 0, err
 		}
 
-		return o.requeue(ctx, tx, keys, order, wire.Edited)
+		return c.Requeue(ctx, wire.Edited)
 	})
 	if err == nil && n == 0 {
 		return ErrChanged
@@ -79,30 +79,14 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 	return err
 }
 
-// lockEntries locks the messages that no worker has, and then reads the entries of all keys. order has the ordering keys that
-// the transaction has locked, sorted.
-func (o *Operator) lockEntries(ctx context.Context, tx *Tx, keys []identity.Key, order []OrderingKey, messages bool) ([]Entry, Keys, error) {
-	locked, err := o.db.queueStatements.LockUnleased(ctx, tx, keys)
+// lockEntries locks the messages that no worker has, and then reads the entries of all keys.
+func (o *Operator) lockEntries(ctx context.Context, c *store.Change, keys []identity.Key, messages bool) ([]Entry, store.Keys, error) {
+	locked, err := c.LockUnleased(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	needed, err := o.db.queueStatements.OrderingKeys(ctx, tx, keys)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	for _, k := range needed {
-		if _, held := slices.BinarySearch(order, k); !held {
-			return nil, nil, errStoredMeanwhile
-		}
-	}
-
-	entries, err := o.entriesOf(ctx, tx, keys, messages)
+	entries, err := o.entriesOf(ctx, c.Tx, keys, messages)
 
 	return entries, locked, err
 }
-
-// errStoredMeanwhile makes changeMessages begin again. Deleting a message without the lock of its ordering key could leave the
-// key without a due message.
-var errStoredMeanwhile = errors.New("a message was stored after the ordering keys were locked")

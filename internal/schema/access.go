@@ -1,22 +1,24 @@
-package store
+package schema
 
 import (
 	"context"
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // AccessControl is implemented by an engine with row-level security.
 type AccessControl interface {
 	// AccessGaps returns the privileges and policies that the role lacks on the existing tables.
-	AccessGaps(ctx context.Context, tx *Tx) ([]AccessGap, error)
+	AccessGaps(ctx context.Context, tx *store.Tx) ([]AccessGap, error)
 	// CountRowSecurity counts the tables and partitions with and without row-level security.
-	CountRowSecurity(ctx context.Context, tx *Tx) (on, off int, err error)
+	CountRowSecurity(ctx context.Context, tx *store.Tx) (on, off int, err error)
 	// EnableRowSecurity returns a statement that enables row-level security on all tables and partitions.
-	EnableRowSecurity(t Tables) string
+	EnableRowSecurity(t store.Tables) string
 	// AccessRisks returns the settings that expose the tables or break backups.
-	AccessRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+	AccessRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error)
 }
 
 // AccessGap is a missing privilege or policy.
@@ -26,19 +28,14 @@ type AccessGap struct {
 	Silent  bool   // statements succeed without finding rows
 }
 
-// SchemaRisk is a dangerous setting of the tables.
-type SchemaRisk struct {
-	Name, Problem, Fix string
-}
-
 // Risks returns missing privileges, and the settings that expose the tables or break backups. It changes nothing.
-func (s *Schema) Risks(ctx context.Context) (risks []SchemaRisk, err error) {
+func (s *Schema) Risks(ctx context.Context) (risks []store.SchemaRisk, err error) {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {
 		return nil, nil
 	}
 
-	err = s.db.Read(ctx, func(tx *Tx) error {
+	err = s.db.Read(ctx, func(tx *store.Tx) error {
 		gaps, err := control.AccessGaps(ctx, tx)
 		if err != nil {
 			return err
@@ -55,14 +52,14 @@ func (s *Schema) Risks(ctx context.Context) (risks []SchemaRisk, err error) {
 	return risks, err
 }
 
-func summarizeGaps(gaps []AccessGap) SchemaRisk {
+func summarizeGaps(gaps []AccessGap) store.SchemaRisk {
 	var problems, fixes []string
 
 	for _, gap := range gaps {
 		problems, fixes = append(problems, gap.Problem), append(fixes, gap.Fix)
 	}
 
-	return SchemaRisk{
+	return store.SchemaRisk{
 		Name:    "privileges",
 		Problem: "this role cannot use the inbox's tables (see docs/security.md): " + strings.Join(problems, "; "),
 		Fix:     "run as their owner: " + strings.Join(fixes, "; "),
@@ -70,7 +67,7 @@ func summarizeGaps(gaps []AccessGap) SchemaRisk {
 }
 
 // checkAccess fails with one error that names all relevant gaps.
-func (s *Schema) checkAccess(ctx context.Context, tx *Tx, isRelevant func(AccessGap) bool) error {
+func (s *Schema) checkAccess(ctx context.Context, tx *store.Tx, isRelevant func(AccessGap) bool) error {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {
 		return nil
@@ -90,7 +87,7 @@ func (s *Schema) checkAccess(ctx context.Context, tx *Tx, isRelevant func(Access
 
 // planRowSecurity returns the statement that enables row-level security, if a migration has to. A table that is added to
 // protected tables is protected even without the option.
-func (s *Schema) planRowSecurity(ctx context.Context, tx *Tx, found Catalog, wanted bool) ([]string, error) {
+func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalog, wanted bool) ([]string, error) {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {
 		return nil, nil

@@ -1,9 +1,11 @@
-package store
+package operator
 
 import (
 	"context"
 	"maps"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Minutes is how many minutes Rates looks back.
@@ -25,7 +27,7 @@ type Rate struct {
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	rates := make(map[string]*Rate)
 
-	return rates, o.db.EachShard(ctx, func(shard *DB) error { return shard.Operator.addRates(ctx, rates) })
+	return rates, o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).addRates(ctx, rates) })
 }
 
 func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
@@ -35,16 +37,16 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 		counts []Count
 	)
 
-	err := o.db.Read(ctx, func(tx *Tx) error {
+	err := o.db.Read(ctx, func(tx *store.Tx) error {
 		now, err := o.db.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
 		}
 
-		const minute = Time(time.Minute / time.Microsecond)
+		const minute = store.Time(time.Minute / time.Microsecond)
 
 		for i := range spans {
-			to := now - Time(Minutes-1-i)*minute
+			to := now - store.Time(Minutes-1-i)*minute
 			spans[i] = Span{to - minute, to}
 		}
 
@@ -91,8 +93,8 @@ type spanPart struct {
 }
 
 // lastOfFull returns the parts of which as many events were read as the limit allows, with the time of the last.
-func lastOfFull(counts []Count, limit int) map[spanPart]Time {
-	read, last := make(map[spanPart]int), make(map[spanPart]Time)
+func lastOfFull(counts []Count, limit int) map[spanPart]store.Time {
+	read, last := make(map[spanPart]int), make(map[spanPart]store.Time)
 
 	for _, c := range counts {
 		p := spanPart{c.Span, c.Timed}
@@ -100,13 +102,13 @@ func lastOfFull(counts []Count, limit int) map[spanPart]Time {
 		last[p] = max(last[p], c.Last)
 	}
 
-	maps.DeleteFunc(last, func(p spanPart, _ Time) bool { return read[p] < limit })
+	maps.DeleteFunc(last, func(p spanPart, _ store.Time) bool { return read[p] < limit })
 
 	return last
 }
 
 // Span is a span of time; To is not part of it.
-type Span struct{ From, To Time }
+type Span struct{ From, To store.Time }
 
 // Count is the number of a consumer's events that were read of a span.
 type Count struct {
@@ -114,5 +116,5 @@ type Count struct {
 	Timed    bool
 	Consumer string
 	Events   int64
-	Last     Time // of the last of these events
+	Last     store.Time // of the last of these events
 }

@@ -1,4 +1,4 @@
-package store
+package operator
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
@@ -20,7 +21,7 @@ type Search struct {
 
 // Candidate is a dead letter that a search has scanned.
 type Candidate struct {
-	Position
+	store.Position
 
 	LastError string
 	BytesRead int
@@ -44,21 +45,21 @@ const (
 
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
 // continue. That position is zero if all dead letters have been scanned.
-func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from Position) (found []Entry, next Position, err error) {
+func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.Position) (found []Entry, next store.Position, err error) {
 	var matches []listed
 
-	err = o.db.EachShard(ctx, func(shard *DB) error {
-		more, reached, err := shard.Operator.searchShard(ctx, s, from)
-		if matches = append(matches, more...); reached.compare(next) > 0 {
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		more, reached, err := For(shard).searchShard(ctx, s, from)
+		if matches = append(matches, more...); comparePositions(reached, next) > 0 {
 			next = reached // all shards are scanned down to here
 		}
 
 		return err
 	})
 
-	slices.SortFunc(matches, func(a, b listed) int { return b.position.compare(a.position) })
+	slices.SortFunc(matches, func(a, b listed) int { return comparePositions(b.position, a.position) })
 
-	if matches = slices.DeleteFunc(matches, func(m listed) bool { return m.position.compare(next) < 0 }); len(matches) > s.Limit {
+	if matches = slices.DeleteFunc(matches, func(m listed) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
 		matches, next = matches[:s.Limit], matches[s.Limit-1].position
 	}
 
@@ -69,8 +70,8 @@ func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from Positio
 	return found, next, err
 }
 
-func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (found []listed, next Position, err error) {
-	err = o.db.Read(ctx, func(tx *Tx) error {
+func (o *Operator) searchShard(ctx context.Context, s Search, from store.Position) (found []listed, next store.Position, err error) {
+	err = o.db.Read(ctx, func(tx *store.Tx) error {
 		found, next = nil, from
 
 		for rows, size, misses := 0, 0, 0; rows < maxScanned && size < maxScannedBytes && misses < maxMisses; rows += scanPage {
@@ -99,7 +100,7 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (fo
 			}
 
 			if len(page) < scanPage {
-				next = Position{}
+				next = store.Position{}
 
 				break
 			}
@@ -113,7 +114,7 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Position) (fo
 
 // readMatches returns the entries of the candidates that match, and the number of entries read. It may stop once it has the
 // wanted number.
-func (o *Operator) readMatches(ctx context.Context, tx *Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, int, error) {
+func (o *Operator) readMatches(ctx context.Context, tx *store.Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, int, error) {
 	var (
 		keys      []identity.Key
 		read      int

@@ -1,4 +1,4 @@
-package store
+package operator
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Part is a part of an inbox that is copied to another database, perhaps of another engine.
@@ -120,7 +122,7 @@ func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk
 }
 
 // insert inserts rows that are not there, and returns their number.
-func (o *Operator) insert(ctx context.Context, tx *Tx, part Part, r *chunk) (int64, error) {
+func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (int64, error) {
 	c := o.CopyStatements(part)
 
 	return tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+c.OnConflict), r.values...)
@@ -129,7 +131,7 @@ func (o *Operator) insert(ctx context.Context, tx *Tx, part Part, r *chunk) (int
 // CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are there. It
 // calls progress with the number of events that are copied. The outputs are read after the events, so that no event is
 // copied without its outputs.
-func (o *Operator) CopyProcessed(ctx context.Context, to *DB, progress func(events int64)) error {
+func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress func(events int64)) error {
 	if err := o.checkCopy(ctx, to); err != nil {
 		return err
 	}
@@ -140,8 +142,8 @@ func (o *Operator) CopyProcessed(ctx context.Context, to *DB, progress func(even
 		err := o.eachChunk(ctx, part, func(r *chunk) error {
 			var n int64
 
-			err := to.Write(ctx, func(tx *Tx) (err error) {
-				n, err = to.Operator.insert(ctx, tx, part, r)
+			err := to.Write(ctx, func(tx *store.Tx) (err error) {
+				n, err = For(to).insert(ctx, tx, part, r)
 
 				return err
 			})
@@ -163,7 +165,7 @@ func (o *Operator) CopyProcessed(ctx context.Context, to *DB, progress func(even
 
 // CopyUnfinished copies the events that CopyProcessed leaves out, with all stored messages and the names of paused consumers. It
 // does so in one transaction, so that a copy which is interrupted can be made again.
-func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, err error) {
+func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int64, err error) {
 	if err := o.checkCopy(ctx, to); err != nil {
 		return 0, err
 	}
@@ -179,7 +181,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, er
 		}
 	}
 
-	err = to.Write(ctx, func(tx *Tx) error {
+	err = to.Write(ctx, func(tx *store.Tx) error {
 		events = 0
 
 		if err := to.Engine.Unlimit(ctx, tx); err != nil {
@@ -188,7 +190,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, er
 
 		for _, part := range []Part{UnfinishedEvents, StoredMessages} {
 			err := o.eachChunk(ctx, part, func(r *chunk) error {
-				n, err := to.Operator.insert(ctx, tx, part, r)
+				n, err := For(to).insert(ctx, tx, part, r)
 				if part == UnfinishedEvents {
 					events += n
 				}
@@ -201,7 +203,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *DB) (events int64, er
 		}
 
 		for _, consumer := range report.Paused {
-			if err := to.Operator.Pause(ctx, tx, consumer, true); err != nil {
+			if err := For(to).Pause(ctx, tx, consumer, true); err != nil {
 				return err
 			}
 		}
@@ -218,19 +220,19 @@ var (
 )
 
 // checkCopy returns an error if an inbox cannot be copied there.
-func (o *Operator) checkCopy(ctx context.Context, to *DB) error {
-	for _, side := range []*DB{o.db, to} {
-		if err := side.Schema.CheckMigrated(ctx); err != nil {
+func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
+	for _, side := range []*store.DB{o.db, to} {
+		if err := schema.For(side).CheckMigrated(ctx); err != nil {
 			return err
 		}
 	}
 
-	var unfinished []Position
+	var unfinished []store.Position
 
-	err := to.Read(ctx, func(tx *Tx) (err error) {
-		unfinished, err = to.Operator.Page(ctx, tx, Unprocessed, Position{}, 1)
+	err := to.Read(ctx, func(tx *store.Tx) (err error) {
+		unfinished, err = For(to).Page(ctx, tx, Unprocessed, store.Position{}, 1)
 		if err == nil && len(unfinished) == 0 {
-			unfinished, err = to.Operator.Page(ctx, tx, DeadLetters, Position{}, 1)
+			unfinished, err = For(to).Page(ctx, tx, DeadLetters, store.Position{}, 1)
 		}
 
 		return err
@@ -242,14 +244,14 @@ func (o *Operator) checkCopy(ctx context.Context, to *DB) error {
 	// Two connection strings may lead to one database. What is written to one of them is then found in the other.
 	mark := identity.Key(uuid.New())
 
-	err = to.Write(ctx, func(tx *Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
+	err = to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
 	if err != nil {
 		return err
 	}
 
 	_, marks, err := o.Details(ctx, mark)
 
-	if _, err := to.Operator.ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
+	if _, err := For(to).ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
 		return err
 	}
 

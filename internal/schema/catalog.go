@@ -1,10 +1,12 @@
-package store
+package schema
 
 import (
 	"context"
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Shape lists the columns that a table has on every engine, separated by commas.
@@ -31,15 +33,6 @@ var addedSinceLegacy = map[string][]string{
 // Columns returns the names of all columns.
 func (s Shape) Columns() []string { return strings.Split(s.Key+", "+s.Others, ", ") }
 
-// Named returns the ledger for "ledger", and otherwise the side table with that suffix.
-func (t Tables) Named(name string) Table {
-	if name == "ledger" {
-		return t.Ledger
-	}
-
-	return t.Side(name)
-}
-
 // Catalog describes the tables that exist under the names of an inbox.
 type Catalog struct {
 	Version int // the highest recorded version; 0 if there is none
@@ -48,7 +41,7 @@ type Catalog struct {
 }
 
 // ReadCatalog reads the columns of the tables and their version.
-func ReadCatalog(ctx context.Context, tx *Tx, e Migrator) (c Catalog, err error) {
+func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err error) {
 	c.columns = make(map[string][]string)
 
 	for _, shape := range shapes {
@@ -85,7 +78,7 @@ func ReadCatalog(ctx context.Context, tx *Tx, e Migrator) (c Catalog, err error)
 // fingerprintsVersion is the migration that adds fingerprints, as a column of the ledger or as a table.
 const fingerprintsVersion = 8
 
-// HasTable reports whether a table exists, see [Tables.Named].
+// HasTable reports whether a table exists, see [store.Tables.Named].
 func (c Catalog) HasTable(name string) bool { return len(c.columns[name]) > 0 }
 
 // HasColumn reports whether a table exists and has the column.
@@ -101,16 +94,16 @@ func (c Catalog) IsComplete() bool {
 func (c Catalog) isLegacy() bool { return c.HasColumn("payloads", "lane") }
 
 // validate fails unless the existing tables have the current or the legacy format, and the recorded version agrees.
-func (c Catalog) validate(t Tables) error {
+func (c Catalog) validate(t store.Tables) error {
 	payloads := t.Side("payloads")
 
 	switch legacy := c.isLegacy(); {
-	case legacy && c.Version > lastLegacyVersion:
+	case legacy && c.Version > store.LastLegacyVersion:
 		return c.unknownSchemaError(fmt.Sprintf("%s still has the legacy column lane", payloads),
-			fmt.Sprintf("delete the versions above %d from %s", lastLegacyVersion, t.Side("migrations")))
-	case legacy && c.Version > 0 && !isLegacyVersion(c.Version):
-		return c.unknownSchemaError(fmt.Sprintf("%s has the column lane, which belongs to versions 3 to %d", payloads, lastLegacyVersion), undoChanges)
-	case !legacy && isLegacyVersion(c.Version):
+			fmt.Sprintf("delete the versions above %d from %s", store.LastLegacyVersion, t.Side("migrations")))
+	case legacy && c.Version > 0 && !store.IsLegacyVersion(c.Version):
+		return c.unknownSchemaError(fmt.Sprintf("%s has the column lane, which belongs to versions 3 to %d", payloads, store.LastLegacyVersion), undoChanges)
+	case !legacy && store.IsLegacyVersion(c.Version):
 		return c.unknownSchemaError(fmt.Sprintf("%s lacks the column lane of that version", payloads), undoChanges)
 	case legacy:
 		for _, column := range []string{"ordering_key", "not_before", "rejected"} {
@@ -139,22 +132,15 @@ func (c Catalog) validate(t Tables) error {
 	return nil
 }
 
-// schemaError is an ErrNotMigrated with specific advice.
-type schemaError string
-
-func (e schemaError) Error() string { return string(e) }
-
-func (schemaError) Unwrap() error { return ErrNotMigrated }
-
 const undoChanges = "undo the changes that Migrate did not make or restore a backup"
 
 func (c Catalog) unknownSchemaError(found, fix string) error {
-	return schemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; nothing was changed: "+
+	return store.SchemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; nothing was changed: "+
 		"%s, then run inbox migrate or Inbox.Migrate (see docs/upgrading.md)", c.Version, found, fix))
 }
 
-func foreignTableError(table Table, reason string) error {
-	return schemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); nothing was changed: "+
+func foreignTableError(table store.Table, reason string) error {
+	return store.SchemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); nothing was changed: "+
 		"give the inbox another name with WithTable, or with --table on the command line; "+
 		"inbox import can then take over the ids of a hand-written inbox", table, reason))
 }

@@ -1,4 +1,4 @@
-package store
+package schema
 
 import (
 	"io/fs"
@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Migration leads from the previous version of the tables to Version. Its statements can be repeated, and record the version.
@@ -48,7 +50,7 @@ func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) 
 }
 
 // ExportMigrations returns the migrations for another migration tool. They refuse legacy tables, which only Migrate converts.
-func ExportMigrations(e Migrator, t Tables, layout Layout) ([]Migration, error) {
+func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, error) {
 	migrations, err := e.Migrations(t, layout)
 
 	if converter, ok := e.(Converter); ok {

@@ -1,0 +1,146 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/wire"
+)
+
+// Change is a transaction in which an operator changes stored messages. It holds the locks of their ordering keys.
+type Change struct {
+	Tx *Tx
+
+	queue *Queue
+	keys  []identity.Key
+	order []OrderingKey // sorted
+}
+
+// ChangeMessages runs an operator's action on each shard, under the locks of the messages' ordering keys, and then makes the
+// next message of each key due. change returns the number of events that it has changed.
+func (db *DB) ChangeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (total int64, err error) {
+	if len(keys) == 0 {
+		return 0, nil
+	}
+
+	err = db.EachShard(ctx, func(shard *DB) error {
+		n, err := shard.Queue.changeMessages(ctx, keys, change)
+		total += n
+
+		return err
+	})
+
+	return total, err
+}
+
+func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (int64, error) {
+	var changed int
+
+	err := q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := q.db.queueStatements.OrderingKeys(ctx, tx, keys)
+		if err != nil {
+			return err
+		}
+
+		if order, err = q.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		if changed, err = change(&Change{Tx: tx, queue: q, keys: keys, order: order}); err != nil {
+			return err
+		}
+
+		return q.makeNextDue(ctx, tx, order, active)
+	})
+	if errors.Is(err, errStoredMeanwhile) {
+		return q.changeMessages(ctx, keys, change)
+	}
+
+	if err != nil {
+		return 0, err
+	}
+
+	return int64(changed), nil
+}
+
+// errStoredMeanwhile makes changeMessages begin again. Deleting a message without the lock of its ordering key could leave the
+// key without a due message.
+var errStoredMeanwhile = errors.New("a message was stored after the ordering keys were locked")
+
+// LockUnleased locks the messages that no worker has, and returns their keys.
+func (c *Change) LockUnleased(ctx context.Context) (Keys, error) {
+	locked, err := c.statements().LockUnleased(ctx, c.Tx, c.keys)
+	if err != nil {
+		return nil, err
+	}
+
+	needed, err := c.statements().OrderingKeys(ctx, c.Tx, c.keys)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, k := range needed {
+		if _, held := slices.BinarySearch(c.order, k); !held {
+			return nil, errStoredMeanwhile
+		}
+	}
+
+	return locked, nil
+}
+
+// Requeue makes the messages due, adds the action to their histories, and returns their number.
+func (c *Change) Requeue(ctx context.Context, action wire.Kind) (int, error) {
+	requeued, err := c.statements().Requeue(ctx, c.Tx, c.keys)
+	if err == nil {
+		err = c.queue.recordAction(ctx, c.Tx, requeued, action)
+	}
+
+	if err == nil && len(c.order) > 0 {
+		err = c.statements().MakeNotDue(ctx, c.Tx, c.order, c.queue.bounds.of(c.order))
+	}
+
+	return len(requeued), err
+}
+
+// Abandon deletes locked messages, and records their events as processed.
+func (c *Change) Abandon(ctx context.Context, keys []identity.Key) error {
+	return c.statements().Abandon(ctx, c.Tx, keys)
+}
+
+// DeleteResults deletes the outputs and the steps of events.
+func (c *Change) DeleteResults(ctx context.Context, keys []identity.Key) error {
+	return c.statements().DeleteResults(ctx, c.Tx, keys)
+}
+
+// ReplaceMessage replaces the encoding of a locked message.
+func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []byte) error {
+	return c.statements().ReplaceMessage(ctx, c.Tx, key, data)
+}
+
+func (c *Change) statements() QueueStatements { return c.queue.db.queueStatements }
+
+// Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
+// handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards. All other
+// transactions take it first, and a deadlock makes one side begin again.
+func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
+	err = q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+		order, err := q.db.queueStatements.OrderingKeys(ctx, tx, []identity.Key{key})
+		if err != nil {
+			return err
+		}
+
+		if known, err = q.db.queueStatements.Forget(ctx, tx, key, true); err != nil {
+			return err
+		}
+
+		if order, err = q.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		return q.makeNextDue(ctx, tx, order, active)
+	})
+
+	return known, err
+}
