@@ -1,11 +1,15 @@
 package inbox
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/registry"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -49,4 +53,23 @@ func (c *config) findFormer(msg *message.Message, current identity.Event) (*stor
 	}
 
 	return &former, nil
+}
+
+// recordedSettings returns the settings that processes compare. Functions cannot be compared, so only their presence counts.
+func (c *config) recordedSettings() registry.Settings {
+	var options []string
+
+	for name, given := range map[string]bool{
+		"WithEventID": c.customID, "WithEventTime": c.eventTime != nil, "WithKnownProducers": c.knownProducers, "WithSource": c.customSource,
+	} {
+		if given {
+			options = append(options, name)
+		}
+	}
+
+	slices.Sort(options)
+
+	return registry.Settings{
+		Options: cmp.Or(strings.Join(options, ", "), "none"), Retention: c.retention, HasFormerIdentity: c.formerIdentity != nil,
+	}
 }

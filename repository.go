@@ -1,11 +1,10 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
-	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -70,6 +69,32 @@ type Entry struct {
 	Original *message.Message
 }
 
+// HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
+type HistoryRecord struct {
+	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it.
+	At   time.Time
+	Kind HistoryKind
+	// Attempt is the number of the attempt, and Duration its time from dispatch to nack. Each is 0 where it does not apply.
+	Attempt  int
+	Duration time.Duration
+	// Error has the form of [Entry].LastError. Stack is the stack trace of a panic, with two lines per frame.
+	Error, Stack string
+}
+
+// HistoryKind is the kind of a [HistoryRecord]. Later versions may add kinds.
+type HistoryKind string
+
+// The kinds of history records.
+const (
+	HistoryFailed       = HistoryKind(wire.Failed)       // an attempt failed, and another was scheduled
+	HistoryPostponed    = HistoryKind(wire.Postponed)    // the same, but the attempt did not count, see [RetryAfter]
+	HistoryLeaseExpired = HistoryKind(wire.LeaseExpired) // attempts ended without an outcome, as when the process dies
+	HistoryRefused      = HistoryKind(wire.Refused)      // refused on arrival; it becomes a dead letter after its predecessors, see [WithStrictOrder]
+	HistoryDead         = HistoryKind(wire.Dead)         // the message became a dead letter
+	HistoryRequeued     = HistoryKind(wire.Requeued)     // by [Inbox.Requeue]
+	HistoryEdited       = HistoryKind(wire.Edited)       // by [Inbox.RequeueEdited]
+)
+
 // Filter selects recorded events. Zero fields match everything.
 type Filter struct {
 	State    State
@@ -110,19 +135,16 @@ func (f Filter) check() error {
 	}
 }
 
-func (f Filter) matches(e operator.Entry) bool {
-	since := e.ReceivedAt
-	if !e.DeadAt.IsZero() {
-		since = e.DeadAt
+func (f Filter) internal() operator.Filter {
+	converted := operator.Filter{
+		State: string(f.State), Consumer: f.Consumer, EventID: f.EventID, OlderThan: f.OlderThan,
+		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking,
+	}
+	if f.Keys != nil {
+		converted.Keys = identityKeys(f.Keys)
 	}
 
-	state := State(e.State)
-
-	return (f.State == "" || f.State == state || f.State == StateUnprocessed && state != StateDead && state != StateProcessed) &&
-		(!f.Blocking || e.Blocking) &&
-		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&
-		(f.EventID == "" || identity.Printable(e.Event.ID) == identity.Printable(f.EventID)) &&
-		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
+	return converted
 }
 
 // Entries iterates over recorded events, oldest first. Dead letters are ordered by DeadAt. Unprocessed events are
@@ -138,10 +160,6 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 	return func(yield func(Entry, error) bool) {
 		found := 0
 		each := func(e operator.Entry) bool {
-			if !f.matches(e) {
-				return true
-			}
-
 			found++
 
 			entry, err := ib.detailedEntry(ctx, e, f)
@@ -151,7 +169,7 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 
 		err := f.check()
 		if err == nil {
-			err = ib.list(ctx, f, each)
+			err = operator.For(ib.db).List(ctx, f.internal(), each)
 		}
 
 		if err != nil {
@@ -160,248 +178,44 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 	}
 }
 
-// list calls each for all events that may match.
-func (ib *Inbox) list(ctx context.Context, f Filter, each func(operator.Entry) bool) error {
-	var (
-		entries []operator.Entry
-		err     error
-	)
-
-	switch {
-	case f.Keys != nil:
-		entries, err = operator.For(ib.db).Find(ctx, identityKeys(f.Keys), f.Brief)
-	case f.EventID != "":
-		entries, err = operator.For(ib.db).FindID(ctx, f.EventID, f.Brief)
-	case f.Blocking:
-		return operator.For(ib.db).Each(ctx, operator.BlockingDeadLetters, store.Position{}, f.Brief, each)
-	case f.Newest:
-		from := store.Position{At: store.Time(time.Now().Add(-f.OlderThan).UnixMicro()), Seq: math.MaxInt64}
-		if f.OlderThan == 0 {
-			from.At = store.Never
-		}
-
-		return operator.For(ib.db).Each(ctx, operator.NewestDeadLetters, from, f.Brief, each)
-	case f.State == StateDead:
-		return operator.For(ib.db).Each(ctx, operator.DeadLetters, store.Position{}, f.Brief, each)
-	case f.State == StateReceived, f.State == StateLeased, f.State == StateWaiting, f.State == StateUnprocessed:
-		more := true
-
-		err = operator.For(ib.db).Each(ctx, operator.Unprocessed, store.Position{}, f.Brief, func(e operator.Entry) bool {
-			more = each(e)
-
-			return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan) // those that follow are younger
-		})
-		if err == nil && more {
-			err = operator.For(ib.db).Each(ctx, operator.Unpublished, store.Position{}, f.Brief, each)
-		}
-
-		return err
-	default:
-		return operator.For(ib.db).Each(ctx, operator.All, store.Position{}, f.Brief, each)
-	}
-
-	if err != nil {
-		return err
-	}
-
-	for _, e := range entries {
-		if !each(e) {
-			break
-		}
-	}
-
-	return nil
-}
-
-// Requeue makes dead letters and waiting events due immediately, and resets the attempts of the dead letters. It
-// returns the number of events affected. The events are dispatched by any [Inbox.Subscriber] of their consumer and
-// topic: at once in this process, and within a second in others. A requeued dead letter goes first within its ordering
-// key.
-func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := operator.For(ib.db).RequeueAll(ctx, identityKeys(keys))
-	if err != nil {
-		return 0, fmt.Errorf("inbox: requeueing: %w", err)
-	}
-
-	ib.workers.Wake()
-
-	return n, nil
-}
-
-// Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
-// recorded as processed, so a redelivery is a duplicate.
-func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := operator.For(ib.db).DiscardAll(ctx, identityKeys(keys))
-	if err != nil {
-		return 0, fmt.Errorf("inbox: discarding: %w", err)
-	}
-
-	ib.workers.Wake()
-
-	return n, nil
-}
-
-// Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
-// calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
-// messages are still stored and acked; with [WithStoreOnFailure], they lose their order. Pause has no effect on
-// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber].
-//
-// The consumer need not exist yet. Pause is idempotent.
-func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
-	return ib.pause(ctx, consumer, true)
-}
-
-// Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
-func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
-	return ib.pause(ctx, consumer, false)
-}
-
-func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error {
-	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
-		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
-	}
-
-	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return operator.For(ib.db).Pause(ctx, tx, consumer, paused) }); err != nil {
-		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
-	}
-
-	return nil
-}
-
-// Forget deletes the record of an event, with its stored outputs, its stored message and its [Once] results, so that
-// the next delivery calls the handler again. It returns whether there was a record. A worker that is handling the
-// stored message loses its lease. An event that the middleware is currently handling has no record yet, and is not
-// affected.
-//
-// Consumer, Source and ID must be the same as for the handler, see [EventFromContext], and so must Time if it came from
-// [WithEventTime].
-func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
-	switch {
-	case ev.ID == "":
-		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoEventID, ev)
-	case ev.Consumer == "":
-		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoConsumer, ev)
-	}
-
-	known := false
-
-	for _, key := range append(identity.FormerKeys(identity.Event(ev)), identity.Key(KeyOf(ev))) {
-		found, err := operator.For(ib.db).ForgetEvent(ctx, key)
-		if err != nil {
-			return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
-		}
-
-		known = known || found
-	}
-
-	return known, nil
-}
-
-// ConsumerStats counts a consumer's unfinished messages by [State], and its dead letters. A stored message is
-// unfinished until its event is processed and the handler's outputs are published.
-type ConsumerStats struct {
-	Consumer                        string
-	Received, Leased, Waiting, Dead int64
-	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages. If
-	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be older.
-	OldestUnprocessed time.Duration
-	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages per
-	// category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four
-	// categories are due messages, messages that are leased or in backoff, messages that wait for their ordering key, and
-	// dead letters. MySQL combines the last two categories. SQLite has no limit.
-	AtLeast bool
-	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are counted for
-	// all consumers together.
-	BlockedKeys int64
-}
-
-// Stats is the state of an inbox.
-type Stats struct {
-	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
-	Consumers []ConsumerStats
-	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
-	// appears after its first run.
-	Upkeep []UpkeepStats
-	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name.
-	Paused []string
-	// Retention is the value of [WithRetention], or 0 if events are kept forever.
-	Retention time.Duration
-	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
-	// the oldest partition's period.
-	Partitions      int
-	OldestPartition time.Time
-	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
-	// SQLite the size of the database file.
-	Bytes int64
-	// Outage reports that this process holds its messages, because it cannot write to the database.
-	Outage bool
-	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none has
-	// recorded a retention. It is for tools, which do not have the options of the services.
-	RecordedRetention time.Duration
-}
-
-// UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
-// [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], "shard keys"
-// with [WithShardKey], and always "stale". A duty is healthy if its last success is later than its last failure, and no older
-// than a few minutes, or a tenth of the retention for "purge".
-type UpkeepStats struct {
-	Duty                     string
-	LastSuccess, LastFailure time.Time // on the database's clock; zero: never
-	LastError                string    // of the last failure, printable, up to 2,000 bytes
-}
-
-// Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it
-// can be called every few seconds. On SQLite, however, it reads all unfinished messages.
-func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
-	r, err := operator.For(ib.db).Report(ctx)
-	if err != nil {
-		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
-	}
-
-	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
-	if r.Size.OldestEnds != (identity.Key{}) {
-		stats.OldestPartition = r.Size.OldestEnds.Time()
-	}
-
-	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {
-		return Stats{}, fmt.Errorf("inbox: reading the recorded retention: %w", err)
-	}
-
-	for _, c := range r.Consumers {
-		stats.Consumers = append(stats.Consumers, ConsumerStats(c))
-	}
-
-	for _, p := range r.Duties {
-		stats.Upkeep = append(stats.Upkeep, UpkeepStats{p.Name, p.Succeeded.Time(), p.Failed.Time(), p.Err})
-	}
-
-	return stats, nil
-}
-
-// Rate is a consumer's recent throughput.
-type Rate struct {
+// DeadLetterQuery selects dead letters for [Inbox.SearchDeadLetters]. Zero fields match everything.
+type DeadLetterQuery struct {
 	Consumer string
-	// Minutes has the number of events in each of the last 60 minutes, the oldest first. An event is counted at its own
-	// time if it has one (from a UUIDv7, a ULID or [WithEventTime]), and otherwise at the time of processing.
-	Minutes []int64
-	// Estimated reports that some minutes were extrapolated from their first events. The estimate assumes a constant rate,
-	// so bursts may appear much larger or smaller than they were.
-	Estimated bool
+	// Error is a case-insensitive substring of the last error.
+	Error string
+	// Payload is an exact substring of the payload.
+	Payload string
+	// Limit is the largest number of entries that one call returns. The default is 100.
+	Limit int
+	// Cursor continues the search from where an earlier call stopped.
+	Cursor string
 }
 
-// Rates returns the last hour's throughput of each active consumer, ordered by name. It samples a few thousand events
-// and extrapolates the rest (see [Rate].Estimated), so its cost does not depend on the throughput.
-func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
-	found, err := operator.For(ib.db).Rates(ctx)
+// SearchDeadLetters returns matching dead letters, newest first, without their messages and topics.
+//
+// Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads or skip other
+// consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of
+// another call to scan them.
+func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entries []Entry, next string, err error) {
+	const defaultLimit = 100
+
+	from, ok := operator.ParseCursor(q.Cursor)
+
+	switch {
+	case !ok:
+		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Cursor %q is not from an earlier search", identity.Printable(q.Cursor))
+	case q.Limit < 0:
+		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Limit %d must not be negative", q.Limit)
+	}
+
+	search := operator.Search{Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit)}
+
+	found, last, err := operator.For(ib.db).SearchDeadLetters(ctx, search, from)
 	if err != nil {
-		return nil, fmt.Errorf("inbox: counting recent events: %w", err)
+		return nil, "", fmt.Errorf("inbox: searching dead letters: %w", err)
 	}
 
-	for _, consumer := range slices.Sorted(maps.Keys(found)) {
-		rates = append(rates, Rate{consumer, found[consumer].Minutes[:], found[consumer].Estimated})
-	}
-
-	return rates, nil
+	return entriesOf(found), operator.FormatCursor(last), nil
 }
 
 func identityKeys(keys []Key) []identity.Key {
@@ -467,4 +281,14 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 	}
 
 	return e, nil
+}
+
+func historyOf(records []wire.Record) (history []HistoryRecord) {
+	for _, r := range wire.Trim(records) { // Requeue appends without trimming
+		history = append(history, HistoryRecord{
+			At: r.At, Kind: HistoryKind(r.Kind), Attempt: r.Attempt, Duration: r.Duration, Error: r.Error, Stack: r.Stack,
+		})
+	}
+
+	return history
 }

@@ -12,6 +12,21 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
+// Requeue makes dead letters and waiting events due immediately, and resets the attempts of the dead letters. It
+// returns the number of events affected. The events are dispatched by any [Inbox.Subscriber] of their consumer and
+// topic: at once in this process, and within a second in others. A requeued dead letter goes first within its ordering
+// key.
+func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
+	n, err := operator.For(ib.db).RequeueAll(ctx, identityKeys(keys))
+	if err != nil {
+		return 0, fmt.Errorf("inbox: requeueing: %w", err)
+	}
+
+	ib.workers.Wake()
+
+	return n, nil
+}
+
 // RequeueEdited replaces the payload of a dead letter, and requeues it like [Inbox.Requeue]. The event keeps its identity,
 // metadata and ordering key, whatever the new payload says. [Entry].Original keeps the message as it was received.
 //
@@ -34,6 +49,19 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 	ib.workers.Wake()
 
 	return nil
+}
+
+// Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
+// recorded as processed, so a redelivery is a duplicate.
+func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
+	n, err := operator.For(ib.db).DiscardAll(ctx, identityKeys(keys))
+	if err != nil {
+		return 0, fmt.Errorf("inbox: discarding: %w", err)
+	}
+
+	ib.workers.Wake()
+
+	return n, nil
 }
 
 // Cancel abandons stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
@@ -87,4 +115,60 @@ func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err erro
 				ErrInFlight, len(remaining), remaining[0])
 		}
 	}
+}
+
+// Forget deletes the record of an event, with its stored outputs, its stored message and its [Once] results, so that
+// the next delivery calls the handler again. It returns whether there was a record. A worker that is handling the
+// stored message loses its lease. An event that the middleware is currently handling has no record yet, and is not
+// affected.
+//
+// Consumer, Source and ID must be the same as for the handler, see [EventFromContext], and so must Time if it came from
+// [WithEventTime].
+func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
+	switch {
+	case ev.ID == "":
+		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoEventID, ev)
+	case ev.Consumer == "":
+		return false, fmt.Errorf("inbox: %w: forgetting %s", ErrNoConsumer, ev)
+	}
+
+	known := false
+
+	for _, key := range append(identity.FormerKeys(identity.Event(ev)), identity.Key(KeyOf(ev))) {
+		found, err := operator.For(ib.db).ForgetEvent(ctx, key)
+		if err != nil {
+			return false, fmt.Errorf("inbox: forgetting event %s: %w", ev, err)
+		}
+
+		known = known || found
+	}
+
+	return known, nil
+}
+
+// Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
+// calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
+// messages are still stored and acked; with [WithStoreOnFailure], they lose their order. Pause has no effect on
+// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber].
+//
+// The consumer need not exist yet. Pause is idempotent.
+func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
+	return ib.pause(ctx, consumer, true)
+}
+
+// Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
+func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
+	return ib.pause(ctx, consumer, false)
+}
+
+func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error {
+	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
+		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
+	}
+
+	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return operator.For(ib.db).Pause(ctx, tx, consumer, paused) }); err != nil {
+		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
+	}
+
+	return nil
 }

@@ -1,0 +1,174 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/doctor"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/operator"
+)
+
+// ConsumerStats counts a consumer's unfinished messages by [State], and its dead letters. A stored message is
+// unfinished until its event is processed and the handler's outputs are published.
+type ConsumerStats struct {
+	Consumer                        string
+	Received, Leased, Waiting, Dead int64
+	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages. If
+	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be older.
+	OldestUnprocessed time.Duration
+	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages per
+	// category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four
+	// categories are due messages, messages that are leased or in backoff, messages that wait for their ordering key, and
+	// dead letters. MySQL combines the last two categories. SQLite has no limit.
+	AtLeast bool
+	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are counted for
+	// all consumers together.
+	BlockedKeys int64
+}
+
+// Stats is the state of an inbox.
+type Stats struct {
+	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
+	Consumers []ConsumerStats
+	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
+	// appears after its first run.
+	Upkeep []UpkeepStats
+	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name.
+	Paused []string
+	// Retention is the value of [WithRetention], or 0 if events are kept forever.
+	Retention time.Duration
+	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
+	// the oldest partition's period.
+	Partitions      int
+	OldestPartition time.Time
+	// Bytes is the size of the tables on disk, with their indexes. On MySQL it is an estimate, and on
+	// SQLite the size of the database file.
+	Bytes int64
+	// Outage reports that this process holds its messages, because it cannot write to the database.
+	Outage bool
+	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none has
+	// recorded a retention. It is for tools, which do not have the options of the services.
+	RecordedRetention time.Duration
+}
+
+// UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
+// [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], "shard keys"
+// with [WithShardKey], and always "stale". A duty is healthy if its last success is later than its last failure, and no older
+// than a few minutes, or a tenth of the retention for "purge".
+type UpkeepStats struct {
+	Duty                     string
+	LastSuccess, LastFailure time.Time // on the database's clock; zero: never
+	LastError                string    // of the last failure, printable, up to 2,000 bytes
+}
+
+// Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it
+// can be called every few seconds. On SQLite, however, it reads all unfinished messages.
+func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
+	r, err := operator.For(ib.db).Report(ctx)
+	if err != nil {
+		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
+	}
+
+	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
+	if r.Size.OldestEnds != (identity.Key{}) {
+		stats.OldestPartition = r.Size.OldestEnds.Time()
+	}
+
+	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {
+		return Stats{}, fmt.Errorf("inbox: reading the recorded retention: %w", err)
+	}
+
+	for _, c := range r.Consumers {
+		stats.Consumers = append(stats.Consumers, ConsumerStats(c))
+	}
+
+	for _, p := range r.Duties {
+		stats.Upkeep = append(stats.Upkeep, UpkeepStats{p.Name, p.Succeeded.Time(), p.Failed.Time(), p.Err})
+	}
+
+	return stats, nil
+}
+
+// Rate is a consumer's recent throughput.
+type Rate struct {
+	Consumer string
+	// Minutes has the number of events in each of the last 60 minutes, the oldest first. An event is counted at its own
+	// time if it has one (from a UUIDv7, a ULID or [WithEventTime]), and otherwise at the time of processing.
+	Minutes []int64
+	// Estimated reports that some minutes were extrapolated from their first events. The estimate assumes a constant rate,
+	// so bursts may appear much larger or smaller than they were.
+	Estimated bool
+}
+
+// Rates returns the last hour's throughput of each active consumer, ordered by name. It samples a few thousand events
+// and extrapolates the rest (see [Rate].Estimated), so its cost does not depend on the throughput.
+func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
+	found, err := operator.For(ib.db).Rates(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: counting recent events: %w", err)
+	}
+
+	for _, consumer := range slices.Sorted(maps.Keys(found)) {
+		rates = append(rates, Rate{consumer, found[consumer].Minutes[:], found[consumer].Estimated})
+	}
+
+	return rates, nil
+}
+
+// Finding is a setting or state that endangers the inbox's guarantees.
+type Finding struct {
+	// Name identifies the check, for example "fsync" or "retention". Names never change; docs/command-line.md lists them.
+	Name string
+	// Problem says what is wrong and what can happen.
+	Problem string
+	// Fix says how to remove the problem.
+	Fix string
+}
+
+// Check reports risks to the inbox's guarantees: database settings that lose commits, missing privileges, row-level
+// security that breaks backups, a missing retention or upkeep, stored messages that no process serves, an unknown
+// driver, a restored outbox that no longer forwards messages, events on several shards, and changes of identity that
+// [Inbox.Run] has noticed. It changes nothing.
+//
+// An error means that a check could not run, for example because the database is unreachable or read-only, or the
+// tables are missing ([ErrNotMigrated]). The findings of the other checks may still be returned.
+//
+// Call Check once the router and [Inbox.Run] are running. It reads all stored messages that are due, and takes two seconds longer
+// if some look unserved, so use [Inbox.Ready] for probes.
+func (ib *Inbox) Check(ctx context.Context) ([]Finding, error) {
+	found, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine, Retention: ib.retention}.Check(ctx)
+	if err == nil {
+		var conflicts []doctor.Finding
+
+		conflicts, err = ib.registry.Conflicts(ctx)
+		found = append(found, conflicts...)
+	}
+
+	if err != nil {
+		err = fmt.Errorf("inbox: checking %s: %w", ib.tables.Ledger, err)
+	}
+
+	var findings []Finding
+	for _, f := range found {
+		findings = append(findings, Finding(f))
+	}
+
+	return findings, err
+}
+
+// warnOfStalledOutbox logs the outbox findings of Check, because a stalled outbox causes no errors of its own.
+func (ib *Inbox) warnOfStalledOutbox(ctx context.Context) {
+	findings, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine}.CheckOutbox(ctx)
+	if err != nil { // the upkeep reports an unavailable database
+		return
+	}
+
+	for _, f := range findings {
+		ib.logger.Error("Inbox found an outbox whose messages are not forwarded; reset it as docs/outputs.md describes", errors.New(f.Problem), nil)
+	}
+}
