@@ -1,4 +1,5 @@
-// Package cli is the inbox command without its bucket drivers.
+// Package cli has the commands of the inbox program. It registers no bucket driver: the caller imports the drivers that
+// the archive commands need.
 package cli
 
 import (
@@ -9,22 +10,24 @@ import (
 	"syscall"
 )
 
-// Main runs the command in this process, and exits.
+// Main runs the command that the process was started with, handles its signals, and exits.
 func Main() {
 	signal.Ignore(syscall.SIGPIPE) // writing fails instead, so that work in progress is finished
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C kills the process
 
-	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
+	os.Exit(Run(ctx, os.Args[1:], os.Getenv, os.Stdin, os.Stdout, os.Stderr))
 }
 
-// run is the whole program except for what belongs to the process.
-func run(ctx context.Context, args []string, stdout, stderr io.Writer) (code int) {
-	a := &app{out: stdout, err: stderr}
+// Run runs the command that args name, and returns its exit code. The end of ctx interrupts the command. Several calls
+// may run at once.
+func Run(ctx context.Context, args []string, getenv func(name string) string, stdin io.Reader, stdout, stderr io.Writer) (code int) {
+	a := &app{getenv: getenv, in: stdin, out: stdout, err: stderr}
+	defer a.close()
 
 	root := a.root()
-	root.SetArgs(args)
+	root.SetArgs(append([]string{}, args...)) // for nil, cobra reads os.Args
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -31,7 +30,7 @@ func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Durati
 
 	fmt.Fprintf(a.err, "warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n", spellDuration(age), limit)
 
-	if a.flags.purgeConfirmed || !isTerminal(os.Stdin) || !isTerminal(a.err) {
+	if a.flags.purgeConfirmed || !a.isInteractive() || !isTerminal(a.err) {
 		return nil
 	}
 
@@ -75,7 +74,7 @@ func (a *app) ask(ctx context.Context, question string) bool {
 	answers := make(chan string, 1)
 
 	go func() {
-		line, _ := bufio.NewReader(os.Stdin).ReadString('\n')
+		line, _ := bufio.NewReader(a.in).ReadString('\n')
 		answers <- strings.ToLower(strings.TrimSpace(line))
 	}()
 

@@ -32,7 +32,7 @@ func (a *app) dsn() (string, error) {
 	}
 
 	if dsn == "" {
-		dsn = os.Getenv("INBOX_DSN")
+		dsn = a.getenv("INBOX_DSN")
 	}
 
 	if dsn == "" {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -48,12 +47,12 @@ and contain no unfinished events. If their name differs, set INBOX_NEW_TABLE.`,
 }
 
 func (a *app) openNew(ctx context.Context) (*inbox.Inbox, error) {
-	dsn := normalizeDSN(os.Getenv("INBOX_NEW_DSN"))
+	dsn := normalizeDSN(a.getenv("INBOX_NEW_DSN"))
 	if dsn == "" {
 		return nil, usage("set INBOX_NEW_DSN, which has the same format as INBOX_DSN")
 	}
 
-	table := cmp.Or(os.Getenv("INBOX_NEW_TABLE"), a.flags.table)
+	table := cmp.Or(a.getenv("INBOX_NEW_TABLE"), a.flags.table)
 
 	_, ib, err := a.connectTo(ctx, dsn, table)
 	if err != nil {

@@ -72,7 +72,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return usage("--limit %d must be positive", limit)
 			}
 
-			names, err := selectedNames(c, args, &f, all || limit > 0)
+			names, err := a.selectedNames(c, args, &f, all || limit > 0)
 			if err != nil {
 				return err
 			}
@@ -103,14 +103,14 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 }
 
 // selectedNames returns the keys and event ids in the arguments, or none if flags select the events.
-func selectedNames(c *cobra.Command, args []string, f *filter, all bool) ([]string, error) {
+func (a *app) selectedNames(c *cobra.Command, args []string, f *filter, all bool) ([]string, error) {
 	if err := refuseEmpty(c); err != nil {
 		return nil, err
 	}
 
 	switch byFlags := all || f.searches(); {
 	case len(args) > 0 && !byFlags:
-		return readNames(args)
+		return a.readNames(args)
 	case len(args) == 0 && (byFlags || f.consumer != "" || f.source != ""):
 		return nil, nil
 	default:

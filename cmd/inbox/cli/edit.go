@@ -59,7 +59,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 				return usage("use either --replace or --file")
 			case ed.file != "" && ed.revision == "":
 				return usage("--file needs the --revision that inbox show printed, so that it cannot overwrite a newer edit")
-			case ed.old == "" && ed.file == "" && !isTerminal(os.Stdin):
+			case ed.old == "" && ed.file == "" && !a.isInteractive():
 				return usage("an editor needs a terminal: use --replace or --file")
 			}
 
@@ -101,14 +101,14 @@ func (ed editor) run(ctx context.Context, name string) error {
 
 	switch {
 	case ed.file != "":
-		payload, err := readPayload(ed.file)
+		payload, err := ed.readPayload(ed.file)
 		if err != nil {
 			return usage("--file: %w", err)
 		}
 
 		return requeue(payload)
 	case ed.old == "":
-		return editInteractively(e.Message.Payload, requeue)
+		return ed.editInteractively(e.Message.Payload, requeue)
 	case !bytes.Contains(e.Message.Payload, []byte(ed.old)):
 		return answerNo("the payload does not contain the text of --replace; nothing was requeued")
 	case !isText(e.Message.Payload) && len(ed.old) != len(ed.replacement):
@@ -177,9 +177,9 @@ func lineEndingOf(text []byte) string {
 
 var errUnchanged = answerNo("the payload is unchanged; nothing was requeued")
 
-func readPayload(file string) ([]byte, error) {
+func (a *app) readPayload(file string) ([]byte, error) {
 	if file == "-" {
-		return io.ReadAll(os.Stdin)
+		return io.ReadAll(a.in)
 	}
 
 	return os.ReadFile(file)
@@ -190,7 +190,7 @@ func isText(payload []byte) bool {
 }
 
 // editInteractively opens a payload in the user's editor, and passes the result to save. It keeps the draft if save refuses it.
-func editInteractively(payload []byte, save func(edited []byte) error) error {
+func (a *app) editInteractively(payload []byte, save func(edited []byte) error) error {
 	if !isText(payload) {
 		return answerNo("the payload is binary, and a text editor could corrupt it: use --file")
 	}
@@ -200,7 +200,7 @@ func editInteractively(payload []byte, save func(edited []byte) error) error {
 		return err
 	}
 
-	edited, err := runEditor(draft, payload)
+	edited, err := a.runEditor(draft, payload)
 	if err == nil {
 		if err = save(edited); err != nil && !errors.Is(err, errUnchanged) {
 			return partlyDone{fmt.Errorf("%w; your version is in %s", err, draft.Name())}
@@ -211,8 +211,8 @@ func editInteractively(payload []byte, save func(edited []byte) error) error {
 }
 
 // editorCommand returns the user's editor with its arguments. As in git, a shell interprets quotes.
-func editorCommand() []string {
-	command := cmp.Or(strings.TrimSpace(os.Getenv("VISUAL")), strings.TrimSpace(os.Getenv("EDITOR")), "vi")
+func (a *app) editorCommand() []string {
+	command := cmp.Or(strings.TrimSpace(a.getenv("VISUAL")), strings.TrimSpace(a.getenv("EDITOR")), "vi")
 	if _, err := exec.LookPath(command); err == nil { // the path may contain spaces
 		return []string{command}
 	}
@@ -224,15 +224,15 @@ func editorCommand() []string {
 	return strings.Fields(command)
 }
 
-func runEditor(draft *os.File, payload []byte) ([]byte, error) {
+func (a *app) runEditor(draft *os.File, payload []byte) ([]byte, error) {
 	_, err := draft.Write(payload)
 	if err := errors.Join(err, draft.Close()); err != nil {
 		return nil, err
 	}
 
-	words := editorCommand()
+	words := a.editorCommand()
 	c := exec.Command(words[0], append(words[1:], draft.Name())...)
-	c.Stdin, c.Stdout, c.Stderr = os.Stdin, os.Stderr, os.Stderr
+	c.Stdin, c.Stdout, c.Stderr = a.in, a.err, a.err
 
 	if err := c.Run(); err != nil {
 		return nil, answerNo("the editor failed, so nothing was requeued: %w", err)

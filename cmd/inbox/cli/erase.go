@@ -25,7 +25,7 @@ not changed.
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			names, err := selectedNames(c, args, &filter{scope: s}, false)
+			names, err := a.selectedNames(c, args, &filter{scope: s}, false)
 			if err != nil {
 				return err
 			}

@@ -142,7 +142,7 @@ func (im importer) readFile(add func(id string) error) error {
 	findColumn := func(lines []string) (layout, error) { return findLayout(lines, im.column) }
 
 	if im.file == "-" {
-		return readIDFile(os.Stdin, findColumn, add)
+		return readIDFile(im.in, findColumn, add)
 	}
 
 	file, err := os.Open(im.file)

@@ -24,6 +24,13 @@ func isTerminal(w io.Writer) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
+// isInteractive reports whether the input is a terminal.
+func (a *app) isInteractive() bool {
+	f, ok := a.in.(*os.File)
+
+	return ok && isTerminal(f)
+}
+
 // printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON allows.
 func (a *app) printJSON(object any) error {
 	var line strings.Builder

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,7 +22,7 @@ const namesHelp = `Name events by key or by event id; "-" reads a list, a CSV fi
 --json from standard input. If an id is ambiguous, add --consumer or --source.`
 
 // readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is standard input.
-func readNames(args []string) (names []string, err error) {
+func (a *app) readNames(args []string) (names []string, err error) {
 	add := func(name string) error {
 		if name == "" {
 			return errors.New("the key is empty")
@@ -37,7 +36,7 @@ func readNames(args []string) (names []string, err error) {
 	for _, arg := range args {
 		if arg != "-" {
 			names = append(names, splitNames(arg)...)
-		} else if err := readKeyFile(os.Stdin, add); err != nil {
+		} else if err := readKeyFile(a.in, add); err != nil {
 			return nil, usage("standard input: %w", err)
 		}
 	}

@@ -28,7 +28,7 @@ letter is requeued.
 
 ` + namesHelp,
 		RunE: func(c *cobra.Command, args []string) error {
-			names, err := selectedNames(c, args, &f, all)
+			names, err := a.selectedNames(c, args, &f, all)
 			if err != nil {
 				return err
 			}

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"io"
-	"os"
 	"runtime/debug"
 	"strings"
 
@@ -12,6 +11,8 @@ import (
 
 // app is one run of the program.
 type app struct {
+	getenv   func(name string) string
+	in       io.Reader
 	out, err io.Writer
 	flags    struct {
 		dsn, dsnFile, table  string
@@ -46,13 +47,12 @@ Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 		PersistentPreRun: func(*cobra.Command, []string) {
 			a.started = true
 		},
-		PersistentPostRun: func(*cobra.Command, []string) { a.close() },
 	}
 
 	flags := root.PersistentFlags()
 	flags.StringVar(&a.flags.dsn, "dsn", "", "the database's DSN; visible in the process list, so prefer INBOX_DSN")
 	flags.StringVar(&a.flags.dsnFile, "dsn-file", "", "a `file` that contains the DSN")
-	flags.StringVar(&a.flags.table, "table", cmp.Or(os.Getenv("INBOX_TABLE"), "inbox"),
+	flags.StringVar(&a.flags.table, "table", cmp.Or(a.getenv("INBOX_TABLE"), "inbox"),
 		"the inbox's table, \"name\" or \"schema.name\"; also INBOX_TABLE")
 	flags.BoolVar(&a.flags.json, "json", false, "print JSON, one object per line")
 
@@ -89,8 +89,6 @@ func version() string {
 
 func (a *app) close() {
 	for _, c := range a.closers {
-		_ = c.Close() // the program ends anyway
+		_ = c.Close() // the command has ended
 	}
-
-	a.closers = nil
 }
