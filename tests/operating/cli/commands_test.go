@@ -151,31 +151,32 @@ func TestStatus(t *testing.T) {
 
 func TestStaleReadsNoMoreOfALargeBacklogThanItShows(t *testing.T) {
 	t.Parallel()
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "by the statistics of the server", func(t *testing.T, db *testdb.DB) {
+		const (
+			events   = 5000
+			mostRead = 4 * events // rows and index entries
+		)
 
-	const (
-		events   = 5000
-		mostRead = 4 * events // rows and index entries
-	)
-
-	s := newStation(t, testdb.Open(t, testdb.PGX))
-	s.Exec(t, "INSERT INTO "+s.Table("inbox")+` (key, consumer, source, event_id, event_type, received_at)
+		s := newStation(t, db)
+		s.Exec(t, "INSERT INTO "+s.Table("inbox")+` (key, consumer, source, event_id, event_type, received_at)
 		SELECT gen_random_uuid(), 'billing', '', i, '', now() - interval '1 hour' FROM generate_series(1, $1::int) AS i`, events)
-	s.Exec(t, "INSERT INTO "+s.Table("inbox_payloads")+` (key, queue, due_at, attempts, message)
+		s.Exec(t, "INSERT INTO "+s.Table("inbox_payloads")+` (key, queue, due_at, attempts, message)
 		SELECT key, md5('')::uuid, now(), 0, '' FROM `+s.Table("inbox"))
 
-	read := func() int {
-		return s.Int(t, `SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE schemaname = $1)
+		read := func() int {
+			return s.Int(t, `SELECT (SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE schemaname = $1)
 			+ (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE schemaname = $1)`, s.Schema)
-	}
+		}
 
-	before := read()
-	out, _ := s.run(t, done, "stale")
-	require.Equal(t, "lines", strings.Count(out, "\n"), 1+1000)
-	require.Eventually(t, "what was read is counted", func() bool { return read()-before >= 1000 })
+		before := read()
+		out, _ := s.run(t, done, "stale")
+		require.Equal(t, "lines", strings.Count(out, "\n"), 1+1000)
+		require.Eventually(t, "what was read is counted", func() bool { return read()-before >= 1000 })
 
-	if n := read() - before; n > mostRead {
-		t.Errorf("%d rows and index entries were read, more than %d", n, mostRead)
-	}
+		if n := read() - before; n > mostRead {
+			t.Errorf("%d rows and index entries were read, more than %d", n, mostRead)
+		}
+	})
 }
 
 func otherKey(db *testdb.DB) string {

@@ -72,7 +72,7 @@ func TestPrintedErrorsKeepTheirSpaces(t *testing.T) {
 func TestBlockedKeys(t *testing.T) {
 	t.Parallel()
 
-	s := newStation(t, testdb.Open(t, testdb.PGX))
+	s := newStation(t, testdb.Open(t, anyEngine()))
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	sub, err := s.ib.Subscriber("billing", broker, inbox.WithMaxAttempts(1), inbox.WithStrictOrder(),
 		inbox.WithOrderingKey(func(msg *message.Message) string { return msg.UUID[:1] }))

@@ -77,6 +77,10 @@ func TestTheGuide(t *testing.T) {
 			continue
 		}
 
+		if r.fullRun && testing.Short() {
+			continue
+		}
+
 		engines := []testdb.Engine{testdb.PGX, testdb.SQLite}
 		if r.postgres {
 			engines = engines[:1]
@@ -202,10 +206,12 @@ func TestCommandsInTheChapters(t *testing.T) {
 	}
 
 	for command, file := range commands {
-		c := exec.Command("sh", "-ec", command+" --help")
-		c.Env = append(os.Environ(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"))
+		words, err := exec.Command("sh", "-ec", `inbox() { printf '%s\n' "$@"; }; `+command+" --help").Output()
+		if err != nil {
+			t.Fatalf("%s has %q: %v", file, command, err)
+		}
 
-		if out, err := c.CombinedOutput(); err != nil || !strings.Contains(string(out), "Usage:") {
+		if out, _ := run(t, exec.Command(binary, strings.Split(strings.TrimSpace(string(words)), "\n")...), done); !strings.Contains(out, "Usage:") {
 			t.Errorf("%s has %q: %s", file, command, out)
 		}
 	}

@@ -77,7 +77,7 @@ func TestKeyLists(t *testing.T) {
 func TestEventIDsInPlaceOfKeys(t *testing.T) {
 	t.Parallel()
 
-	s := newStation(t, testdb.Open(t, testdb.PGX))
+	s := newStation(t, testdb.Open(t, anyEngine()))
 
 	for _, id := range []string{"8c0c2f4e-3a52-4d5b-9f0e-0e6a6f3e7f11", "0197a3c2-8f00-7000-8000-000000000001"} {
 		s.deliver(t, id)
@@ -153,7 +153,7 @@ func TestPipedOutputIsInert(t *testing.T) {
 func TestPurgeBelowTheRetention(t *testing.T) {
 	t.Parallel()
 
-	s := withOldEvent(t, testdb.Open(t, testdb.PGX))
+	s := withOldEvent(t, testdb.Open(t, anyEngine()))
 	service := newStation(t, s.DB, inbox.WithRetention(40_000*24*time.Hour)) // so long that it keeps the old event
 	service.broken = false
 	service.deliver(t, "recent")

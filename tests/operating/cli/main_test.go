@@ -1,10 +1,14 @@
-// Package cli_test runs the command line program, in scripts and on a terminal, with PostgreSQL and SQLite.
+// Package cli_test runs the command line program, in scripts and on a terminal. Most commands run in the test's process.
+// For signals, terminals and shells, the test's executable is started as the program, so nothing has to be compiled.
 package cli_test
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
-	"fmt"
+	"io"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,35 +17,43 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	_ "gocloud.dev/blob/fileblob"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// binary is the path of the compiled program.
+// binary is a link to the test's executable. Under that name, the executable is the program.
 var binary string
 
 func TestMain(m *testing.M) {
+	const name = "inbox"
+
+	if filepath.Base(os.Args[0]) == name {
+		cli.Main()
+	}
+
 	running.SetParallel(6) // they wait for processes
 
 	dir, err := os.MkdirTemp("", "inbox-cli-")
 	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+		log.Fatal(err)
 	}
 
-	binary = filepath.Join(dir, "inbox")
-	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", binary, ".")
-	build.Dir = filepath.Join("..", "..", "..", "cmd", "inbox")
-	build.Stderr = os.Stderr
-
-	code := 1
-	if err = build.Run(); err == nil {
-		code = m.Run()
+	self, err := os.Executable()
+	if err != nil {
+		log.Fatal(err)
 	}
 
+	binary = filepath.Join(dir, name)
+	if err := os.Symlink(self, binary); err != nil {
+		log.Fatal(err)
+	}
+
+	code := m.Run()
 	_ = os.RemoveAll(dir)
 
 	os.Exit(code)
@@ -123,19 +135,40 @@ func (s *station) run(t testing.TB, wantCode int, args ...string) (stdout, stder
 	return run(t, s.command(args...), wantCode)
 }
 
+// run makes a call of the program, and fails unless its exit code is wantCode. A call that is expected to fail gets a real
+// process, because a driver might then log to the process's standard error.
 func run(t testing.TB, c *exec.Cmd, wantCode int) (stdout, stderr string) {
 	t.Helper()
 
-	var out, errs bytes.Buffer
+	var (
+		out, errs bytes.Buffer
+		code      int
+	)
 
-	c.Stdout, c.Stderr = &out, &errs
-	_ = c.Run()
+	if wantCode == failed {
+		c.Stdout, c.Stderr = &out, &errs
+		_ = c.Run()
+		code = c.ProcessState.ExitCode()
+	} else {
+		code = cli.Run(context.Background(), c.Args[1:], getenvOf(c), cmp.Or[io.Reader](c.Stdin, strings.NewReader("")), &out, &errs)
+	}
 
-	if code := c.ProcessState.ExitCode(); code != wantCode {
+	if code != wantCode {
 		t.Fatalf("%s: exit code %d, want %d\n%s%s", strings.Join(c.Args[1:], " "), code, wantCode, &out, &errs)
 	}
 
 	return out.String(), errs.String()
+}
+
+func getenvOf(c *exec.Cmd) func(name string) string {
+	env := make(map[string]string)
+
+	for _, variable := range c.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		env[name] = value
+	}
+
+	return func(name string) string { return env[name] }
 }
 
 // requireLine fails unless exactly one line contains all words.
@@ -160,4 +193,13 @@ func requireLine(t testing.TB, text string, words ...string) {
 func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
 	t.Helper()
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite}, sentence, fn)
+}
+
+// anyEngine returns the program's PostgreSQL driver, or SQLite in a run without PostgreSQL.
+func anyEngine() testdb.Engine {
+	if testdb.Default() == testdb.SQLite {
+		return testdb.SQLite
+	}
+
+	return testdb.PGX
 }

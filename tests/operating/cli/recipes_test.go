@@ -22,6 +22,7 @@ import (
 // recipe is the situation that a section of the guide is about, and what its commands print.
 type recipe struct {
 	postgres bool // SQLite has nothing of the kind
+	fullRun  bool // it needs pg_dump or MariaDB
 	happened func(t testing.TB, db *testdb.DB) *scene
 	archived func(t testing.TB, s *scene) // what is in the bucket
 	told     []string
@@ -153,12 +154,14 @@ var recipes = map[string]recipe{
 	},
 	"Another database": {
 		postgres: true,
+		fullRun:  true,
 		happened: withTwoDatabases,
 		told:     []string{"", "billing"},
 		after:    requireReplayed,
 	},
 	"Another kind of database": {
 		postgres: true,
+		fullRun:  true,
 		happened: withMovingService,
 		told:     toldOfCopying,
 		after:    requireMovedAndBack,
