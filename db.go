@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/join"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/session"
+	"github.com/watermill-inbox/inbox/internal/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -172,7 +173,7 @@ var errUnprotectedWrite = errors.New("a write through Inbox.DB may not happen ex
 // onFirstWrite returns a function that calls warn for the first statement that may write.
 func onFirstWrite(warned *atomic.Bool, warn func()) func(query string) {
 	return func(query string) {
-		if !warned.Load() && !session.IsPlainRead(query) && !warned.Swap(true) {
+		if !warned.Load() && !sqltext.IsPlainRead(query) && !warned.Swap(true) {
 			warn()
 		}
 	}

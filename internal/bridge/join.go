@@ -7,13 +7,14 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/join"
 	"github.com/watermill-inbox/inbox/internal/session"
+	"github.com/watermill-inbox/inbox/internal/sqltext"
 )
 
 // OutermostInTx is the name of the savepoint of an inbox.InTx that is not inside another savepoint.
 const OutermostInTx = session.InTxPrefix + "1"
 
 // IsPlainRead reports whether a statement only reads. In doubt it returns false.
-func IsPlainRead(query string) bool { return session.IsPlainRead(query) }
+func IsPlainRead(query string) bool { return sqltext.IsPlainRead(query) }
 
 // Router routes statements as Inbox.DB does, for clients that do not use database/sql.
 type Router struct {

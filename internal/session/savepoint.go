@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -142,7 +143,7 @@ func (sc *Scope) noteWrite() {
 		switch {
 		case sp.contains(own):
 			sp.wrote = true
-		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != currentGoroutine():
+		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != call.Goroutine():
 			sp.foreignWrites = true
 		}
 	}
@@ -157,7 +158,7 @@ func (s *Session) innermost() *savepoint {
 }
 
 func (s *Session) push(sp *savepoint) error {
-	sp.number, sp.goroutine = 1, currentGoroutine()
+	sp.number, sp.goroutine = 1, call.Goroutine()
 
 	for _, outer := range s.savepoints {
 		sp.number = outer.number + 1

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -209,7 +210,7 @@ func (sc *Scope) start(ctx context.Context, query string) (st statement, err err
 
 	st = statement{ctx: ctx, scope: sc}
 
-	if len(sc.session.savepoints) > 0 && !IsPlainRead(query) {
+	if len(sc.session.savepoints) > 0 && !sqltext.IsPlainRead(query) {
 		sc.noteWrite()
 	}
 

@@ -1,12 +1,12 @@
 package session
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
-	"runtime"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/call"
 )
 
 // patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
@@ -16,14 +16,14 @@ const patience = time.Second
 // EnterCallback declares that the running statement waits for the calling goroutine, which runs the user's code. Until leave
 // is called, that goroutine gets an error from the session instead of a deadlock.
 func (sc *Scope) EnterCallback() (leave func()) {
-	id := currentGoroutine()
+	id := call.Goroutine()
 	sc.session.callback.Store(&id)
 
 	return func() { sc.session.callback.Store(nil) }
 }
 
 func (s *Session) lock() error {
-	if id := s.callback.Load(); id != nil && *id == currentGoroutine() {
+	if id := s.callback.Load(); id != nil && *id == call.Goroutine() {
 		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
 	}
 
@@ -76,7 +76,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 // InTx, whose function may have started the calling goroutine.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
-	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == currentGoroutine() {
+	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == call.Goroutine() {
 		return nil
 	}
 
@@ -111,14 +111,4 @@ func (s *Session) noteUse() {
 	if len(s.savepoints) > 0 {
 		s.lastUse = time.Now()
 	}
-}
-
-// currentGoroutine identifies the caller by the header of its stack trace, "goroutine 7 [running]". Nested and concurrent
-// calls have the same context, so nothing else tells them apart. It costs microseconds, and only savepoints need it.
-func currentGoroutine() string {
-	var trace [40]byte
-
-	id, _, _ := bytes.Cut(bytes.TrimPrefix(trace[:runtime.Stack(trace[:], false)], []byte("goroutine ")), []byte(" "))
-
-	return string(id)
 }

@@ -30,7 +30,7 @@ var floors = [][]string{
 	{"internal/store"},
 	{"internal/wire", "internal/producer"},
 	{"internal/identity"},
-	{"internal/call", "internal/ordering", "internal/timing"},
+	{"internal/call", "internal/ordering", "internal/sqltext", "internal/timing"},
 }
 
 type pkg struct {

@@ -1,4 +1,5 @@
-package session
+// Package sqltext has all that the inbox concludes from the text of a user's statement.
+package sqltext
 
 import (
 	"regexp"

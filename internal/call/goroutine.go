@@ -1,0 +1,16 @@
+package call
+
+import (
+	"bytes"
+	"runtime"
+)
+
+// Goroutine identifies the calling goroutine by the header of its stack trace, "goroutine 7 [running]". It costs
+// microseconds, so use it only where contexts cannot tell callers apart.
+func Goroutine() string {
+	var trace [40]byte
+
+	id, _, _ := bytes.Cut(bytes.TrimPrefix(trace[:runtime.Stack(trace[:], false)], []byte("goroutine ")), []byte(" "))
+
+	return string(id)
+}
