@@ -19,7 +19,8 @@ import (
 
 // DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin without
 // a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a context derived
-// from it, to ExecContext, QueryContext and BeginTx. The module inboxtest finds calls that lack it.
+// from it, to ExecContext, QueryContext and BeginTx. A write that lacks it on the handler's goroutine logs one error with its
+// file and line, and fails the attempt if it waits for the handler's own locks. The module inboxtest finds such calls in tests.
 //
 //	repo := NewRepository(ib.DB())
 //
@@ -64,8 +65,8 @@ func checkPool(db *sql.DB) error {
 // [TxFromContext] returns false. Use it for writes that must survive a rollback, such as a log of attempts, and for work
 // that outlives the handler. The contexts of [AfterCommit] functions and of hooks already behave this way.
 //
-// While the handler runs, such a statement needs a second connection, does not see the handler's writes, and waits for
-// the handler's locks. On SQLite it cannot write until the handler's transaction has ended.
+// While the handler runs, such a statement needs a second connection and does not see the handler's writes. It fails
+// within seconds if it needs a lock that the handler holds, as every write does on SQLite.
 func WithoutTx(ctx context.Context) context.Context {
 	return context.WithValue(ctx, detachedKey{}, detached{process.InheritedTx(ctx), worker.FromContext(ctx)})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/mysql"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
 	"github.com/watermill-inbox/inbox/internal/store/sqlite"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/internal/upkeep"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -47,7 +48,7 @@ type Inbox struct {
 // [ErrNotMigrated]. New returns an error if db is nil, the dialect is unknown or an option is invalid.
 //
 // The size of db's pool limits how many events are handled at once: each event holds a connection, even while it waits
-// for a concurrent duplicate. A handler that uses db besides its transaction needs a second connection.
+// for a concurrent duplicate. In a pool of three or more, handlers leave one connection free for other statements.
 func New(db *sql.DB, dialect Dialect, opts ...Option) (*Inbox, error) {
 	if db == nil {
 		return nil, errors.New("inbox: db is nil")
@@ -65,10 +66,8 @@ func New(db *sql.DB, dialect Dialect, opts ...Option) (*Inbox, error) {
 	return newInbox(db, c), nil
 }
 
-// minIdle is how long the transaction of a handler may be idle at least before the server ends it, see [WithTxTimeout].
-const minIdle = time.Minute
-
 func newInbox(pool *sql.DB, c *config) *Inbox {
+	minIdle := timing.For(pool).Idle
 	db := store.New(pool, c.engine, c.tables, store.Settings{
 		Unprepared: c.unprepared, Period: c.period, Idle: max(minIdle, c.txTimeout+minIdle/4), Logger: c.logger,
 		CheckTables: func(ctx context.Context, db *store.DB) error { return schema.For(db).Ready(ctx) },

@@ -139,9 +139,10 @@ func WithTxOptions(o *sql.TxOptions) Option {
 // limit, and a handler that never returns keeps its transaction open. Cancelling the message's context, as
 // [message.Router.Close] does, never ends the transaction.
 //
-// On PostgreSQL, the server ends a transaction that is idle for a minute, or for d plus 15 s if that is longer. Without
-// this, the events of a process whose host has vanished would stay locked for hours. A limit of your own
-// (idle_in_transaction_session_timeout of the server, the role or the connection) has precedence.
+// On PostgreSQL, the server ends a transaction that is silent for a minute, or for d plus 15 s if that is longer. Without
+// this, the events of a process whose host has vanished would stay locked for hours. While a handler runs, the inbox pings
+// the server four times in that period, and logs a warning if the handler outlasts it. An idle_in_transaction_session_timeout
+// of the server, the role or the connection has precedence, and must be longer than the interval of the pings.
 func WithTxTimeout(d time.Duration) Option {
 	return optionFunc(checked(d > 0, func(c *config) { c.txTimeout = d }, "WithTxTimeout(%s) must be positive", d))
 }

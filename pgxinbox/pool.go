@@ -31,7 +31,7 @@ type Pool struct {
 // NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
 // pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
 func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
-	return &Pool{statements: statements{router: bridge.NewRouter(ib.DB()), outside: pool}, pool: pool}
+	return &Pool{statements: statements{router: bridge.NewRouter(ib.DB()), outside: pool, borrow: borrowFrom(pool)}, pool: pool}
 }
 
 // Ping checks the connection that a statement with this context would use.
@@ -57,7 +57,7 @@ var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
 func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) {
 	level, known := isolationLevels[pgx.TxIsoLevel(strings.ToLower(string(opts.IsoLevel)))]
 
-	t, err := p.begin(ctx, level, func() (pgx.Tx, error) { return p.pool.BeginTx(ctx, opts) })
+	t, err := p.begin(ctx, level, func(t *poolTx) error { return p.beginReal(ctx, t, opts) })
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +71,32 @@ func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 	return t, nil
 }
 
+// beginReal begins a transaction that joins no handler.
+func (p *Pool) beginReal(ctx context.Context, t *poolTx, opts pgx.TxOptions) (err error) {
+	bypass := t.router.Bypass()
+	if bypass == nil {
+		t.real, err = p.pool.BeginTx(ctx, opts)
+
+		return err
+	}
+
+	conn, release, err := acquire(ctx, p.pool, bypass)
+	if err != nil {
+		return err
+	}
+
+	begun, err := conn.BeginTx(ctx, opts)
+	if err != nil {
+		release()
+
+		return err
+	}
+
+	t.real = borrowedTx{begun, release}
+
+	return nil
+}
+
 // poolTx is a transaction of a [Pool]: a savepoint under a handler, otherwise a real transaction.
 type poolTx struct {
 	statements
@@ -79,20 +105,24 @@ type poolTx struct {
 	real      pgx.Tx        // closedTx if there is a savepoint
 }
 
-func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginReal func() (pgx.Tx, error)) (t *poolTx, err error) {
+func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error) (t *poolTx, err error) {
 	t = &poolTx{real: closedTx}
 
 	if t.router, t.savepoint, err = s.router.Begin(ctx, level); err == nil && t.savepoint == nil {
-		t.real, err = beginReal()
+		err = beginReal(t)
 	}
 
-	t.outside = t.real
+	t.outside, t.borrow = t.real, borrowTx(t.real)
 
 	return t, err
 }
 
 func (t *poolTx) Begin(ctx context.Context) (pgx.Tx, error) {
-	inner, err := t.begin(ctx, sql.LevelDefault, func() (pgx.Tx, error) { return t.real.Begin(ctx) })
+	inner, err := t.begin(ctx, sql.LevelDefault, func(inner *poolTx) (err error) {
+		inner.real, err = t.real.Begin(ctx)
+
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

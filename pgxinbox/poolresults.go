@@ -83,6 +83,19 @@ func (r *poolRows) onSource(fn func() error) error {
 // Buffer implements [bridge.Result].
 func (r *poolRows) Buffer() error { return r.onSource(r.fetchAll) }
 
+// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
+func (r *poolRows) ReadAhead(limit int) (done bool, err error) {
+	err = r.onSource(func() (err error) {
+		for r.source != nil && len(r.buffered) < limit {
+			err = r.fetch()
+		}
+
+		return err
+	})
+
+	return r.source == nil, err
+}
+
 // Discard implements [bridge.Result].
 func (r *poolRows) Discard() error { return r.onSource(r.closeSource) }
 

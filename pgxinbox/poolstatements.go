@@ -12,7 +12,18 @@ import (
 // statements routes the statements of a [Pool] and of its transactions.
 type statements struct {
 	router  bridge.Router
-	outside querier // for statements that join no handler
+	outside querier  // for statements that join no handler
+	borrow  borrower // for those of them that a handler's goroutine sends
+}
+
+// route returns the transaction that a statement joins, or else where the statement runs.
+func (s statements) route(ctx context.Context, query string) (*bridge.Scope, querier, error) {
+	scope, bypass, err := s.router.Route(ctx, query)
+	if bypass != nil {
+		return nil, watched{bypass, s.borrow}, nil
+	}
+
+	return scope, s.outside, err
 }
 
 type querier interface {
@@ -28,13 +39,13 @@ func execIn(ctx context.Context, scope *bridge.Scope, query string, send func(co
 
 // Exec runs a statement.
 func (s statements) Exec(ctx context.Context, query string, args ...any) (tag pgconn.CommandTag, err error) {
-	scope, err := s.router.Scope(ctx, query)
+	scope, outside, err := s.route(ctx, query)
 	if err != nil {
 		return tag, err
 	}
 
 	if scope == nil {
-		return s.outside.Exec(ctx, query, args...)
+		return outside.Exec(ctx, query, args...)
 	}
 
 	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {
@@ -48,13 +59,13 @@ func (s statements) Exec(ctx context.Context, query string, args ...any) (tag pg
 
 // Query runs a query. Its rows stream until the handler sends another statement, which buffers the rest.
 func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	scope, err := s.router.Scope(ctx, query)
+	scope, outside, err := s.route(ctx, query)
 	if err != nil {
 		return failedResults(err).Query()
 	}
 
 	if scope == nil {
-		return s.outside.Query(ctx, query, args...)
+		return outside.Query(ctx, query, args...)
 	}
 
 	result := &poolRows{scope: scope}
@@ -80,15 +91,15 @@ func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx
 
 // SendBatch runs the statements of a batch.
 func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	const query = "batch" // counts as a write
+	query := representative(b)
 
-	scope, err := s.router.Scope(ctx, query)
+	scope, outside, err := s.route(ctx, query)
 
 	switch {
 	case err != nil:
 		return pgx.FailedBatchResults(b, err)
 	case scope == nil:
-		return s.outside.SendBatch(ctx, b)
+		return outside.SendBatch(ctx, b)
 	case pgx.FailedBatchResults(b, nil).Tx() != nil:
 		return pgx.FailedBatchResults(b, errBegins)
 	}
@@ -99,17 +110,28 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	return results
 }
 
+// representative returns the statement that stands for a batch: the first that may write, if there is any.
+func representative(b *pgx.Batch) (query string) {
+	for _, queued := range b.QueuedQueries {
+		if query = queued.SQL; !bridge.IsPlainRead(query) {
+			break
+		}
+	}
+
+	return query
+}
+
 // CopyFrom writes rows with COPY.
 func (s statements) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (copied int64, err error) {
 	const query = "COPY"
 
-	scope, err := s.router.Scope(ctx, query)
+	scope, outside, err := s.route(ctx, query)
 	if err != nil {
 		return 0, err
 	}
 
 	if scope == nil {
-		return s.outside.CopyFrom(ctx, table, columns, source)
+		return outside.CopyFrom(ctx, table, columns, source)
 	}
 
 	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/watermill-inbox/inbox/internal/bypass"
 	"github.com/watermill-inbox/inbox/internal/join"
 	"github.com/watermill-inbox/inbox/internal/session"
 	"github.com/watermill-inbox/inbox/internal/sqltext"
@@ -27,13 +28,47 @@ func NewRouter(db *sql.DB) Router { return Router{driver: db.Driver().(*join.Dri
 
 // Scope returns the transaction that a statement joins, or nil if the statement belongs on the pool.
 func (r Router) Scope(ctx context.Context, query string) (*Scope, error) {
-	scope, err := r.driver.ScopeFor(ctx, query, r.outer)
-	if scope == nil {
-		return nil, err
+	scope, _, err := r.Route(ctx, query)
+
+	return scope, err
+}
+
+// Route is Scope that also returns a [Bypass] if a handler's goroutine sends the statement to the pool.
+func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error) {
+	route, err := r.driver.Route(ctx, r.outer)
+	if err != nil {
+		return nil, nil, err
 	}
 
-	return &Scope{scope}, nil
+	if route.Report(query); route.Scope != nil {
+		return &Scope{route.Scope}, nil, nil
+	}
+
+	return nil, bypassOf(route), nil
 }
+
+// Bypass returns the [Bypass] that has begun the transaction of a router from Begin, or nil.
+func (r Router) Bypass() *Bypass { return bypassOf(*r.outer) }
+
+// Bypass keeps a statement that a handler sends to the pool from waiting for that handler.
+type Bypass struct{ statement *bypass.Statement }
+
+func bypassOf(route join.Route) *Bypass {
+	if route.Bypass == nil {
+		return nil
+	}
+
+	return &Bypass{route.Bypass}
+}
+
+// Borrow calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding the
+// whole pool. The caller calls giveBack when it has returned the connection.
+func (b *Bypass) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
+	return b.statement.Borrow(ctx, size, connect)
+}
+
+// Watch calls send, which runs the statement in a server process, and cancels it if it waits for the handler's locks.
+func (b *Bypass) Watch(pid int64, send func() error) error { return b.statement.Watch(pid, send) }
 
 // Begin returns the router for a new transaction of the caller, and the savepoint that stands for it. The savepoint
 // outlives ctx. If it is nil, the caller has to begin a real transaction.
@@ -43,7 +78,7 @@ func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Rout
 	if r.outer != nil {
 		route = *r.outer
 	} else {
-		route, err = r.driver.Route(ctx)
+		route, err = r.driver.Route(ctx, nil)
 	}
 
 	if err = cmp.Or(err, ctx.Err()); err == nil && route.Scope != nil {

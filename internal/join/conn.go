@@ -6,7 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
-	"github.com/watermill-inbox/inbox/internal/session"
+	"github.com/watermill-inbox/inbox/internal/bypass"
 )
 
 // conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
@@ -16,6 +16,10 @@ type conn struct {
 	real   *sql.Conn // or nil
 	tx     *tx       // or nil
 	uses   int       // how often the connection has returned to its pool
+
+	// Set while a handler has borrowed the real connection.
+	giveBack func()
+	backend  int64
 }
 
 // runner runs statements. It is a real connection, a real transaction or a real prepared statement.
@@ -37,7 +41,7 @@ func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
 
 // Ping takes no second connection under a handler.
 func (c *conn) Ping(ctx context.Context) error {
-	route, err := c.driver.route(ctx)
+	route, err := c.driver.Route(ctx, nil)
 
 	switch {
 	case err != nil:
@@ -45,30 +49,34 @@ func (c *conn) Ping(ctx context.Context) error {
 	case route.Scope != nil:
 		return route.Scope.Use(ctx, func() error { return route.Scope.Tx().Conn.PingContext(ctx) })
 	default:
-		return c.onReal(ctx, func() error { return c.real.PingContext(ctx) })
+		return c.onReal(ctx, route, func() error { return c.real.PingContext(ctx) })
 	}
 }
 
-func (c *conn) scopeFor(ctx context.Context, query string) (*session.Scope, error) {
+func (c *conn) route(ctx context.Context) (Route, error) {
 	if c.tx != nil {
-		return c.driver.ScopeFor(ctx, query, &c.tx.route)
+		return c.driver.Route(ctx, &c.tx.route)
 	}
 
-	return c.driver.ScopeFor(ctx, query, nil)
+	return c.driver.Route(ctx, nil)
 }
 
 // onReal calls fn when c.real is set. Like the pool itself, it passes over idle connections that turn out to be broken.
-func (c *conn) onReal(ctx context.Context, fn func() error) (err error) {
+func (c *conn) onReal(ctx context.Context, route Route, fn func() error) (err error) {
 	if c.real != nil {
 		return fn()
 	}
 
 	for idle := c.driver.pool.Stats().Idle; ; idle-- {
-		if c.real, err = c.driver.pool.Conn(ctx); err != nil {
+		if err = c.takeReal(ctx, route.Bypass); c.real == nil {
 			return err
 		}
 
-		if err = fn(); idle <= 0 || !errors.Is(err, driver.ErrBadConn) {
+		if err == nil {
+			err = fn()
+		}
+
+		if idle <= 0 || !errors.Is(err, driver.ErrBadConn) {
 			return err
 		}
 
@@ -76,11 +84,35 @@ func (c *conn) onReal(ctx context.Context, fn func() error) (err error) {
 	}
 }
 
+// takeReal sets c.real. borrower is nil unless a handler's goroutine is calling.
+func (c *conn) takeReal(ctx context.Context, borrower *bypass.Statement) (err error) {
+	connect := func(ctx context.Context) (err error) {
+		c.real, err = c.driver.pool.Conn(ctx)
+
+		return err
+	}
+
+	if borrower == nil {
+		return connect(ctx)
+	}
+
+	if c.giveBack, err = borrower.Borrow(ctx, c.driver.pool.Stats().MaxOpenConnections, connect); err == nil {
+		c.backend, err = borrower.BackendID(ctx, c.real)
+	}
+
+	return err
+}
+
 func (c *conn) releaseReal() {
 	if c.real != nil {
 		_ = c.real.Close() // fails only if database/sql has already discarded it
-		c.real = nil
 	}
+
+	if c.giveBack != nil {
+		c.giveBack()
+	}
+
+	c.real, c.giveBack, c.backend = nil, nil, 0
 }
 
 // IsValid is called by database/sql whenever the connection returns to its pool.
@@ -116,7 +148,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, errors.New("inbox: the connection already has a transaction")
 	}
 
-	route, err := c.driver.route(ctx)
+	route, err := c.route(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +159,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		t.route.Scope, err = route.Scope.Begin(ctx, level)
 		t.real, t.ender = route.Scope.Tx().SQL.Tx, t.route.Scope
 	} else {
-		err = c.onReal(ctx, func() (err error) {
+		err = c.onReal(ctx, route, func() (err error) {
 			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
 			t.ender = t.real
 

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"sync"
 
+	"github.com/watermill-inbox/inbox/internal/bypass"
 	"github.com/watermill-inbox/inbox/internal/session"
 )
 
@@ -20,6 +21,19 @@ type Route struct {
 	Scope    *session.Scope     // the handler's transaction, or nil
 	Detached bool               // the context asks for the pool on purpose
 	Warn     func(query string) // if not nil, is told of each statement, because a write would be a mistake
+
+	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
+}
+
+// Report logs a statement that is about to run, if it is a mistake.
+func (r Route) Report(query string) {
+	if r.Warn != nil {
+		r.Warn(query)
+	}
+
+	if r.Bypass != nil {
+		r.Bypass.Report(query)
+	}
 }
 
 // Driver is both the driver and the connector. It is safe for concurrent use.
@@ -53,33 +67,40 @@ func (*Driver) Open(string) (driver.Conn, error) {
 // Driver returns d.
 func (d *Driver) Driver() driver.Driver { return d }
 
-// Route returns the route of a context.
-func (d *Driver) Route(ctx context.Context) (Route, error) { return d.route(ctx) }
-
 var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
 	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
 
-// ScopeFor returns the transaction that a statement joins, or nil. outer is the route of the context that began the
-// caller's own transaction, or nil without one.
-func (d *Driver) ScopeFor(ctx context.Context, query string, outer *Route) (*session.Scope, error) {
-	if outer != nil && outer.Warn != nil {
-		outer.Warn(query)
-	}
-
+// Route returns where a statement goes. outer is the route that began the caller's own transaction, or nil without one.
+func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
 	if outer != nil && (outer.Scope != nil || outer.Detached) {
-		return outer.Scope, nil
+		route = *outer
+	} else if route, err = d.route(ctx); err != nil {
+		return Route{}, err
 	}
 
-	route, err := d.route(ctx)
-
-	switch {
-	case err != nil:
-		return nil, err
-	case outer != nil && route.Scope != nil:
-		return nil, errNotJoined
-	case route.Warn != nil:
-		route.Warn(query)
+	if outer != nil && outer.Scope == nil && route.Scope != nil {
+		return Route{}, errNotJoined
 	}
 
-	return route.Scope, nil
+	if outer != nil && outer.Warn != nil {
+		route.Warn = outer.Warn
+	}
+
+	if route.Bypass = nil; route.Scope == nil {
+		route.Bypass = d.findBypass(route, outer)
+	}
+
+	return route, nil
+}
+
+// findBypass returns nil unless a handler's goroutine is calling.
+func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
+	handler := bypass.Find(d.pool)
+	if handler == nil {
+		return nil
+	}
+
+	begunElsewhere := outer != nil && outer.Bypass == nil
+
+	return &bypass.Statement{Handler: handler, Deliberate: route.Detached || route.Warn != nil || begunElsewhere}
 }

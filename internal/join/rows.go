@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"io"
+	"math"
 	"reflect"
 	"slices"
 
@@ -69,10 +70,17 @@ func (r *rows) fetch() (gotRow bool, err error) {
 
 // Buffer implements [session.Result].
 func (r *rows) Buffer() error {
-	for r.source != nil {
+	_, err := r.ReadAhead(math.MaxInt)
+
+	return err
+}
+
+// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
+func (r *rows) ReadAhead(limit int) (done bool, err error) {
+	for r.source != nil && len(r.last.buffered) < limit {
 		gotRow, err := r.fetch()
 		if err != nil {
-			return err
+			return true, err
 		}
 
 		if gotRow {
@@ -80,7 +88,7 @@ func (r *rows) Buffer() error {
 		}
 	}
 
-	return nil
+	return r.source == nil, nil
 }
 
 // Discard implements [session.Result].

@@ -5,8 +5,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-
-	"github.com/watermill-inbox/inbox/internal/session"
 )
 
 // stmt is a statement of a virtual connection. Each execution is routed by its own context. It uses a real prepared
@@ -29,7 +27,7 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 }
 
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
-	scope, err := c.scopeFor(ctx, query)
+	route, err := c.route(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,16 +40,37 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		if err := c.tx.prepare(ctx, s); err != nil {
 			return nil, err
 		}
-	case scope == nil && c.real == nil: // otherwise the caller may hold the pool's only connection
+	case route.Scope == nil && route.Bypass == nil && c.real == nil: // otherwise the caller may hold the pool's only connection
 		prepared, err := c.driver.pool.PrepareContext(ctx, query) // unshare closes it
 		if err != nil {
 			return nil, err
 		}
 
 		s.onPool = c.driver.share(query, prepared)
+	default:
+		if err := s.validate(ctx, route); err != nil {
+			return nil, err
+		}
 	}
 
 	return s, nil
+}
+
+// validate has the server parse the statement. The real statement is not kept, because the connection is only borrowed.
+func (s *stmt) validate(ctx context.Context, route Route) error {
+	closeAtOnce := func(prepared *sql.Stmt, err error) error {
+		if err != nil {
+			return err
+		}
+
+		return prepared.Close()
+	}
+
+	if c := s.conn; route.Scope == nil {
+		return c.onReal(ctx, route, func() error { return closeAtOnce(c.real.PrepareContext(ctx, s.query)) })
+	}
+
+	return route.Scope.Prepare(ctx, func() error { return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query)) })
 }
 
 // share adds a user to the pool's statement for query, if there is any. A non-nil prepared becomes that statement.
@@ -100,37 +119,41 @@ func (s *stmt) Close() error {
 }
 
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (result driver.Result, err error) {
-	scope, err := s.conn.scopeFor(ctx, s.query)
+	route, err := s.conn.route(ctx)
 	if err != nil {
 		return nil, err
 	}
 
+	route.Report(s.query)
+
 	send := func() error {
-		return s.run(ctx, scope, func(r runner) (err error) {
+		return s.run(ctx, route, func(r runner) (err error) {
 			result, err = r.ExecContext(ctx, s.query, arguments(args)...)
 
 			return err
 		})
 	}
 
-	if scope == nil {
+	if route.Scope == nil {
 		err = send()
 	} else {
-		err = scope.Exec(ctx, s.query, send)
+		err = route.Scope.Exec(ctx, s.query, send)
 	}
 
 	return result, err
 }
 
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	scope, err := s.conn.scopeFor(ctx, s.query)
+	route, err := s.conn.route(ctx)
 	if err != nil {
 		return nil, err
 	}
 
+	route.Report(s.query)
+
 	result := &rows{}
 	send := func(ctx context.Context) error {
-		return s.run(ctx, scope, func(r runner) (err error) {
+		return s.run(ctx, route, func(r runner) (err error) {
 			if result.source, err = r.QueryContext(ctx, s.query, arguments(args)...); err != nil { //nolint:rowserrcheck // see rows.Discard
 				return err
 			}
@@ -139,10 +162,10 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		})
 	}
 
-	if scope == nil {
+	if route.Scope == nil {
 		err = send(ctx)
 	} else {
-		result.cursor, err = scope.Query(ctx, s.query, result, send)
+		result.cursor, err = route.Scope.Query(ctx, s.query, result, send)
 	}
 
 	if err != nil {
@@ -153,20 +176,27 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 }
 
 // run calls fn with the statement's destination.
-func (s *stmt) run(ctx context.Context, scope *session.Scope, fn func(runner) error) error {
+func (s *stmt) run(ctx context.Context, route Route, fn func(runner) error) error {
 	c := s.conn
+
+	if route.Bypass != nil {
+		unwatched := fn
+		fn = func(r runner) error {
+			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.query, func() error { return unwatched(r) })
+		}
+	}
 
 	switch {
 	case c.tx != nil && c.tx.prepared[s] != nil:
 		return fn(preparedRunner{c.tx.prepared[s]})
 	case c.tx != nil:
 		return fn(s.runnerIn(ctx, c.tx.real))
-	case scope != nil:
-		return fn(s.runnerIn(ctx, scope.Tx().SQL.Tx))
-	case s.onPool != nil && s.preparedIn != c.uses: // so it is not the statement of a sql.Conn, and any connection will do
+	case route.Scope != nil:
+		return fn(s.runnerIn(ctx, route.Scope.Tx().SQL.Tx))
+	case s.onPool != nil && s.preparedIn != c.uses && route.Bypass == nil: // so it is not the statement of a sql.Conn, and any connection will do
 		return fn(preparedRunner{s.onPool.stmt})
 	default:
-		return c.onReal(ctx, func() error { return fn(c.real) })
+		return c.onReal(ctx, route, func() error { return fn(c.real) })
 	}
 }
 

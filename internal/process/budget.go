@@ -25,7 +25,8 @@ type connectionBudget struct {
 }
 
 // allowance returns how many connections a handler may use, including those that it holds: all that other handlers leave,
-// and at least an equal share. spare is the reserve if nobody else has needed it lately, or else 0.
+// and at least an equal share. If nobody else has needed the reserve lately, spare is the reserve without its last
+// connection, which handlers never take.
 func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, spare int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -44,7 +45,7 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 	}
 
 	if c.quiet >= quietTransactions && c.inUse == held {
-		spare = reserve
+		spare = max(0, reserve-1)
 	}
 
 	handlers := c.handlers

@@ -39,16 +39,19 @@ func TestBudgetGivesEachHandlerItsShare(t *testing.T) {
 func TestBudgetLendsTheReserveUntilSomebodyWaits(t *testing.T) {
 	t.Parallel()
 
-	c, pool := new(connectionBudget), sql.DBStats{MaxOpenConnections: 3}
-	requireAllowance(t, c, pool, 0, 2, 0)
-	c.acquire(0)
+	c, pool := new(connectionBudget), sql.DBStats{MaxOpenConnections: 30}
+	requireAllowance(t, c, pool, 0, 27, 0)
 
-	for range quietTransactions {
-		c.acquire(1)
-		c.release(1)
+	for held := range 26 {
+		c.acquire(held)
 	}
 
-	requireAllowance(t, c, pool, 1, 2, 1)
+	for range quietTransactions {
+		c.acquire(26)
+		c.release(26)
+	}
+
+	requireAllowance(t, c, pool, 26, 27, 2)
 	pool.WaitCount++
-	requireAllowance(t, c, pool, 1, 2, 0)
+	requireAllowance(t, c, pool, 26, 27, 0)
 }

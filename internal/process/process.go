@@ -13,6 +13,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/bypass"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
@@ -34,6 +35,8 @@ type Processor struct {
 
 	budget           connectionBudget
 	guardedConsumers sync.Map // by name, see attemptAlone
+	slowConsumers    sync.Map // by name, see warnOfSlowHandler
+	reportedSites    bypass.Sites
 }
 
 // Work is an event to be processed.
@@ -209,7 +212,7 @@ func (p *Processor) attempt(ctx context.Context, works []*Work, progress progres
 	}
 
 	_ = call.Observe(
-		func() error { return t.claimRunCommit(ctx, progress) },
+		func() error { return t.attend(ctx, func() error { return t.claimRunCommit(ctx, progress) }) },
 		func(_ call.Ending, cause error) { err = t.end(ctx, cause) },
 	)
 

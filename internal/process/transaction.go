@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -31,6 +32,8 @@ type transaction struct {
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
 	ordered     bool        // it has several messages of one ordering key
 
+	running atomic.Pointer[Work] // whose function was called last, or nil
+
 	mu         sync.Mutex // guards Work.wrote
 	stopped    sync.Once
 	lost       bool // the connection broke
@@ -45,7 +48,7 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 		w.transaction = t
 	}
 
-	t.tx, err = p.DB.Begin(ctx, p.Options)
+	t.tx, err = p.DB.BeginForHandlers(ctx, p.Options, t.isNested)
 	if err != nil {
 		t.steps.StepEnded(StepClaim, t.steps.begun, err)
 		t.steps.tell()
@@ -138,6 +141,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 		topic: message.SubscribeTopicFromCtx(w.Context), handler: message.HandlerNameFromCtx(w.Context),
 	}
 	t.ranFunction = true
+	t.running.Store(w)
 
 	if w.Lease != nil {
 		w.Lease.SetTransaction(w.result.Tx)

@@ -32,6 +32,8 @@ type Session struct {
 	dialect store.Dialect
 
 	callback atomic.Pointer[string] // the goroutine that the running statement waits for, see Scope.EnterCallback
+	exposed  atomic.Bool            // user code has the transaction itself
+	reported atomic.Pointer[error]  // by Fail, and not yet in failure
 
 	mu             sync.Mutex
 	isolation      sql.IsolationLevel // LevelDefault until it is known
@@ -82,6 +84,10 @@ func (s *Session) Check() error {
 }
 
 func (s *Session) check() error {
+	if reason := s.reported.Load(); reason != nil {
+		s.fail(*reason)
+	}
+
 	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
 		s.fail(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
 	}
@@ -120,6 +126,9 @@ func (s *Session) NoteError(err error) {
 func (s *Session) isBatchLockTimeout(err error) bool {
 	return s.tx.Batch && s.dialect.ClassifyError(err) == store.Locked
 }
+
+// Fail keeps the transaction from being committed. It does not wait for a running statement, whose arguments may have called it.
+func (s *Session) Fail(reason error) { s.reported.CompareAndSwap(nil, &reason) }
 
 // fail keeps the first reason.
 func (s *Session) fail(reason error) {
@@ -177,6 +186,27 @@ func (sc *Scope) Use(ctx context.Context, fn func() error) error {
 	return statement{ctx: ctx, scope: sc}.finish(fn())
 }
 
+// Prepare is Use for a call that the server may refuse, such as preparing a statement.
+func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
+	s := sc.session
+
+	if err := s.lock(); err != nil {
+		return err
+	}
+	defer s.mu.Unlock()
+
+	if err := sc.awaitTurn(ctx, false); err != nil {
+		return err
+	}
+
+	st, err := sc.guard(ctx)
+	if err != nil {
+		return err
+	}
+
+	return st.finish(send())
+}
+
 // Exec calls send, which runs query, with exclusive use of the connection.
 func (sc *Scope) Exec(ctx context.Context, query string, send func() error) error {
 	if err := sc.session.lock(); err != nil {
@@ -208,11 +238,16 @@ func (sc *Scope) start(ctx context.Context, query string) (st statement, err err
 		return st, err
 	}
 
-	st = statement{ctx: ctx, scope: sc}
-
 	if len(sc.session.savepoints) > 0 && !sqltext.IsPlainRead(query) {
 		sc.noteWrite()
 	}
+
+	return sc.guard(ctx)
+}
+
+// guard returns a statement that is about to be sent, in a savepoint if the handler needs that.
+func (sc *Scope) guard(ctx context.Context) (st statement, err error) {
+	st = statement{ctx: ctx, scope: sc}
 
 	if sc.savepoint == nil && sc.handler.GuardsStatements() {
 		st.guard = &savepoint{ctx: context.Background(), wrote: true}

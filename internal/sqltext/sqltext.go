@@ -1,33 +1,48 @@
-// Package sqltext has all that the inbox concludes from the text of a user's statement.
+// Package sqltext draws conclusions from the text of a user's statement. It knows words, comments and quotes, but no
+// grammar, so each function says what it returns in doubt.
 package sqltext
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 )
 
 var (
-	startsWithSelect = regexp.MustCompile(`(?i)^(?:\s|--[^\n]*\n|/\*[^*!]*\*/)*select\b`)
-	mayWrite         = regexp.MustCompile(`(?i)\binto\b|;\s*\S`)
-	call             = regexp.MustCompile("([\\pL\\w$.\"`]+)\\s*\\(")
+	readVerbs  = []string{"select", "with", "values", "show"}
+	writeWords = []string{"into", "insert", "update", "delete", "merge"}
 
 	// harmlessCalls are the keywords and built-in functions that commonly precede a parenthesis.
-	harmlessCalls = strings.Fields(`all and any as avg cast coalesce count exists from in join lower max min not now on or over
-		select sum upper using where`)
+	harmlessCalls = strings.Fields(`all and any array as between by case distinct else except exists filter from having in intersect
+		join lateral materialized not on or over select then union using values when where
+		abs array_agg avg cast ceil char_length coalesce concat connection_id count current_setting date date_format date_trunc datetime
+		decimal extract floor greatest group_concat if ifnull json_agg json_build_object json_extract jsonb_agg jsonb_build_object least
+		length lower max min now nullif numeric pg_backend_pid rank round row_number strftime string_agg substr substring sum to_char trim
+		unnest upper varchar version`)
 )
 
 // IsPlainRead reports whether a statement is a single query that calls no function which could write. In doubt it
 // returns false.
 func IsPlainRead(query string) bool {
-	start := startsWithSelect.FindStringIndex(query)
-	if start == nil {
-		return false
+	var previous token
+
+	for t := range tokens(query) {
+		switch {
+		case t == ambiguous, previous == ";":
+			return false
+		case previous == "" && !t.isAny(readVerbs):
+			return false
+		case t.isAny(writeWords) && !previous.is("for") && !previous.is("key"):
+			return false
+		case t == "(" && previous.isName() && !previous.isAny(harmlessCalls):
+			return false
+		}
+
+		previous = t
 	}
 
-	query = query[start[1]:]
-
-	return !mayWrite.MatchString(query) && !slices.ContainsFunc(call.FindAllStringSubmatch(query, -1), func(match []string) bool {
-		return !slices.Contains(harmlessCalls, strings.ToLower(match[1]))
-	})
+	return previous != ""
 }
+
+func (t token) is(word string) bool { return len(t) == len(word) && strings.EqualFold(string(t), word) }
+
+func (t token) isAny(words []string) bool { return slices.ContainsFunc(words, t.is) }

@@ -17,7 +17,14 @@ func TestIsPlainRead(t *testing.T) {
 		"-- select\nDELETE FROM t":                              false,
 		"/* a */ INSERT INTO t /* b */ SELECT 1":                false,
 		"WITH d AS (DELETE FROM t RETURNING a) SELECT a FROM d": false,
-		"": false,
+		"WITH a AS (SELECT 1) SELECT date_trunc('day', now())":  true,
+		"SELECT 'insert into; f(', $1, $x$ delete $x$ FROM t":   true,
+		"SELECT a FROM t FOR NO KEY UPDATE":                     true,
+		"SHOW TABLES":                                           true,
+		`SELECT 'a\', charge(1), 'b'`:                           false,
+		"SELECT 1 /*! , charge(1) */":                           false,
+		"SELECT 'unclosed":                                      false,
+		"":                                                      false,
 	} {
 		if got := IsPlainRead(query); got != want {
 			t.Errorf("IsPlainRead(%q) = %t", query, got)

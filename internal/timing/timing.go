@@ -30,6 +30,10 @@ type Durations struct {
 	Slot time.Duration
 	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
 	Reserve time.Duration
+	// Idle is how long a handler's transaction may be silent before the server ends it, unless WithTxTimeout is longer.
+	Idle time.Duration
+	// Bypass is how often a statement that a handler has sent to the pool is checked for waiting for that handler.
+	Bypass time.Duration
 	// Erase is how long an erasure waits for running handlers.
 	Erase time.Duration
 
@@ -59,6 +63,8 @@ func Default() Durations {
 		CloseTimeout:    30 * time.Second, // the default of Watermill's router
 		Slot:            5 * time.Second,
 		Reserve:         5 * time.Second,
+		Idle:            time.Minute,
+		Bypass:          time.Second,
 		Erase:           5 * time.Second,
 		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
 		MaxProbeBackoff: 3 * time.Second,

@@ -269,7 +269,7 @@ func TestLargeResultsStream(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 
-	for _, engine := range testdb.All {
+	for _, engine := range testdb.Included(t, testdb.All...) {
 		s := newService(t, testdb.Open(t, engine))
 		before, rows := heap(), 0
 

@@ -26,6 +26,7 @@ var floors = [][]string{
 	{"internal/process"},
 	{"internal/attempt"},
 	{"internal/join", "internal/operator"},
+	{"internal/bypass"},
 	{"internal/session", "internal/schema"},
 	{"internal/store"},
 	{"internal/wire", "internal/producer"},

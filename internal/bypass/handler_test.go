@@ -1,0 +1,97 @@
+package bypass
+
+import (
+	"database/sql"
+	"slices"
+	"testing"
+
+	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func newHandler() (*Handler, *sql.DB) {
+	pool := new(sql.DB)
+
+	return &Handler{DB: &store.DB{Pool: &sqlx.DB{DB: pool}}}, pool
+}
+
+func atDepth(depth int, fn func()) {
+	if depth == 0 {
+		fn()
+	} else {
+		atDepth(depth-1, fn)
+	}
+}
+
+func TestFind_returns_the_handler_of_the_pool_on_this_goroutine(t *testing.T) {
+	t.Parallel()
+
+	outer, outerPool := newHandler()
+	inner, innerPool := newHandler()
+	want := func(where string, got, want *Handler) {
+		if got != want {
+			t.Errorf("%s: got %p, want %p", where, got, want)
+		}
+	}
+
+	_ = outer.Run(func() error {
+		_ = inner.Run(func() error {
+			atDepth(300, func() { want("deep in the inner handler", Find(innerPool), inner) })
+			want("for the outer pool", Find(outerPool), outer)
+
+			return nil
+		})
+
+		elsewhere := make(chan *Handler)
+		go func() { elsewhere <- Find(outerPool) }()
+
+		want("on another goroutine", <-elsewhere, nil)
+		want("after the inner handler", Find(innerPool), nil)
+
+		return nil
+	})
+
+	want("after the outer handler", Find(outerPool), nil)
+}
+
+func TestNumbers_are_read_from_the_stack(t *testing.T) {
+	t.Parallel()
+
+	for number := 1; number < 300; number++ {
+		_ = callWithNumber(1000, func() error {
+			return callWithNumber(number, func() error {
+				atDepth(number, func() {
+					if got := numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
+						t.Errorf("got %v for %d", got, number)
+					}
+				})
+
+				return nil
+			})
+		})
+	}
+}
+
+func BenchmarkFind_outside_while_a_handler_runs(b *testing.B) {
+	_, pool := newHandler()
+
+	running.count.Add(1)
+	defer running.count.Add(-1)
+
+	atDepth(30, func() {
+		for b.Loop() {
+			Find(pool)
+		}
+	})
+}
+
+func BenchmarkRun(b *testing.B) {
+	h, _ := newHandler()
+
+	atDepth(20, func() {
+		for b.Loop() {
+			_ = h.Run(func() error { return nil })
+		}
+	})
+}

@@ -1,0 +1,82 @@
+package sqltext
+
+import (
+	"iter"
+	"strings"
+)
+
+// token is a word with its qualifiers, a quoted name, a string literal or a single other character.
+type token string
+
+// ambiguous is the last token of a statement whose rest depends on the server or on its settings.
+const ambiguous token = `\`
+
+// tokens returns the tokens of a statement, without white space and comments.
+func tokens(query string) iter.Seq[token] {
+	return func(yield func(token) bool) {
+		for query != "" {
+			length, skip := measure(query)
+			if length < 0 {
+				yield(ambiguous)
+
+				return
+			}
+
+			if !skip && !yield(token(query[:length])) {
+				return
+			}
+
+			query = query[length:]
+		}
+	}
+}
+
+// measure returns the length of the first token, white space or comment of text, or -1 if that is ambiguous.
+func measure(text string) (length int, skip bool) {
+	switch first := text[0]; {
+	case first <= ' ':
+		return 1, true
+	case strings.HasPrefix(text, "--"):
+		comment, _, _ := strings.Cut(text, "\n")
+
+		return len(comment), true
+	case strings.HasPrefix(text, "/*!"), strings.HasPrefix(text, "/*M!"): // MySQL and MariaDB execute these comments
+		return -1, false
+	case strings.HasPrefix(text, "/*"):
+		return enclosed(text, "/*", "*/"), true
+	case first == '\'', first == '"', first == '`':
+		if length = enclosed(text, text[:1], text[:1]); length > 0 && text[length-2] == '\\' { // an escape, or not
+			return -1, false
+		}
+
+		return length, false
+	case !isWordByte(first):
+		return 1, false
+	}
+
+	for length < len(text) && isWordByte(text[length]) {
+		length++
+	}
+
+	if end := strings.IndexByte(text[1:length], '$'); text[0] == '$' && end >= 0 { // PostgreSQL's $tag$ … $tag$
+		return enclosed(text, text[:end+2], text[:end+2]), false
+	}
+
+	return length, false
+}
+
+// enclosed returns the length of text from its opening up to and including the closing, or -1.
+func enclosed(text, opening, closing string) int {
+	inner := strings.Index(text[len(opening):], closing)
+	if inner < 0 {
+		return -1
+	}
+
+	return len(opening) + inner + len(closing)
+}
+
+func isWordByte(b byte) bool {
+	return 'a' <= b && b <= 'z' || 'A' <= b && b <= 'Z' || '0' <= b && b <= '9' || b == '_' || b == '$' || b == '.' || b >= 0x80
+}
+
+func (t token) isName() bool { return t != "" && (isWordByte(t[0]) || t[0] == '"' || t[0] == '`') }

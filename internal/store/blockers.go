@@ -1,0 +1,35 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"time"
+)
+
+// Blocker says whose lock a statement on another connection waits for, from the view of a transaction.
+type Blocker uint8
+
+// The blockers of a statement.
+const (
+	NoBlocker      Blocker = iota
+	OwnBlocker             // the transaction, directly or through other waiting transactions
+	OtherBlocker           // only other transactions
+	UnknownBlocker         // the statement may be waiting for a lock, but the role cannot see for whose
+)
+
+// LockInspector is a dialect whose server tells who waits for whom.
+type LockInspector interface {
+	// BackendID returns the server's id of a connection, or 0 if the server of tx has no such ids.
+	BackendID(ctx context.Context, tx *Tx, conn *sql.Conn) (int64, error)
+	// FindBlocker returns what the running statement of a backend waits for.
+	FindBlocker(ctx context.Context, conn IdleConn, backend int64) (Blocker, error)
+	// CancelStatement ends the running statement of a backend. Closing its connection would not do: the server could
+	// still run and commit the statement once it gets the lock.
+	CancelStatement(ctx context.Context, conn IdleConn, backend int64) error
+}
+
+// WaitLimiter is a dialect with one writer, in which every other write waits for a handler's transaction.
+type WaitLimiter interface {
+	// LimitWait shortens the connection's wait for the write lock until restore is called. It does nothing after an error.
+	LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration) (restore func())
+}

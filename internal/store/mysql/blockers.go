@@ -1,0 +1,91 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var _ store.LockInspector = Engine{}
+
+// BackendID returns the connection's id, except on Vitess, whose connections are not those of the servers.
+func (Engine) BackendID(ctx context.Context, tx *store.Tx, conn *sql.Conn) (id int64, err error) {
+	if !isVitess(tx) {
+		err = conn.QueryRowContext(ctx, `SELECT CONNECTION_ID()`).Scan(&id)
+	}
+
+	return id, err
+}
+
+// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, and whether the
+// blocker is the asking connection. They need SELECT on performance_schema and PROCESS respectively.
+var lockWaits = []string{
+	`SELECT r.processlist_id, b.processlist_id, b.processlist_id = CONNECTION_ID() FROM performance_schema.data_lock_waits AS w
+		JOIN performance_schema.threads AS r ON r.thread_id = w.requesting_thread_id
+		JOIN performance_schema.threads AS b ON b.thread_id = w.blocking_thread_id`,
+	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, b.trx_mysql_thread_id = CONNECTION_ID() FROM information_schema.innodb_lock_waits AS w
+		JOIN information_schema.innodb_trx AS r ON r.trx_id = w.requesting_trx_id
+		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
+}
+
+// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms, so the readers of a process take turns.
+var lockWaitsTurn sync.Mutex
+
+const lockWaitsPause = 120 * time.Millisecond
+
+// FindBlocker asks for the holders of row locks. Without the privilege for that, it only knows whether anybody waits.
+func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (store.Blocker, error) {
+	onMetadata, err := conn.Query(ctx, fmt.Sprintf(`SELECT id FROM information_schema.processlist
+		WHERE id = %d AND state = 'Waiting for table metadata lock'`, id))
+	if len(onMetadata) > 0 {
+		return store.UnknownBlocker, err
+	}
+
+	lockWaitsTurn.Lock()
+	defer func() { time.AfterFunc(lockWaitsPause, lockWaitsTurn.Unlock) }()
+
+	for _, statement := range lockWaits {
+		if waits, err := conn.Query(ctx, statement); err == nil {
+			return followWaits(waits, strconv.FormatInt(id, 10)), nil
+		}
+	}
+
+	waiting, err := conn.Query(ctx, `SHOW GLOBAL STATUS WHERE Variable_name = 'Innodb_row_lock_current_waits' AND Value <> '0'`)
+	if len(waiting) > 0 {
+		return store.UnknownBlocker, nil
+	}
+
+	return store.NoBlocker, err
+}
+
+// followWaits follows the rows of lockWaits from a connection to all that it waits for.
+func followWaits(waits [][]string, id string) store.Blocker {
+	found, reached := store.NoBlocker, []string{id}
+
+	for i := 0; i < len(reached); i++ {
+		for _, wait := range waits {
+			switch waiter, blocker, isOwn := wait[0], wait[1], wait[2] == "1"; {
+			case waiter != reached[i] || slices.Contains(reached, blocker):
+			case isOwn:
+				return store.OwnBlocker
+			default:
+				found, reached = store.OtherBlocker, append(reached, blocker)
+			}
+		}
+	}
+
+	return found
+}
+
+// CancelStatement needs no privilege for a connection of the same user.
+func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, id int64) error {
+	_, err := conn.Query(ctx, fmt.Sprintf(`KILL QUERY %d`, id))
+
+	return err
+}

@@ -1,0 +1,28 @@
+package sqlite
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var _ store.WaitLimiter = Engine{}
+
+// LimitWait lowers busy_timeout, because the end of a context does not interrupt that wait.
+func (Engine) LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration) (restore func()) {
+	set := func(milliseconds int64) {
+		_, _ = conn.ExecContext(context.WithoutCancel(ctx), fmt.Sprintf(`PRAGMA busy_timeout = %d`, milliseconds))
+	}
+
+	var before int64
+	if err := conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&before); err != nil || before <= limit.Milliseconds() {
+		return func() {}
+	}
+
+	set(limit.Milliseconds())
+
+	return func() { set(before) }
+}

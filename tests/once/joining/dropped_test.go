@@ -1,0 +1,323 @@
+package joining_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// check is the shortened interval at which the inbox checks statements that bypass the transaction.
+const check = 100 * time.Millisecond
+
+// onPool runs a test with a pool of the given size and short checks, with and without batching.
+func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+
+	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
+		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
+			db.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check })
+			db.Exec(t, "CREATE TABLE "+db.Table("counter")+" (id integer PRIMARY KEY, n integer)")
+			db.Exec(t, "INSERT INTO "+db.Table("counter")+" VALUES (1, 0)")
+
+			s := newService(t, db, inbox.WithBatching(batching))
+			s.SetMaxOpenConns(size)
+			test(t, s)
+		})
+	}
+}
+
+// handleMany delivers n events to one handler at once.
+func (s *service) handleMany(t *testing.T, n int, fn func(ctx context.Context) error) []error {
+	t.Helper()
+
+	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })
+	errs, done := make([]error, n), make(chan error)
+
+	go func() {
+		done <- concurrently(n, func(i int) error {
+			_, errs[i] = handler(newMessage(t.Context()))
+
+			return nil
+		})
+	}()
+
+	require.OK(t, require.Await(t, "the handlers", done))
+
+	return errs
+}
+
+func (s *service) increment() string { return "UPDATE " + s.Table("counter") + " SET n = n + 1 WHERE id = 1" }
+
+func (s *service) count(t *testing.T) int {
+	t.Helper()
+
+	return s.Int(t, "SELECT n FROM "+s.Table("counter"))
+}
+
+// nextLine returns the call site that follows the caller's line.
+func nextLine() string {
+	_, file, line, _ := runtime.Caller(1)
+
+	return file + ":" + strconv.Itoa(line+1)
+}
+
+// reportedSites returns the call sites of the logged errors.
+func (s *service) reportedSites() (sites []any) {
+	for _, logged := range s.log.Captured()[watermill.ErrorLogLevel] {
+		sites = append(sites, logged.Fields["call_site"])
+	}
+
+	return sites
+}
+
+func TestDroppedContext(t *testing.T) {
+	t.Parallel()
+
+	dropped := context.Background()
+
+	onPool(t, testdb.Servers, 5, "a write is reported once per call site, and still uses the pool", func(t *testing.T, s *service) {
+		var sites [3]atomic.Value
+
+		for _, err := range s.handleMany(t, 8, func(context.Context) error {
+			sites[0].Store(nextLine())
+			_, plain := s.joined.Exec(s.insert(), "plain")
+			sites[1].Store(nextLine())
+			_, library := sqlx.NewDb(s.joined, s.Engine.Driver).NamedExec("INSERT INTO "+s.Table("effects")+" (event) VALUES (:e)", map[string]any{"e": "sqlx"})
+
+			return cmp.Or(plain, library, s.transact(dropped, func(tx *sql.Tx) error {
+				sites[2].Store(nextLine())
+				return errorOf(tx.Exec(s.insert(), "in tx"))
+			}), errFailed)
+		}) {
+			require.ErrorIs(t, err, errFailed)
+		}
+
+		require.Equal(t, "call sites", s.reportedSites(), []any{sites[0].Load(), sites[1].Load(), sites[2].Load()})
+		require.Equal(t, "the writes have survived", s.Effects(t)["in tx"] >= 8, true)
+	})
+
+	onPool(t, testdb.All, 5, "correct code is not reported", func(t *testing.T, s *service) {
+		require.OK(t, errors.Join(s.handleMany(t, 8, func(ctx context.Context) error {
+			prepared, err := s.joined.Prepare(s.insert())
+			if err != nil {
+				return err
+			}
+			defer prepared.Close()
+
+			inbox.AfterCommit(ctx, func(context.Context) { _ = s.write(dropped, "after the commit") })
+
+			if s.Engine != testdb.SQLite {
+				err = cmp.Or(s.write(inbox.WithoutTx(ctx), "on purpose"), concurrently(1, func(int) error { return s.write(dropped, "of a request") }))
+			}
+
+			return cmp.Or(err, s.read(dropped), errorOf(prepared.ExecContext(ctx, "prepared")),
+				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "in a savepoint")) }))
+		})...))
+		s.requireWarnings(t, "", 0)
+	})
+
+	for _, size := range []int{3, 5} {
+		onPool(t, testdb.All, size, fmt.Sprintf("handlers leave a connection free in a pool of %d", size), func(t *testing.T, s *service) {
+			require.OK(t, errors.Join(s.handleMany(t, 40, func(ctx context.Context) error {
+				return cmp.Or(errorOf(s.joined.ExecContext(ctx, s.increment())), s.read(dropped), s.QueryRow("SELECT 1").Scan(new(int)))
+			})...))
+			require.Equal(t, "increments", s.count(t), 40)
+		})
+	}
+
+	onPool(t, testdb.All, 1, "a pool of one gets an error", func(t *testing.T, s *service) {
+		for _, err := range s.handleMany(t, 2, func(context.Context) error { return s.read(dropped) }) {
+			require.ErrorNames(t, err, "main_test.go:", "whole pool of 1", "SetMaxOpenConns to 3")
+		}
+	})
+
+	onPool(t, testdb.Servers, 2, "a pool of two gets an error if a duplicate holds the other connection", func(t *testing.T, s *service) {
+		id, duplicate := watermill.NewUUID(), make(chan error, 1)
+		deliver := func(fn func() error) error {
+			return errorOf(s.inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, fn() })(message.NewMessage(id, nil)))
+		}
+
+		require.ErrorNames(t, deliver(func() error {
+			go func() { duplicate <- deliver(func() error { return nil }) }()
+
+			require.Eventually(t, "the duplicate has begun", func() bool { return s.Stats().InUse == 2 })
+
+			return s.read(dropped)
+		}), "whole pool of 2")
+		require.OK(t, require.Await(t, "the duplicate", duplicate))
+	})
+
+	onPool(t, testdb.All, 5, "a write that waits for the handler's lock fails the attempt, even if that is ignored", func(t *testing.T, s *service) {
+		var site atomic.Value
+
+		for _, err := range s.handleMany(t, 2, func(ctx context.Context) error {
+			tx, _ := inbox.TxFromContext(ctx)
+			_, err := tx.ExecContext(ctx, s.increment())
+
+			site.Store(nextLine())
+			_, _ = s.joined.Exec(s.increment())
+
+			return err
+		}) {
+			require.ErrorNames(t, err, site.Load().(string), "lock that this transaction holds")
+		}
+
+		require.Equal(t, "increments", s.count(t), 0)
+	})
+
+	onPool(t, testdb.All, 5, "with WithoutTx only the statement fails", func(t *testing.T, s *service) {
+		var detached error
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			_, err := s.joined.ExecContext(ctx, s.increment())
+			_, detached = s.joined.ExecContext(inbox.WithoutTx(ctx), s.increment())
+
+			return err
+		})[0])
+		require.ErrorNames(t, detached, "dropped_test.go:", "lock that this transaction holds")
+		require.Equal(t, "increments", s.count(t), 1)
+		s.requireWarnings(t, "", 0)
+	})
+
+	onPool(t, testdb.All, 5, "waiting for the handler's lock counts towards WithMaxAttempts", func(t *testing.T, s *service) {
+		var calls atomic.Int64
+
+		router, err := message.NewRouter(message.RouterConfig{}, nil)
+		require.OK(t, err)
+
+		broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+		require.OK(t, broker.Publish("orders", newMessage(t.Context())))
+		require.OK(t, errorOf(s.inbox.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
+			calls.Add(1)
+
+			return cmp.Or(errorOf(s.joined.ExecContext(msg.Context(), s.increment())), errorOf(s.joined.Exec(s.increment())))
+		}, inbox.WithMaxAttempts(1))))
+
+		ended := make(chan error)
+		go func() { ended <- router.Run(t.Context()) }()
+
+		require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.inbox)) == 1 })
+		require.OK(t, cmp.Or(router.Close(), <-ended))
+		require.Equal(t, "calls", calls.Load(), 1)
+		require.Equal(t, "increments", s.count(t), 0)
+	})
+
+	onPool(t, testdb.Servers, 5, "a slow statement, and a wait for another lock, are not interrupted", func(t *testing.T, s *service) {
+		sleep := "SELECT pg_sleep(0.8)"
+		if s.Engine == testdb.MySQL {
+			sleep = "SELECT sleep(0.8)"
+		}
+
+		other, err := s.BeginTx(t.Context(), nil)
+		require.OK(t, err)
+		require.OK(t, errorOf(other.Exec(s.increment())))
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			err := cmp.Or(s.write(ctx, "own"), errorOf(s.joined.Exec(sleep)))
+			time.AfterFunc(8*check, func() { _ = other.Commit() })
+
+			return cmp.Or(err, errorOf(s.joined.Exec(s.increment())))
+		})[0])
+		require.Equal(t, "increments", s.count(t), 2)
+	})
+
+	onPool(t, []testdb.Engine{testdb.MySQL}, 5, "a role that cannot see locks gets the error too", func(t *testing.T, s *service) {
+		s.Exec(t, "CREATE USER "+s.Schema)
+		t.Cleanup(func() { _, _ = s.DB.DB.Exec("DROP USER " + s.Schema) })
+		s.Exec(t, "GRANT ALL ON "+s.Schema+".* TO "+s.Schema)
+
+		db := testdb.Reopen(t, s.Engine, s.Schema+s.DSN[strings.Index(s.DSN, "@"):], s.Schema)
+		db.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check / 10 })
+
+		limited := newService(t, db)
+		limited.SetMaxOpenConns(5)
+		require.ErrorNames(t, limited.handle(t, func(ctx context.Context) error {
+			return cmp.Or(errorOf(limited.joined.ExecContext(ctx, s.increment())), errorOf(limited.joined.Exec(s.increment())))
+		}), "dropped_test.go:", "seems to wait")
+		require.Equal(t, "increments", s.count(t), 0)
+	})
+}
+
+func TestDroppedContext_with_pgx(t *testing.T) {
+	t.Parallel()
+
+	dropped, engines := context.Background(), []testdb.Engine{testdb.PGX}
+
+	open := func(t *testing.T, s *service, size int) (*pgxpool.Pool, *pgxinbox.Pool) {
+		t.Helper()
+
+		pool, err := pgxpool.New(t.Context(), s.DSN+"&pool_max_conns="+strconv.Itoa(size))
+		require.OK(t, err)
+		t.Cleanup(pool.Close)
+
+		return pool, pgxinbox.NewPool(s.inbox, pool)
+	}
+
+	onPool(t, engines, 5, "each write is reported, uses the pool and releases its connection", func(t *testing.T, s *service) {
+		pool, joined := open(t, s, 2)
+
+		require.ErrorIs(t, s.handleMany(t, 1, func(context.Context) error {
+			return cmp.Or(useAllOfPgx(dropped, s, joined), errFailed)
+		})[0], errFailed)
+		s.RequireOnce(t, pgxEffects...)
+		s.requireWarnings(t, "without its context", 6)
+		require.Equal(t, "connections in use", pool.Stat().AcquiredConns(), 0)
+	})
+
+	onPool(t, engines, 5, "each kind of write fails on the handler's lock", func(t *testing.T, s *service) {
+		_, joined := open(t, s, 2)
+
+		var batch pgx.Batch
+
+		batch.Queue(s.increment())
+
+		for _, write := range []func() error{
+			func() error { return errorOf(joined.Exec(dropped, s.increment())) },
+			func() error { return joined.QueryRow(dropped, s.increment()+" RETURNING n").Scan(new(int)) },
+			func() error { return joined.SendBatch(dropped, &batch).Close() },
+			func() error {
+				return pgx.BeginFunc(dropped, joined, func(tx pgx.Tx) error { return errorOf(tx.Exec(dropped, s.increment())) })
+			},
+		} {
+			require.ErrorNames(t, s.handleMany(t, 1, func(ctx context.Context) error {
+				return cmp.Or(errorOf(joined.Exec(ctx, s.increment())), write())
+			})[0], "dropped_test.go:", "lock that this transaction holds")
+		}
+
+		require.Equal(t, "increments", s.count(t), 0)
+	})
+
+	testdb.ForEach(t, engines, "a shared pool of one gets an error", func(t *testing.T, db *testdb.DB) {
+		pool, err := pgxpool.New(t.Context(), db.DSN+"&pool_max_conns=1")
+		require.OK(t, err)
+		t.Cleanup(pool.Close)
+
+		shared := &testdb.DB{DB: stdlib.OpenDBFromPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+		t.Cleanup(func() { shared.Close() })
+		shared.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check })
+
+		s := newService(t, shared, inbox.WithoutPreparedStatements())
+		require.ErrorNames(t, s.handle(t, func(context.Context) error { return pgxinbox.NewPool(s.inbox, pool).Ping(dropped) }), "whole pool of 1")
+	})
+}
