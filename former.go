@@ -18,11 +18,38 @@ import (
 // fn returns the former identity, or false if the event had none. A former identity without a consumer or an id fails the
 // message with [ErrNoConsumer] or [ErrNoEventID].
 //
-// Keep the option for as long as events from before the change can be delivered. Meanwhile each event costs a second
-// row and statement, and transactions are not shared, even with [WithBatching]. Stored messages stay with the consumer
+// Several events may have the same former identity, for example when a handler is split or the former id was not unique. Each
+// of them is handled, unless an old process has recorded that identity. No running handler may keep the former name.
+//
+// Keep the option for as long as events from before the change can be delivered. Meanwhile each event costs up to three more
+// rows and statements, and transactions are not shared, even with [WithBatching]. Stored messages stay with the consumer
 // and topic that stored them. [KeyOf] and [Once] use the current identity. See docs/identity.md for the procedure.
 func WithFormerIdentity(fn func(msg *message.Message, current Event) (former Event, ok bool)) Option {
-	return optionFunc(checked(fn != nil, func(c *config) { c.formerIdentity = fn }, "WithFormerIdentity: function is nil"))
+	return optionFunc(checked(fn != nil, func(c *config) { c.formerIdentity = c.watchKeptNames(fn) }, "WithFormerIdentity: function is nil"))
+}
+
+type formerIdentityFunc = func(msg *message.Message, current Event) (former Event, ok bool)
+
+// watchKeptNames returns fn with a warning for a handler that still has another handler's former name. Its records look like an old
+// process's, so each event would go to only one of the two. That may also be intended, so the inbox cannot correct it.
+func (c *config) watchKeptNames(fn formerIdentityFunc) formerIdentityFunc {
+	var names identity.Renames
+
+	return func(msg *message.Message, current Event) (Event, bool) {
+		former, ok := fn(msg, current)
+		if !ok {
+			former = current
+		}
+
+		if kept, found := names.Note(identity.Event(current), identity.Event(former)); found {
+			c.warnOnce(kept, warning{
+				"Inbox has a handler whose name is another handler's former identity, so each event goes to only one of them",
+				"give both handlers new names, and return the old name for both from WithFormerIdentity",
+			})
+		}
+
+		return former, ok
+	}
 }
 
 // findFormer returns an event's former identity, or nil unless that has another key.
@@ -51,6 +78,8 @@ func (c *config) findFormer(msg *message.Message, current identity.Event) (*stor
 	if former.Key == identity.KeyOf(current) {
 		return nil, nil
 	}
+
+	former.Fingerprint = store.FingerprintOf(msg.Payload) // so that old processes notice collisions
 
 	return &former, nil
 }

@@ -45,7 +45,7 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 	encoded := wire.AppendMessages(nil, outputs...)
 
 	stored, err := ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, encoded)
-	if former := tx.Work.Former; err == nil && former != nil { // an old process may get the redelivery
+	if former := tx.Work.OwnedFormer(); err == nil && former != nil { // an old process may get the redelivery
 		_, err = ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), former.Key, encoded)
 	}
 

@@ -89,8 +89,8 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // of the payload. Archives and backups are not changed.
 //
 // A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. A dead letter of
-// [WithCollisionDeadLetters] may be another person's event, so only its own key erases it. An event that was processed before
-// [WithFormerIdentity] has only its former key.
+// [WithCollisionDeadLetters] may be another person's event, so only its own key erases it. With [WithFormerIdentity], the current key
+// also erases the copy of the outputs under the former key, but an event that an old process has handled has only its former key.
 //
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.

@@ -69,11 +69,12 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 
 		var erased []identity.Key
 
+		links := make(map[identity.Key][]store.Link)
 		left = unerased{links: make(map[identity.Key][]identity.Key)}
 
 		for _, e := range entries {
-			linked, err := c.Tx.ReadLinks(ctx, e.Key)
-			linked = slices.DeleteFunc(linked, func(key identity.Key) bool { return visited[key] })
+			links[e.Key], err = c.Tx.ReadLinks(ctx, e.Key)
+			linked := unvisited(links[e.Key], visited)
 
 			switch {
 			case err != nil:
@@ -96,8 +97,40 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			return slices.Contains(left.busy, key) || left.links[key] != nil
 		})
 
-		return len(erased), c.DeleteResults(ctx, idle)
+		if err := c.DeleteResults(ctx, idle); err != nil {
+			return 0, err
+		}
+
+		return len(erased), restorePlaceholders(ctx, c.Tx, erased, links)
 	})
 
 	return n, left, err
+}
+
+func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
+	for _, l := range links {
+		if !visited[l.To] {
+			keys = append(keys, l.To)
+		}
+	}
+
+	return keys
+}
+
+// restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's, and make
+// the other events with that former identity duplicates.
+func restorePlaceholders(ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link) error {
+	for _, key := range erased {
+		for _, l := range links[key] {
+			if l.Relation != store.CurrentIdentity {
+				continue
+			}
+
+			if err := tx.KeepLink(ctx, key, l); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }

@@ -70,6 +70,10 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (int64, 
 // ForgetEvent deletes everything about an event, and reports whether there was anything.
 func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		if err := forgetPlaceholders(ctx, shard, key); err != nil {
+			return err
+		}
+
 		found, err := shard.Queue.Forget(ctx, key)
 		known = known || found
 
@@ -77,4 +81,38 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 	})
 
 	return known, err
+}
+
+// forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its outputs.
+func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
+	var placeholders []identity.Key
+
+	err := shard.Read(ctx, func(tx *store.Tx) error {
+		placeholders = nil
+
+		links, err := tx.ReadLinks(ctx, key)
+		for _, l := range links {
+			if l.Relation != store.FormerIdentity {
+				continue
+			}
+
+			// The placeholder may have been deleted, and an old process may have recorded the event since.
+			writer, _, err := tx.PlaceholderOf(ctx, l.To)
+			if err != nil {
+				return err
+			}
+
+			if writer == key {
+				placeholders = append(placeholders, l.To)
+			}
+		}
+
+		return err
+	})
+
+	for i := 0; i < len(placeholders) && err == nil; i++ {
+		_, err = shard.Queue.Forget(ctx, placeholders[i])
+	}
+
+	return err
 }

@@ -87,6 +87,10 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 		}
 	}
 
+	if w.Former != nil { // claimFormer has read before the claim, which fixes the snapshot on MySQL
+		return fmt.Errorf("%w, or %w", store.ErrStaleSnapshot, errUnreadable)
+	}
+
 	return errUnreadable
 }
 

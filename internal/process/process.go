@@ -61,6 +61,7 @@ type Work struct {
 
 	result      Result       // of the last attempt
 	record      store.Record // of a Duplicate
+	ownsFormer  bool         // see claimFormer
 	transaction *transaction // of the last attempt
 	wrote       bool         // its function may have written something, in a batch; guarded by the mutex of its transaction
 	guarded     bool         // see attemptAlone

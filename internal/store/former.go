@@ -3,10 +3,35 @@ package store
 import (
 	"context"
 	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
+// The record under a former identity has one of two meanings:
+//
+//   - An old process has written it. It has handled or stored the event, so the event is a duplicate.
+//   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old processes skip the
+//     event, and means nothing to new processes: several events may have the same former identity.
+
+// MarkFormer makes the record of an event's former identity, which the transaction has claimed, a placeholder.
+func (tx *Tx) MarkFormer(ctx context.Context, e Event) error {
+	return tx.KeepLink(ctx, e.Former.Key, Link{e.Key, CurrentIdentity})
+}
+
+// PlaceholderOf reports whether a record is a placeholder, and returns the key of the event that has written it.
+func (tx *Tx) PlaceholderOf(ctx context.Context, former identity.Key) (current identity.Key, ok bool, err error) {
+	links, err := tx.ReadLinks(ctx, former)
+	for _, l := range links {
+		if l.Relation == CurrentIdentity {
+			return l.To, true, err
+		}
+	}
+
+	return current, false, err
+}
+
 // claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use them skip
-// the events. An arrival that was on record only under its former identity continues under that identity, as a duplicate
+// the events. An arrival that only an old process has recorded continues under its former identity, as a duplicate
 // whose outputs may have to be published. It returns the arrivals in their order, and their events ordered by key, in
 // which order concurrent stores never deadlock.
 func (q *Queue) claimFormerIdentities(ctx context.Context, tx *Tx, arrivals []Arrival) (resolved []Arrival, events []Event, err error) {
@@ -32,7 +57,7 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *Tx, arrivals []Ar
 	for i := range resolved {
 		a := &resolved[i]
 
-		adopts, err := q.isOnlyFormerOnRecord(ctx, tx, a.Event, fresh)
+		adopts, err := q.resolveFormer(ctx, tx, a.Event, fresh)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -53,8 +78,9 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *Tx, arrivals []Ar
 	return resolved, events, nil
 }
 
-// isOnlyFormerOnRecord takes the event's former key out of fresh, so that the key is new for one event only.
-func (q *Queue) isOnlyFormerOnRecord(ctx context.Context, tx *Tx, e Event, fresh Keys) (bool, error) {
+// resolveFormer marks a fresh former record, or else reports whether only an old process has recorded the event. It takes the
+// former key out of fresh, so that the placeholder names the first of several events.
+func (q *Queue) resolveFormer(ctx context.Context, tx *Tx, e Event, fresh Keys) (adopts bool, err error) {
 	if e.Former == nil {
 		return false, nil
 	}
@@ -62,12 +88,16 @@ func (q *Queue) isOnlyFormerOnRecord(ctx context.Context, tx *Tx, e Event, fresh
 	if fresh[e.Former.Key] {
 		delete(fresh, e.Former.Key)
 
-		return false, nil
+		return false, tx.MarkFormer(ctx, e)
 	}
 
-	current, err := q.db.Ledger.Record(ctx, tx, e.Key, false)
+	if current, err := q.db.Ledger.Record(ctx, tx, e.Key, false); err != nil || current.Known {
+		return false, err
+	}
 
-	return !current.Known, err
+	_, isPlaceholder, err := tx.PlaceholderOf(ctx, e.Former.Key)
+
+	return !isPlaceholder, err
 }
 
 // MarkProcessed claims events, which may repeat and be in any order, in one of the inbox's own transactions.

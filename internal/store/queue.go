@@ -135,10 +135,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
 			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message}
 
-			arrivals[i].Recorded = known[a.Key].Fingerprint
-			if fresh[a.Key] {
-				arrivals[i].Recorded = a.Fingerprint
-			}
+			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 
 			switch {
 			case leased[a.Key]:
@@ -190,6 +187,20 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 	}
 
 	return stored, start, err
+}
+
+// recordedFingerprint returns the fingerprint that an event has on record after it was stored.
+func recordedFingerprint(e Event, fresh Keys, known Sightings) Fingerprint {
+	sighting, isKnown := known[e.Key]
+
+	switch {
+	case fresh[e.Key]:
+		return e.Fingerprint
+	case !isKnown && e.Former != nil: // another arrival has continued under the same former identity
+		return known[e.Former.Key].Fingerprint
+	default:
+		return sighting.Fingerprint
+	}
 }
 
 // storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.

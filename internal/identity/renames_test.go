@@ -1,0 +1,41 @@
+package identity_test
+
+import (
+	"testing"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+func TestRenames_finds_a_former_name_that_is_still_in_use(t *testing.T) {
+	t.Parallel()
+
+	of := func(consumer, source string) identity.Event {
+		return identity.Event{Consumer: consumer, Source: source}
+	}
+	billing, invoicing, shipping := of("billing", "orders"), of("invoicing", "orders"), of("shipping", "orders")
+
+	for name, c := range map[string]struct {
+		events [][2]identity.Event // current and former
+		want   bool
+	}{
+		"both handlers have new names": {[][2]identity.Event{{invoicing, billing}, {shipping, billing}}, false},
+		"the kept name comes first":    {[][2]identity.Event{{billing, billing}, {shipping, billing}}, true},
+		"the kept name comes last":     {[][2]identity.Event{{shipping, billing}, {billing, billing}}, true},
+		"the name has another source":  {[][2]identity.Event{{shipping, billing}, {of("billing", "refunds"), of("billing", "refunds")}}, false},
+		"only the source has changed":  {[][2]identity.Event{{of("billing", "v2"), billing}, {billing, billing}}, false},
+	} {
+		var (
+			renames identity.Renames
+			kept    string
+			found   bool
+		)
+
+		for _, e := range c.events {
+			kept, found = renames.Note(e[0], e[1])
+		}
+
+		if found != c.want || found && kept != "billing" {
+			t.Errorf("%s: got %q, %t, want %t", name, kept, found, c.want)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package identities_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func orderOf(msg *message.Message) string { return msg.Metadata["order"] }
+
+// wasOrderNumber replaces an id that the events of an order had in common.
+var wasOrderNumber = inbox.WithFormerIdentity(func(msg *message.Message, ev inbox.Event) (inbox.Event, bool) {
+	ev.ID = orderOf(msg)
+
+	return ev, true
+})
+
+// writeAs returns a handler whose effect is the prefix and the event's id.
+func (s *service) writeAs(prefix string) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		msg.Metadata.Set("effect", prefix+msg.UUID)
+
+		return s.write(msg)
+	}
+}
+
+func TestFormerIdentity_that_several_events_share(t *testing.T) {
+	t.Parallel()
+
+	for mode, options := range modes {
+		testdb.ForEach(t, engines, "both parts of a split handler get new events/"+mode, func(t *testing.T, db *testdb.DB) {
+			old, split := newService(t, db), newService(t, db, wasBilling)
+			toOld := old.start(t, "billing", "orders", old.writeAs("billed "), options...)
+			toFirst := split.start(t, "invoicing", "orders", split.writeAs("invoiced "), options...)
+			toSecond := split.start(t, "shipping", "orders", split.writeAs("shipped "), options...)
+
+			toOld.DeliverIDs(t, "e1")
+			toFirst.DeliverIDs(t, "e1", "e2")
+			toSecond.DeliverIDs(t, "e1", "e2", "e2", "e3")
+			toFirst.DeliverIDs(t, "e2", "e3", "e3")
+			toOld.DeliverIDs(t, "e2", "e3")
+
+			split.awaitOnce(t, "billed e1", "invoiced e2", "shipped e2", "invoiced e3", "shipped e3")
+			require.Equal(t, "warnings", len(split.warnings()), 0)
+		})
+
+		testdb.ForEach(t, engines, "events with one former id are handled or reported/"+mode, func(t *testing.T, db *testdb.DB) {
+			var collisions atomic.Int64
+
+			counted := inbox.WithHooks(inbox.Hooks{Collision: func(context.Context, inbox.Event) { collisions.Add(1) }})
+			old, changed := newService(t, db, inbox.WithEventID(orderOf), counted), newService(t, db, wasOrderNumber, counted)
+			toOld := old.start(t, "billing", "orders", old.writeAs(""), options...)
+			toNew := changed.start(t, "billing", "orders", changed.writeAs(""), options...)
+			event := func(id, order string) *message.Message { return newMessage(id, id, "order", order) }
+
+			toOld.Deliver(t, event("e1", "o1"))
+			toNew.Deliver(t, event("e1", "o1"), event("e2", "o1"), event("e3", "o1"), event("e4", "o2"), event("e5", "o2"))
+			changed.awaitOnce(t, "e1", "e4", "e5")
+			require.Equal(t, "collisions with the old record", collisions.Load(), 2)
+
+			_, err := changed.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o2"}))
+			require.OK(t, err)
+
+			toNew.Deliver(t, event("e4", "o2"), event("e6", "o2"))
+			toOld.Deliver(t, event("e7", "o2"))
+			changed.awaitOnce(t, "e1", "e4", "e5", "e6")
+			require.Equal(t, "collisions, with that of the old process", collisions.Load(), 3)
+		})
+	}
+
+	testdb.ForEach(t, engines, "a part that keeps the old name causes a warning", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, wasBilling)
+		s.start(t, "billing", "orders", s.write).DeliverIDs(t, "e1")
+		s.start(t, "shipping", "orders", s.write).DeliverIDs(t, "e1", "e2")
+		s.awaitWarning(t, "former identity", "new names")
+	})
+
+	// On MySQL, the second copy has fixed its snapshot when it read the placeholder.
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "a concurrent copy is a duplicate", func(t *testing.T, db *testdb.DB) {
+		newService(t, db, named("invoicing"), wasBilling).deliver(t, newMessage("e1", "", "effect", "invoiced"))
+
+		var (
+			s        = newService(t, db, named("shipping"), wasBilling)
+			second   sync.WaitGroup
+			outcome  error
+			startTwo = func(msg *message.Message) ([]*message.Message, error) {
+				second.Go(func() { _, outcome = s.handle(newMessage("e1", "")) })
+				db.AwaitLock(t, "INSERT%")
+
+				return nil, s.write(msg)
+			}
+		)
+
+		_, err := s.ib.Middleware(startTwo)(newMessage("e1", ""))
+		require.OK(t, err)
+		second.Wait()
+		require.OK(t, outcome)
+		db.RequireOnce(t, "invoiced", "e1")
+	})
+}
+
+func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
+	t.Parallel()
+
+	eventOf := func(id string) inbox.Event { return inbox.Event{Consumer: "billing", ID: id} }
+	outputs := func(t *testing.T, db *testdb.DB) int {
+		t.Helper()
+
+		return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs"))
+	}
+
+	testdb.ForEach(t, engines, "after Erase", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, named("billing"), wasOrderNumber)
+		s.deliver(t, newMessage("e1", "", "order", "o1"))
+		second := s.deliver(t, newMessage("e2", "", "order", "o1"))[0].UUID
+		require.Equal(t, "outputs, with the first event's copy", outputs(t, db), 3)
+
+		erased, err := s.ib.Erase(t.Context(), inbox.KeyOf(eventOf("e1")))
+		require.OK(t, err)
+		require.Equal(t, "erased events", erased, 1)
+		require.Equal(t, "outputs", outputs(t, db), 1)
+		require.Equal(t, "the other event's output", s.deliver(t, newMessage("e2", "", "order", "o1"))[0].UUID, second)
+
+		s.deliver(t, newMessage("e1", "", "order", "o1"))
+		s.deliver(t, newMessage("e3", "", "order", "o1"))
+		db.RequireOnce(t, "e1", "e2", "e3")
+	})
+
+	testdb.ForEach(t, engines, "after Forget, which lets the event run again", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, named("billing"), wasOrderNumber)
+		s.deliver(t, newMessage("e1", "", "order", "o1"))
+
+		_, err := s.ib.Forget(t.Context(), eventOf("e1"))
+		require.OK(t, err)
+		require.Equal(t, "outputs", outputs(t, db), 0)
+
+		s.deliver(t, newMessage("e1", "", "order", "o1", "effect", "again"))
+		db.RequireOnce(t, "e1", "again")
+	})
+}
