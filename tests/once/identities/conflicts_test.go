@@ -16,6 +16,8 @@ import (
 func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Option) *service {
 	t.Helper()
 
+	db.SetDurations(t, func(d *testdb.Durations) { d.Settle = 50 * time.Millisecond })
+
 	s, stopped := newService(t, db, opts...), make(chan error, 1)
 	recorded := func() (settings string) {
 		query := db.Bind("SELECT COALESCE(max(last_error), '') FROM " + db.Table("inbox_upkeep") + " WHERE duty = $1")

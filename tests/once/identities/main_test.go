@@ -40,7 +40,7 @@ func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 func openDB(t *testing.T) *testdb.DB {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PGX)
+	db := testdb.Open(t, testdb.Default())
 	db.EffectsTable(t)
 
 	return db

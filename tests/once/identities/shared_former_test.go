@@ -145,3 +145,26 @@ func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
 		db.RequireOnce(t, "e1", "again")
 	})
 }
+
+func TestFormerIdentity_with_shard_keys(t *testing.T) {
+	t.Parallel()
+
+	byOrder := inbox.WithShardKey(func(msg *message.Message) (string, error) { return orderOf(msg), nil })
+
+	for mode, options := range modes {
+		testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, mode, func(t *testing.T, db *testdb.DB) {
+			s := newService(t, db, wasOrderNumber, byOrder)
+			broker := s.start(t, "billing", "orders", s.write, options...)
+			event := func(id string) *message.Message { return newMessage("o1/"+id, "", "order", "o1") } // also the ordering key
+
+			broker.Deliver(t, event("e1"), event("e2"))
+			s.awaitOnce(t, "o1/e1", "o1/e2")
+
+			_, err := s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o1"}))
+			require.OK(t, err)
+
+			broker.Deliver(t, event("e1"), event("e3"))
+			s.awaitOnce(t, "o1/e1", "o1/e2", "o1/e3")
+		})
+	}
+}
