@@ -80,6 +80,8 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 		{"97f9429", "", "", []testdb.Engine{testdb.SQLite, testdb.MySQL}},
 		{"4237ce7", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
 		{"97f9429", "-partitioned", "-partitioned", postgres},
+		{"cff2cab6", "", "", []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}},
+		{"cff2cab6", "-partitioned", "-partitioned", postgres},
 	} {
 		testdb.ForEach(t, c.engines, c.commit+c.newFlags, func(t *testing.T, db *testdb.DB) {
 			ids := eventIDs()
@@ -188,7 +190,7 @@ func TestChangedKeys(t *testing.T) {
 func TestARollingDeploy(t *testing.T) {
 	t.Parallel()
 
-	for _, commit := range []string{"97f9429", "4237ce7"} {
+	for _, commit := range []string{"97f9429", "4237ce7", "cff2cab6"} {
 		rollingDeployFrom(t, commit)
 	}
 }
