@@ -119,6 +119,7 @@ func (s stranger) installCommand(t *testing.T) {
 	require.OK(t, os.WriteFile(database, nil, 0o600))
 	s.run(t, dir, "./inbox", "migrate", "--dsn", "sqlite:"+database)
 	s.run(t, dir, "./inbox", "status", "--dsn", "sqlite:"+database)
+	s.run(t, dir, "sh", "-c", "./inbox archive search nowhere://x --id=e1 2>&1 | grep 'azblob, file, gs, s3'") // the linked bucket drivers
 }
 
 // importLibrary requests only the library, so the core comes at the version that the library requires.
