@@ -24,8 +24,8 @@ var reservations struct {
 
 // reservePort returns a port of 127.0.0.1 that is free and that no other
 // process using this package is given, even while nothing listens on it. The
-// lock is an abstract Unix socket: it leaves no file behind and goes away with
-// this process.
+// lock is the UDP port of the same number: it leaves no file behind and goes
+// away with this process.
 func reservePort() int {
 	reservations.Lock()
 	defer reservations.Unlock()
@@ -34,13 +34,13 @@ func reservePort() int {
 	offset := rand.IntN(count)
 	for i := range count {
 		port := firstPort + (offset+i)%count
-		lock, err := net.Listen("unix", fmt.Sprintf("@watermill-inbox-port-%d", port))
+		lock, err := net.ListenPacket("udp4", loopback(port))
 		if err != nil {
 			continue
 		}
 		probe, err := net.Listen("tcp4", loopback(port))
 		if err != nil {
-			lock.Close()
+			_ = lock.Close()
 			continue
 		}
 		probe.Close()
