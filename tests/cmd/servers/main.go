@@ -7,6 +7,9 @@
 // down when COMMAND ends. The exit code is that of COMMAND (of which `go run` only keeps whether
 // it is zero). A variable that is set already means
 // that such a server runs elsewhere: it is used, and none is started.
+//
+// The servers in -optional are added only if they are installed already. With -install instead of a command, it installs the
+// servers and ends.
 package main
 
 import (
@@ -24,12 +27,14 @@ import (
 
 func main() {
 	with := flag.String("with", strings.Join(servers.Names(), ","), "comma-separated `servers` to run")
+	optional := flag.String("optional", "", "comma-separated `servers` to run if they are installed")
+	install := flag.Bool("install", false, "install the servers without running them")
 	flag.Usage = func() {
-		fmt.Fprintln(flag.CommandLine.Output(), "usage: servers [-with SERVERS] -- COMMAND ARGS...")
+		fmt.Fprintln(flag.CommandLine.Output(), "usage: servers [-with SERVERS] [-optional SERVERS] (-install | -- COMMAND ARGS...)")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
-	if flag.NArg() == 0 {
+	if *install != (flag.NArg() == 0) {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -37,7 +42,14 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 
-	code, err := run(ctx, strings.Split(*with, ","), flag.Args())
+	names := strings.Split(*with, ",")
+	for name := range strings.SplitSeq(*optional, ",") {
+		if servers.Installed(name) {
+			names = append(names, name)
+		}
+	}
+
+	code, err := run(ctx, names, flag.Args())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "servers:", err)
 	}
@@ -45,18 +57,21 @@ func main() {
 }
 
 // run returns the exit code of the command, or 1 with the error that kept the
-// command from running.
+// command from running. Without a command, it only installs the servers.
 func run(ctx context.Context, names, argv []string) (code int, err error) {
 	var missing []string
 	for _, name := range names {
-		if os.Getenv(servers.Variable(name)) != "" {
-			say("%s: using the one that %s names", name, servers.Variable(name))
-		} else {
+		if os.Getenv(servers.Variable(name)) == "" {
 			missing = append(missing, name)
+		} else if len(argv) > 0 {
+			say("%s: using the one that %s names", name, servers.Variable(name))
 		}
 	}
 	if err := servers.Ensure(ctx, os.Stderr, missing...); err != nil {
 		return 1, err
+	}
+	if len(argv) == 0 {
+		return 0, nil
 	}
 
 	group, err := newGroup(missing)

@@ -16,6 +16,7 @@ import (
 // debianPackages maps the servers that come from Debian to their package and
 // to a check whether it is there. Kafka is not in Debian; see kafka_install.go.
 // PgBouncer is no server of its own and so not among [Names].
+// NATS needs no package if [NATSVersion] selects its Go module.
 var debianPackages = map[string]struct {
 	pkg       string
 	duration  string
@@ -34,7 +35,7 @@ var debianPackages = map[string]struct {
 		return err
 	}},
 	"nats": {"nats-server", "a few seconds", func() error {
-		_, err := exec.LookPath("nats-server")
+		_, err := natsPath()
 		return err
 	}},
 	"redis": {"redis-server", "a few seconds", func() error {
@@ -47,6 +48,12 @@ var debianPackages = map[string]struct {
 	}},
 }
 
+// Installed reports whether the machine has the programs of a server that comes from Debian.
+func Installed(name string) bool {
+	d, ok := debianPackages[name]
+	return ok && d.installed() == nil
+}
+
 // Ensure installs whatever the named servers need and the machine lacks:
 // packages of Debian (or Ubuntu) with apt-get, through sudo if this process
 // does not run as root, and the jars of Kafka with Maven. It prints a line to
@@ -54,10 +61,13 @@ var debianPackages = map[string]struct {
 //
 // The services of newly installed packages are neither started nor enabled.
 func Ensure(ctx context.Context, out io.Writer, names ...string) error {
+	installers := map[string]func(context.Context, io.Writer) error{
+		"kafka": installKafka, "rabbitmq": installRabbitMQ, "nats": installNATS, "vitess": InstallVitess,
+	}
 	var packages []string
 	for _, name := range names {
 		d, ok := debianPackages[name]
-		if !ok && !slices.Contains(Names(), name) {
+		if !ok && installers[name] == nil {
 			return fmt.Errorf("unknown server %q, known are: %s", name, strings.Join(Names(), ", "))
 		}
 		if !ok || d.installed() == nil || slices.Contains(packages, d.pkg) {
@@ -90,7 +100,6 @@ func Ensure(ctx context.Context, out io.Writer, names ...string) error {
 			return fmt.Errorf("installing MySQL %s: %w", version, err)
 		}
 	}
-	installers := map[string]func(context.Context, io.Writer) error{"kafka": installKafka, "rabbitmq": installRabbitMQ, "nats": installNATS}
 	if os.Getenv(UnshardedVitess) != "" {
 		installers["mariadb"] = InstallVitess
 	}

@@ -23,8 +23,8 @@ func installNATS(ctx context.Context, out io.Writer) error {
 	}
 	version := os.Getenv(NATSVersion)
 	fmt.Fprintf(out, "building nats-server %s, about a minute\n", version)
-	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOBIN="+filepath.Dir(path),
-		"go", "install", "github.com/nats-io/nats-server/v2@v"+version)
+	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOGC=400", "GOBIN="+filepath.Dir(path),
+		"go", "install", "-gcflags=github.com/nats-io/...=-dwarf=false", "-ldflags=-s -w", "github.com/nats-io/nats-server/v2@v"+version)
 }
 
 func natsPath() (string, error) {
