@@ -1,6 +1,23 @@
 package running
 
-import "os"
+import (
+	"os"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+// Slow reports whether the run includes tests that need many seconds, which a run with -short (make test) omits. Call it before
+// creating such a test.
+func Slow(t testing.TB) bool {
+	t.Helper()
+
+	if testing.Short() {
+		t.Attr(servers.OmittedAttr, "slow")
+	}
+
+	return !testing.Short()
+}
 
 // All reports whether to test every combination, which takes hours: see make test_all. Otherwise tests choose some of
 // them, always the same, so that each part of a combination is tested at least once.

@@ -30,16 +30,30 @@ func Default() Engine {
 	return PQ
 }
 
-// ForEach runs fn as a subtest for each included engine, in parallel. Each subtest has its own database with an effects table.
-// sentence says what behaviour fn tests. With -short, it uses only one of the two PostgreSQL drivers.
-func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing.T, db *DB)) {
+// Sample returns the included engines for the subtest with this name. With -short it leaves out repetitions: a test uses one of
+// the PostgreSQL drivers, and only every third test that SQLite can run is repeated on a server, where creating the tables costs
+// more than most tests. The choice is the same in every run.
+func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 	t.Helper()
 
 	if testing.Short() {
-		engines = withOneDriver(engines, hashName(t, sentence))
+		hash := hashName(t, name)
+		if slices.Contains(engines, SQLite) && hash%3 != 0 {
+			return []Engine{SQLite}
+		}
+
+		engines = withOneDriver(engines, hash)
 	}
 
-	if engines = Included(t, engines...); len(engines) == 0 {
+	return Included(t, engines...)
+}
+
+// ForEach runs fn as a subtest for each engine in the [Sample], in parallel. Each subtest has its own database with an effects
+// table. sentence says what behaviour fn tests.
+func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing.T, db *DB)) {
+	t.Helper()
+
+	if engines = Sample(t, sentence, engines...); len(engines) == 0 {
 		return
 	}
 

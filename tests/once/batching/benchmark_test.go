@@ -19,7 +19,7 @@ func BenchmarkDuplicate(b *testing.B) { benchmarkMiddleware(b, 1, func() string 
 func benchmarkMiddleware(b *testing.B, batchSize int, nextID func() string) {
 	b.Helper()
 
-	for _, engine := range testdb.All {
+	for _, engine := range testdb.Included(b, testdb.All...) {
 		b.Run(engine.Name, func(b *testing.B) {
 			db := testdb.Open(b, engine)
 			ib := db.New(b, inbox.WithBatching(batchSize), inbox.WithConsumer(func(*message.Message) string { return billing }))

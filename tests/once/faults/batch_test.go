@@ -29,7 +29,7 @@ func TestFaultsWhileABatchIsDelivered(t *testing.T) {
 
 	values := routerValues(t)
 
-	for _, engine := range testdb.All {
+	for _, engine := range testdb.Sample(t, "", scenario{}.engines(1)...) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 
@@ -43,7 +43,7 @@ func TestFaultsWhileABatchIsDelivered(t *testing.T) {
 					first := faultdriver.Fault{At: at, Kind: kind}
 					last := s.runBatch(first)
 
-					if at < last && (running.All() || engine == testdb.PQ) { // one pair for each first fault
+					if at < last && (running.All() || engine == testdb.PQ && !testing.Short()) { // one pair for each first fault
 						second := at + 1 + random.IntN(last-at)
 						s.runBatch(first, faultdriver.Fault{At: second, Kind: faultdriver.Kinds[random.IntN(len(faultdriver.Kinds))]})
 						pairs++

@@ -14,7 +14,7 @@ import (
 func TestTransactionEndedByAStatementThroughAWrappedDriver(t *testing.T) {
 	t.Parallel()
 
-	for _, engine := range testdb.All {
+	for _, engine := range testdb.Included(t, testdb.All...) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -26,7 +27,22 @@ type scenario struct {
 	outbox     bool
 	warm       bool // the process has handled some events and skipped one before
 	duplicate  bool // the event was handled before
-	anyEngine  bool // tested with every second engine, because the others are the same in this, and with all by make test_all
+	anyEngine  bool // the engines are the same in this, so SQLite and MySQL take turns
+}
+
+// engines returns the engines for the scenario with this number. The PostgreSQL drivers take turns, because behind the fault
+// driver the inbox sends the same statements to both.
+func (s scenario) engines(number int) []testdb.Engine {
+	if running.All() {
+		return testdb.All
+	}
+
+	postgres := []testdb.Engine{testdb.PGX, testdb.PQ}[number%2]
+	if s.anyEngine && !testing.Short() {
+		return []testdb.Engine{postgres, []testdb.Engine{testdb.MySQL, testdb.SQLite}[number%2]}
+	}
+
+	return []testdb.Engine{postgres, testdb.SQLite, testdb.MySQL}
 }
 
 func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
@@ -44,12 +60,8 @@ func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
 
 	values := routerValues(t)
 
-	for e, engine := range testdb.All {
-		for i, s := range scenarios {
-			if s.anyEngine && !running.All() && (e+i)%2 == 0 {
-				continue
-			}
-
+	for i, s := range scenarios {
+		for _, engine := range testdb.Sample(t, s.name, s.engines(i)...) {
 			t.Run(engine.Name+"/"+s.name, func(t *testing.T) {
 				t.Parallel()
 
@@ -106,8 +118,12 @@ func kindsAt(i int, place string, ahead bool) []faultdriver.Kind {
 
 // secondFaults returns the faults to combine with a first one, after which the delivery had a number of boundaries: one
 // for each first fault on one engine, and for some on the others. The choice differs between scenarios and engines, and
-// is the same in every run.
+// is the same in every run. A run with -short has no pairs.
 func (s *stage) secondFaults(first faultdriver.Fault, boundaries int) (chosen []faultdriver.Fault) {
+	if testing.Short() {
+		return nil
+	}
+
 	places := s.connector.Passed()
 
 	for at := first.At + 1; at <= boundaries; at++ {
@@ -128,7 +144,7 @@ func (s *stage) secondFaults(first faultdriver.Fault, boundaries int) (chosen []
 	fmt.Fprintln(h, s.db.Engine.Name, s.name, first)
 
 	const share = 4
-	if s.db.Engine != testdb.PQ && h.Sum64()%share != 0 {
+	if s.db.Engine.Dialect != inbox.Postgres && h.Sum64()%share != 0 {
 		return nil
 	}
 

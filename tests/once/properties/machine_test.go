@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -32,11 +33,18 @@ const (
 func TestRandomDeliveriesLeaveWhatTheModelPredicts(t *testing.T) {
 	t.Parallel()
 
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
 	seeds := []uint64{*seed}
 	if *seed == 0 {
 		seeds = seeds[:0]
 		for range histories {
 			seeds = append(seeds, rand.Uint64())
+			if testing.Short() {
+				break
+			}
 		}
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/storing/modes/broker"
 )
@@ -26,7 +27,12 @@ func TestKilledProcessesInAlternatingModes(t *testing.T) {
 		{broker.RabbitMQ, testdb.SQLite, true},
 		{broker.Kafka, testdb.PGX, false},
 		{broker.NATS, testdb.MySQL, true},
+		{broker.NATS, testdb.SQLite, false},
 	} {
+		if !servers.Included(t, test.broker.Name) || len(testdb.Included(t, test.engine)) == 0 {
+			continue
+		}
+
 		t.Run(test.broker.Name+" "+test.engine.Name, func(t *testing.T) {
 			t.Parallel()
 

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -170,6 +171,8 @@ func TestClose(t *testing.T) {
 
 	// watermill 568, 669
 	forEachEngine(t, "cancels handlers that take too long, and their nacks do not count as attempts", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace = 100 * time.Millisecond })
+
 		p := start(t, db.New(t), inbox.WithMaxAttempts(1))
 		p.store(t, "e1")
 
@@ -190,6 +193,8 @@ func TestClose(t *testing.T) {
 	forSQLite(t, "does not wait for ever if the broker keeps its channel open, and stores what that still delivers", func(
 		t *testing.T, db *testdb.DB,
 	) {
+		db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = 4*time.Second, 5*time.Second })
+
 		b := endless{make(chan *message.Message)}
 		sub, err := db.New(t).Subscriber(billing, b)
 		require.OK(t, err)
@@ -210,14 +215,7 @@ func TestClose(t *testing.T) {
 		b.messages <- late
 
 		requireAcked(t, late)
-
-		select {
-		case err := <-closed:
-			require.OK(t, err)
-		case <-time.After(2 * require.Patience): // Close should take a quarter of this time
-			t.Fatal("the subscriber does not close")
-		}
-
+		require.OK(t, require.Await(t, "the subscriber to close", closed))
 		stored(t, db, "e2")
 	})
 }

@@ -4,11 +4,16 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestCounting(t *testing.T) {
 	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "reads no more than its limit, even with many messages and dead letters before a vacuum", func(
 		t *testing.T, db *testdb.DB,

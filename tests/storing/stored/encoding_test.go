@@ -16,9 +16,11 @@ import (
 func TestAnErrorThatTheDatabaseCannotWriteStopsNobody(t *testing.T) {
 	t.Parallel()
 
-	dsn, err := servers.FromEnv("postgres")
-	require.OK(t, err)
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
+	dsn := servers.Addr(t, "postgres")
 	pool := testdb.OpenOn(t, testdb.PQ, dsn)
 	name := pool.Schema + "_latin"
 	pool.Exec(t, `CREATE DATABASE "`+name+`" ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0`)
@@ -32,7 +34,7 @@ func TestAnErrorThatTheDatabaseCannotWriteStopsNobody(t *testing.T) {
 	p.store(t, "e1", "e2")
 
 	failing, fine := p.next(t), p.next(t)
-	err = inbox.InTx(failing.Context(), func(*sql.Tx) error { return errors.New("no customer 語") })
+	err := inbox.InTx(failing.Context(), func(*sql.Tx) error { return errors.New("no customer 語") })
 	require.ErrorNames(t, err, "no customer")
 	failing.Nack()
 

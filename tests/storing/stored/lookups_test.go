@@ -9,12 +9,17 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // PostgreSQL plans with statistics about a table. For a queue, these are out of date most of the time.
 func TestLookups(t *testing.T) {
 	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "only read what they look for, even if PostgreSQL believes that the tables are empty", func(
 		t *testing.T, db *testdb.DB,
@@ -94,6 +99,10 @@ func readFrom(t testing.TB, db *testdb.DB) int {
 // PostgreSQL keeps a plan until it notices a change, which may be long after the table has grown.
 func TestSharedLookups(t *testing.T) {
 	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "of a batch only read what they look for, even if their plans were made for empty tables", func(
 		t *testing.T, db *testdb.DB,

@@ -5,20 +5,29 @@ package stored_test
 
 import (
 	"testing"
+	"time"
 
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 func TestMain(m *testing.M) {
+	running.SetParallel(12) // many tests wait for a lease
 	leaks.Verify(m)
 }
 
 // forEachEngine runs fn on PostgreSQL and on SQLite, each time on a new database with an effects table.
 func forEachEngine(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
 	t.Helper()
-	testdb.ForEachDialect(t, sentence, fn)
+	testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, pollOften)
+		fn(t, db)
+	})
 }
+
+func pollOften(d *timing.Durations) { d.Poll = 200 * time.Millisecond }
 
 // forSQLite runs fn on SQLite, for behaviour that does not depend on the engine.
 func forSQLite(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {

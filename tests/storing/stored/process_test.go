@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -152,7 +153,10 @@ func (p *process) requireDispatched(t testing.TB, ids ...string) {
 func another(t testing.TB, db *testdb.DB) *testdb.DB {
 	t.Helper()
 
-	return testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+	other := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+	other.SetTiming(t, func(d *timing.Durations) { *d = timing.For(db.DB) })
+
+	return other
 }
 
 // write writes the effect of a message in InTx, and then returns an error or nil.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -17,6 +18,10 @@ import (
 // tables and indexes. Report 24: PgQue 80, River 59, que 297.
 func TestOldSnapshot(t *testing.T) {
 	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "does not make the next messages of a key cost more than the ones before", func(
 		t *testing.T, db *testdb.DB,

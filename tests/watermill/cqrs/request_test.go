@@ -50,7 +50,7 @@ func (s *sentAnswers) Publish(topic string, messages ...*message.Message) error 
 func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *service, run int) error) *desk {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.Open(t, testdb.Default())
 	db.EffectsTable(t)
 
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})

@@ -39,7 +39,7 @@ type service struct {
 func newService(t testing.TB) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.Open(t, testdb.Default())
 	db.EffectsTable(t)
 
 	return newServiceOn(t, db)

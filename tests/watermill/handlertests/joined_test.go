@@ -17,7 +17,7 @@ import (
 func TestInboxsDB(t *testing.T) {
 	t.Parallel()
 
-	for _, engine := range testdb.Servers {
+	for _, engine := range testdb.Included(t, testdb.Servers...) {
 		t.Run(engine.Name+": a prepared statement, Once and WithoutTx pass", func(t *testing.T) {
 			t.Parallel()
 

@@ -19,7 +19,7 @@ import (
 func TestServers(t *testing.T) {
 	t.Parallel()
 
-	for _, engine := range testdb.Servers {
+	for _, engine := range testdb.Included(t, testdb.Servers...) {
 		t.Run(engine.Name+": a correct handler passes", func(t *testing.T) {
 			t.Parallel()
 

@@ -1,3 +1,7 @@
+//go:build !quick
+
+// make test omits this file, because Prometheus takes long to compile.
+
 package middlewares_test
 
 import (

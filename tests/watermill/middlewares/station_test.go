@@ -31,7 +31,7 @@ type station struct {
 func newStation(t testing.TB) *station {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.Open(t, testdb.Default())
 	db.EffectsTable(t)
 
 	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})

@@ -42,7 +42,7 @@ type service struct {
 func newService(t *testing.T, opts ...inbox.Option) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.Open(t, testdb.Default())
 	db.EffectsTable(t)
 
 	return newServiceOn(t, db, opts...)

@@ -124,10 +124,7 @@ var serial atomic.Int64
 func (b Broker) NewTopic(t *testing.T) Topic {
 	t.Helper()
 
-	addr, err := servers.FromEnv(b.Name)
-	require.OK(t, err)
-
-	topic := Topic{Broker: b.Name, Addr: addr, Name: fmt.Sprintf("orders_%x_%d", time.Now().UnixNano(), serial.Add(1))}
+	topic := Topic{Broker: b.Name, Addr: servers.Addr(t, b.Name), Name: fmt.Sprintf("orders_%x_%d", time.Now().UnixNano(), serial.Add(1))}
 	sub, err := topic.Subscriber()
 	require.OK(t, err)
 
