@@ -1,19 +1,25 @@
-# `make help` lists what there is. Everything runs on a machine with Go, and `test`, `bench` and `up` also need a JDK 17
-# and Maven (for Apache Kafka) and install PostgreSQL, MariaDB, RabbitMQ, NATS and Redis from Debian's packages where they are
-# missing.
+# `make help` lists the targets. `make test` needs only Go. `test_full`, `bench` and `up` also need a JDK 17 and Maven (for Apache
+# Kafka), and install PostgreSQL, MariaDB, RabbitMQ, NATS and Redis from Debian's packages where they are missing.
 
 GOLANGCI_LINT_VERSION = v2.15.0
 GOVULNCHECK_VERSION   = v1.11.0
+NATS_VERSION          = 2.15.3
 
 LINT    = bin/golangci-lint-$(GOLANGCI_LINT_VERSION)
 SERVERS = bin/servers
+REPORT  = bin/report
 # Every module of the repository, by folder.
 MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude-standard 'go.mod' '*/go.mod' ':!*/testdata/*')))
 # Those whose tests need nothing installed, and those whose tests need the servers.
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox _examples/monitoring _examples/service
-# How often `make test` runs each test, and which.
+# The packages of `make test`, the slowest first. They need neither git, nor a cloud SDK, nor Prometheus. The lease model runs
+# no library code.
+QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/watermill/... \
+	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/once/... \
+	./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
+# How often the targets run each test, and which.
 COUNT ?= 1
 RUN   ?= .
 
@@ -28,7 +34,8 @@ RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/
 # Without the sleep of a second at the end of each process, in which other goroutines might still race.
 SETTINGS  = GOWORK="$(CURDIR)/go.work" GOFLAGS="$(shell go env GOFLAGS) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0"
 # Without vet, which is part of `make lint`.
-TEST      = $(SETTINGS) go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
+GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
+TEST      = $(SETTINGS) $(GO_TEST)
 
 .DEFAULT_GOAL = help
 .PHONY: help
@@ -40,12 +47,29 @@ quickstart: ## Deliver events several times through a failing handler and show t
 	@.ci/standalone _examples/quickstart go build -o ../../bin/quickstart .
 	@bin/quickstart $(ARGS)
 
+# $(call install,FLAGS) installs servers, which leaves a processor idle, and meanwhile compiles what every suite imports.
+install = $(SETTINGS) GOGC=400 go build ./tests/internal/... & $(SERVERS) $(1) -install; installed=$$?; wait $$! && exit $$installed
+
+# -short omits slow tests and tests whose servers are missing. The tags omit files that import Prometheus or start their own
+# servers. The race detector would need a C compiler.
 .PHONY: test
-test: test_short $(SERVERS) ## Run every test with -race on real servers, which it installs and starts
-	@$(SERVERS) -- env $(TEST) $(REAL:%=./%/...)
+test: RACE =
+test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
+test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
+	@$(call install,-with nats)
+	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
+		$(GO_TEST) -json -short -tags quick,sharedservers -p 4 $(QUICK)
+
+FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
+	pairs of faults, large tables, the archive, the metrics, the examples and the docs.
+
+.PHONY: test_full
+test_full: $(SERVERS) $(REPORT) ## Run every test with -race on real servers, which it installs and starts
+	@$(call install)
+	@$(SERVERS) -- env $(SETTINGS) $(REPORT) -- $(GO_TEST) -json $(REAL:%=./%/...) $(SHORT:%=./%/...)
 
 .PHONY: test_short
-test_short: ## Run the tests that need nothing installed
+test_short: ## Run the unit tests of all modules with -race; needs no servers
 	@$(TEST) $(SHORT:%=./%/...)
 
 .PHONY: test_release
@@ -79,7 +103,7 @@ CLIENTS = github.com/IBM/sarama@latest github.com/rabbitmq/amqp091-go@latest git
 test_brokers: $(SERVERS) ## Run the broker suites on RabbitMQ 4.2 (needs micromamba) and NATS 2.15, with the newest client libraries
 	@rm -rf bin/newest && mkdir bin/newest && cd bin/newest && export GOWORK=off && go mod init newest && \
 		go get $(CLIENTS) && GOWORK=$$PWD/go.work go work init . $(TOGETHER:%=../../%)
-	@INBOX_TEST_RABBITMQ_VERSION=4.2.5 INBOX_TEST_NATS_VERSION=2.15.3 $(SERVERS) $(if $(WITH),-with $(WITH)) -- \
+	@INBOX_TEST_RABBITMQ_VERSION=4.2.5 INBOX_TEST_NATS_VERSION=$(NATS_VERSION) $(SERVERS) $(if $(WITH),-with $(WITH)) -- \
 		env $(subst /go.work,/bin/newest/go.work,$(TEST)) $(or $(SUITES),./tests/brokers/...)
 
 .PHONY: test_drivers
@@ -97,7 +121,7 @@ test_unsharded: $(SERVERS) ## Run the MySQL suites on unsharded keyspaces of Vit
 		-skip "//(sqlite|postgres)" $(or $(SUITES),./tests/once/conformance ./tests/storing/stored ./tests/databases/upkeep)
 
 .PHONY: test_all
-test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test; about 90 minutes on two cores
+test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more events and kills than make test_full; about 90 minutes on two cores
 	@INBOX_TEST_ALL=1 $(SERVERS) -- env $(TEST) -timeout 6h ./tests/...
 
 .PHONY: docs
@@ -114,7 +138,7 @@ test_console: ## Test the console in Chromium, which must be installed
 
 .PHONY: test_stress
 test_stress: ## Run every test ten times
-	$(MAKE) test COUNT=10
+	$(MAKE) test_full COUNT=10
 
 .PHONY: fuzz
 fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 30s); Go saves failing inputs in testdata/fuzz
@@ -148,7 +172,7 @@ up: $(SERVERS) ## Start all servers, print their addresses, and keep them until 
 lint: $(LINT) ## Check style and common mistakes in every module
 	@for module in $(TOGETHER); do .ci/standalone $$module go list -deps -test ./... >/dev/null || \
 		{ echo "$$module: run make tidy"; exit 1; }; done # a workspace hides a requirement that is missing
-	@$(SETTINGS) $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
+	@$(SETTINGS) GOGC=400 GOMEMLIMIT=6GiB $(LINT) run --allow-parallel-runners $(TOGETHER:%=./%/...)
 	@cd tests/s3test && $(SETTINGS) GOWORK=off $(CURDIR)/$(LINT) run --allow-parallel-runners ./...
 
 .PHONY: fmt
@@ -187,15 +211,21 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 			echo "vulncheck $$module: none" || { echo "vulncheck $$module: $$found"; failed=1; }; \
 	done; [ -z "$$failed" ]
 
+# With the flags of Vitess's build, so that the two share the standard library.
 $(LINT):
 	@echo "building golangci-lint $(GOLANGCI_LINT_VERSION), some minutes"
-	GOFLAGS= GOWORK=off GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
+	GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN=$(CURDIR)/bin go install -gcflags=all=-dwarf=false -ldflags='-s -w' \
+		github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 	mv bin/golangci-lint $@
+
+.PHONY: tools
+tools: $(LINT) ## Build the linter and Vitess ahead of the targets that use them (needs micromamba)
+	@GOFLAGS=-buildvcs=false go run ./tests/cmd/servers -with vitess -install
 
 .PHONY: settings
 settings:
 	@echo 'export $(SETTINGS)'
 
-.PHONY: $(SERVERS)
-$(SERVERS): # always: go's cache knows better than make what is up to date
-	@$(SETTINGS) go build -o $@ ./tests/cmd/servers
+.PHONY: $(SERVERS) $(REPORT)
+$(SERVERS) $(REPORT): # always: go's cache knows better than make what is up to date
+	@$(SETTINGS) go build -o $@ ./tests/cmd/$(@F)

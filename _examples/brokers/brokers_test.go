@@ -24,7 +24,7 @@ import (
 )
 
 // TestEveryBrokerHandlesOnce runs the program on all brokers. It needs servers, whose addresses are in the variables
-// INBOX_TEST_POSTGRES, INBOX_TEST_RABBITMQ, INBOX_TEST_NATS and INBOX_TEST_KAFKA: `make test` starts them and sets these.
+// INBOX_TEST_POSTGRES, INBOX_TEST_RABBITMQ, INBOX_TEST_NATS and INBOX_TEST_KAFKA: `make test_full` starts them and sets these.
 func TestEveryBrokerHandlesOnce(t *testing.T) {
 	t.Parallel()
 
@@ -326,7 +326,7 @@ func address(t *testing.T, variable string) string {
 
 	addr := os.Getenv(variable)
 	if addr == "" {
-		t.Fatalf("%s is not set: run `make test`, or set it to the address of a server that already runs", variable)
+		t.Fatalf("%s is not set: run `make test_full`, or set it to the address of a server that already runs", variable)
 	}
 
 	return addr

@@ -14,7 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 )
 
-// The tests need servers, whose addresses are in INBOX_TEST_POSTGRES and INBOX_TEST_KAFKA: `make test` starts them and
+// The tests need servers, whose addresses are in INBOX_TEST_POSTGRES and INBOX_TEST_KAFKA: `make test_full` starts them and
 // sets these.
 
 func TestEveryReadingArrivesOnce(t *testing.T) {
@@ -130,7 +130,7 @@ func address(t *testing.T, variable string) string {
 
 	addr := os.Getenv(variable)
 	if addr == "" {
-		t.Fatalf("%s is not set: run `make test`, or set it to the address of a server that already runs", variable)
+		t.Fatalf("%s is not set: run `make test_full`, or set it to the address of a server that already runs", variable)
 	}
 
 	return addr

@@ -72,7 +72,7 @@ func address(t *testing.T, variable string) string {
 
 	dsn := os.Getenv(variable)
 	if dsn == "" {
-		t.Fatalf("%s is not set: run `make test`, or set it to the address of a server that already runs", variable)
+		t.Fatalf("%s is not set: run `make test_full`, or set it to the address of a server that already runs", variable)
 	}
 
 	return dsn

@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 // TestEveryOrderIsChargedOnce runs the program. It needs servers, whose addresses are in INBOX_TEST_POSTGRES,
-// INBOX_TEST_RABBITMQ and INBOX_TEST_KAFKA: `make test` starts them and sets these.
+// INBOX_TEST_RABBITMQ and INBOX_TEST_KAFKA: `make test_full` starts them and sets these.
 func TestEveryOrderIsChargedOnce(t *testing.T) {
 	t.Parallel()
 
@@ -193,7 +193,7 @@ func address(t *testing.T, variable string) string {
 
 	addr := os.Getenv(variable)
 	if addr == "" {
-		t.Fatalf("%s is not set: run `make test`, or set it to the address of a server that already runs", variable)
+		t.Fatalf("%s is not set: run `make test_full`, or set it to the address of a server that already runs", variable)
 	}
 
 	return addr

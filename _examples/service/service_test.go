@@ -21,7 +21,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// TestEveryOrderIsHandledOnce runs the service on each broker. `make test` starts the servers and sets their variables,
+// TestEveryOrderIsHandledOnce runs the service on each broker. `make test_full` starts the servers and sets their variables,
 // including INBOX_TEST_POSTGRES.
 func TestEveryOrderIsHandledOnce(t *testing.T) {
 	t.Parallel()
@@ -318,7 +318,7 @@ func address(t *testing.T, variable string) string {
 
 	addr := os.Getenv(variable)
 	if addr == "" {
-		t.Fatalf("%s is not set: run `make test`, or set it to the address of a server that already runs", variable)
+		t.Fatalf("%s is not set: run `make test_full`, or set it to the address of a server that already runs", variable)
 	}
 
 	return addr
