@@ -93,7 +93,7 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 
 	return []Finding{{
 		Name:    "driver",
-		Problem: "the database driver is unknown: " + weakness,
+		Problem: "the database driver or its version is unknown: " + weakness,
 		Fix:     "use a driver from docs/supported.md, or give the wrapper's connection a method Unwrap() driver.Conn",
 	}}, nil
 }

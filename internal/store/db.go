@@ -39,6 +39,7 @@ type DB struct {
 	writing         sync.Mutex             // held by the inbox's own writes if the engine has one writer
 	queueStatements QueueStatements        // unexported because they need the ordering lock
 	driver          atomic.Pointer[Driver] // nil until the first transaction
+	lacksCodes      atomic.Bool            // see checkErrorCode
 	server          *atomic.Value          // see Session
 	cluster         *cluster               // nil without shard keys
 	shard           string                 // the name, if this is a shard of cluster
@@ -171,6 +172,8 @@ func (db *DB) explain(err error) error {
 	if err == nil {
 		return nil
 	}
+
+	db.checkErrorCode(err)
 
 	if proxied, ok := db.Engine.(Proxied); ok {
 		err = proxied.Redact(err)

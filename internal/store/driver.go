@@ -15,7 +15,8 @@ type Driver struct {
 	Known bool
 	// WaitsForServer means that a statement does not return when its context ends, but only when the server answers.
 	WaitsForServer bool
-	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers.
+	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has a
+	// weakness if the linked version lacks something that the engine finds by reflection.
 	Weakness string
 }
 
@@ -91,7 +92,7 @@ func (tx *Tx) IsWrapped() (wrapped bool) {
 	return wrapped
 }
 
-// detectDriver finds out which driver the pool uses, and warns once if the driver is unknown.
+// detectDriver finds out which driver the pool uses, and warns once if the driver or its version is unknown.
 func (db *DB) detectDriver(conn *sqlx.Conn) error {
 	if db.driver.Load() != nil {
 		return nil
@@ -99,11 +100,19 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 
 	return db.onDriverConn(conn, func(driverConn any) error {
 		d := db.Engine.DescribeDriver(driverConn)
-		if !d.Known {
+		if d.Known {
+			d.Weakness = db.Engine.CheckDriver(driverConn)
+		}
+
+		if d.Weakness != "" {
 			d.Weakness = fmt.Sprintf("with connections of type %T, %s", driverConn, d.Weakness)
 		}
 
-		if db.driver.CompareAndSwap(nil, &d) && !d.Known && PackageOf(driverConn) != inboxtestPackage {
+		switch first := db.driver.CompareAndSwap(nil, &d); {
+		case !first, d.Weakness == "", PackageOf(driverConn) == inboxtestPackage:
+		case d.Known:
+			db.warnOfDriverVersion(d.Weakness)
+		default:
 			db.Settings.Logger.Error("Inbox does not recognise its database driver, so some guarantees are weaker; "+
 				"use a supported driver, or give the wrapper's connection a method Unwrap() driver.Conn", errors.New(d.Weakness), db.logFields())
 		}
@@ -112,7 +121,25 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 	})
 }
 
-// CheckDriver returns which guarantees are weaker with the pool's driver, or "" if the driver is known.
+func (db *DB) warnOfDriverVersion(weakness string) {
+	db.Settings.Logger.Error("Inbox does not recognise this version of its database driver, so some guarantees are weaker; "+
+		"use a version from docs/supported.md", errors.New(weakness), db.logFields())
+}
+
+// checkErrorCode warns once if the code of a server's error cannot be read. Only an error shows its type, so this check cannot be
+// part of detectDriver.
+func (db *DB) checkErrorCode(err error) {
+	FindCode(err, func(err error) uint64 {
+		if db.Engine.LacksCode(err) && !db.lacksCodes.Swap(true) {
+			db.warnOfDriverVersion(fmt.Sprintf("errors of type %T have no code that the inbox can read, "+
+				"so duplicates, conflicts and outages are taken for ordinary failures", err))
+		}
+
+		return 0
+	})
+}
+
+// CheckDriver returns which guarantees are weaker with the pool's driver, or "" if none are.
 func (db *DB) CheckDriver(ctx context.Context) (weakness string, err error) {
 	if err := db.Read(ctx, func(*Tx) error { return nil }); err != nil {
 		return "", err

@@ -29,6 +29,10 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 
 	for retry := 0; ; retry++ {
 		err := transaction()
+		if err != nil { // it may come from a statement of the handler
+			db.checkErrorCode(err)
+		}
+
 		transient := errors.Is(err, errRerouted) || errors.Is(err, ErrStaleSnapshot) ||
 			err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
 

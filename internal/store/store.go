@@ -43,6 +43,11 @@ type Dialect interface {
 	OneWriter() bool
 	// DescribeDriver describes the driver that a connection belongs to.
 	DescribeDriver(driverConn any) Driver
+	// CheckDriver looks for everything that the engine finds by reflection in a known driver's connection. It returns which
+	// guarantees are weaker with the linked version, or "".
+	CheckDriver(driverConn any) (weakness string)
+	// LacksCode reports whether err, without unwrapping, is a known driver's error from the server whose code cannot be read.
+	LacksCode(err error) bool
 	// Interrupter returns what ends a running statement when another goroutine closes it, or nil if the driver has nothing like that.
 	Interrupter(driverConn any) io.Closer
 	// SetUpTx prepares a transaction that has just begun. limits is nil for one of handlers.

@@ -55,18 +55,40 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 		"the supported driver is go-sql-driver/mysql"}
 }
 
+// CheckDriver looks for the status flags.
+func (Engine) CheckDriver(driverConn any) string {
+	if _, ok := readStatus(driverConn); !ok {
+		return "the transaction's status cannot be read, so each event costs extra statements"
+	}
+
+	return ""
+}
+
+// LacksCode relies on the server's errors being the only errors for which the driver declares a type.
+func (Engine) LacksCode(err error) bool {
+	_, ok := readNumber(err)
+
+	return !ok && store.PackageOf(err) == goSQLDriver
+}
+
 // number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is found
 // by reflection, so that this package does not depend on the driver.
 func number(err error) uint64 {
 	return store.FindCode(err, func(err error) uint64 {
-		if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
-			if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
-				return v.FieldByIndex(field.Index).Uint()
-			}
-		}
+		n, _ := readNumber(err)
 
-		return 0
+		return n
 	})
+}
+
+func readNumber(err error) (n uint64, ok bool) {
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+		if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
+			return v.FieldByIndex(field.Index).Uint(), true
+		}
+	}
+
+	return 0, false
 }
 
 // Status flags, see https://dev.mysql.com/doc/dev/mysql-server/latest/mysql__com_8h.html.
@@ -79,15 +101,22 @@ const (
 // go-sql-driver's connection by reflection, so that this package does not depend on the driver.
 func statusFlags(tx *store.Tx) (flags uint64, known bool) {
 	_ = tx.OnConn(func(driverConn any) error { // if the connection is closed, the next statement says so
-		conn := reflect.Indirect(reflect.ValueOf(driverConn))
-		if conn.Kind() == reflect.Struct && store.PackageOf(driverConn) == goSQLDriver {
-			if status := conn.FieldByName("status"); status.CanUint() {
-				flags, known = status.Uint(), true
-			}
+		if store.PackageOf(driverConn) == goSQLDriver {
+			flags, known = readStatus(driverConn)
 		}
 
 		return nil
 	})
 
 	return flags, known
+}
+
+func readStatus(driverConn any) (flags uint64, ok bool) {
+	if conn := reflect.Indirect(reflect.ValueOf(driverConn)); conn.Kind() == reflect.Struct {
+		if status := conn.FieldByName("status"); status.CanUint() {
+			return status.Uint(), true
+		}
+	}
+
+	return 0, false
 }

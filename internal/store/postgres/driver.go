@@ -61,6 +61,21 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 
 const libPQ = "github.com/lib/pq"
 
+// CheckDriver looks for the interrupter and the transaction's status.
+func (e Engine) CheckDriver(driverConn any) string {
+	switch {
+	case e.Interrupter(driverConn) == nil:
+		return "timeouts may not interrupt a statement on a silent server, and read-only connections may survive a failover"
+	case statusOf(driverConn) == nil:
+		return "the transaction's status cannot be read, so each event costs an extra statement"
+	default:
+		return ""
+	}
+}
+
+// LacksCode returns false: the method SQLState is public API of both drivers.
+func (Engine) LacksCode(error) bool { return false }
+
 // Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the statement.
 func (Engine) Interrupter(driverConn any) io.Closer {
 	v := reflect.ValueOf(driverConn)

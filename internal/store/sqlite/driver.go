@@ -27,6 +27,23 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 		"write outside its transaction; supported drivers are modernc.org/sqlite and mattn/go-sqlite3"}
 }
 
+// CheckDriver looks for the commit hook.
+func (Engine) CheckDriver(driverConn any) string {
+	if _, ok := findCommitHook(driverConn); !ok {
+		return "there is no commit hook, so a handler that ignores an interrupted write can write outside its transaction; " +
+			"modernc.org/sqlite has the hook since v1.40"
+	}
+
+	return ""
+}
+
+// LacksCode relies on SQLite's errors being the only structs among the drivers' errors.
+func (Engine) LacksCode(err error) bool {
+	pkg := store.PackageOf(err)
+
+	return (pkg == modernc || pkg == mattn) && reflect.Indirect(reflect.ValueOf(err)).Kind() == reflect.Struct && resultCode(err) == 0
+}
+
 // resultCode returns the code of a driver's error, or 0. Errors of many other packages have a Code method too.
 func resultCode(err error) uint64 {
 	pkg := store.PackageOf(err)
@@ -100,8 +117,8 @@ func guardOf(driverConn any) *commitGuard {
 
 // registerCommitHook sets https://www.sqlite.org/c3ref/commit_hook.html. Each driver has its own function type for the hook.
 func registerCommitHook(driverConn any, mayCommit func() bool) {
-	register := reflect.ValueOf(driverConn).MethodByName("RegisterCommitHook")
-	if !register.IsValid() { // modernc.org/sqlite before v1.40
+	register, ok := findCommitHook(driverConn)
+	if !ok { // see CheckDriver
 		return
 	}
 
@@ -114,4 +131,16 @@ func registerCommitHook(driverConn any, mayCommit func() bool) {
 
 		return []reflect.Value{reflect.ValueOf(refuses).Convert(hook.Out(0))}
 	})})
+}
+
+// findCommitHook returns the method that takes a function without parameters and with an integer result.
+func findCommitHook(driverConn any) (register reflect.Value, ok bool) {
+	register = reflect.ValueOf(driverConn).MethodByName("RegisterCommitHook")
+	if !register.IsValid() || register.Type().NumIn() != 1 {
+		return register, false
+	}
+
+	hook := register.Type().In(0)
+
+	return register, hook.Kind() == reflect.Func && hook.NumIn() == 0 && hook.NumOut() == 1 && reflect.Zero(hook.Out(0)).CanInt()
 }

@@ -142,7 +142,7 @@ func TestFormerIdentityIsOnTheSameShard(t *testing.T) {
 		return ev, true
 	}))
 	s.consume(t, "direct", s.charge).Deliver(t, orders("e", 45)...)
-	s.consume(t, "stored", s.charge, inbox.WithOrderingKey(customerOf)).Deliver(t, orders("e", 60)...)
+	s.consume(t, "stored", s.charge, inbox.WithOrderingKey(customerOf)).Deliver(t, append(orders("e", 30), orders("f", 15)...)...)
 	s.awaitIdle(t)
 	s.requireOnce(t, 60)
 }

@@ -1,0 +1,40 @@
+package mysql
+
+import (
+	"fmt"
+	"testing"
+)
+
+func TestCheckDriver_needs_the_status_flags(t *testing.T) {
+	t.Parallel()
+
+	for conn, wantWeakness := range map[any]bool{
+		&struct{ status uint16 }{flagAutocommit}: false,
+		&struct{ state uint16 }{flagAutocommit}:  true,
+		&struct{ status string }{"idle"}:         true,
+	} {
+		if weakness := (Engine{}).CheckDriver(conn); (weakness != "") != wantWeakness {
+			t.Errorf("%T: got the weakness %q", conn, weakness)
+		}
+	}
+}
+
+type (
+	numberedError struct{ Number uint16 }
+	renamedError  struct{ Code uint16 }
+)
+
+func (numberedError) Error() string { return "numbered" }
+func (renamedError) Error() string  { return "renamed" }
+
+func TestNumber_reads_only_the_known_field(t *testing.T) {
+	t.Parallel()
+
+	if n := number(fmt.Errorf("claiming: %w", &numberedError{duplicate})); n != duplicate {
+		t.Errorf("got the number %d", n)
+	}
+
+	if n, ok := readNumber(&renamedError{duplicate}); ok {
+		t.Errorf("read %d from another field", n)
+	}
+}
