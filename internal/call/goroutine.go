@@ -3,6 +3,7 @@ package call
 import (
 	"bytes"
 	"runtime"
+	"sync"
 )
 
 // Goroutine identifies the calling goroutine by the header of its stack trace, "goroutine 7 [running]". It costs
@@ -14,3 +15,14 @@ func Goroutine() string {
 
 	return string(id)
 }
+
+// IdentifiesGoroutines reports whether [Goroutine] works with the linked runtime, which does not promise the format of its traces.
+var IdentifiesGoroutines = sync.OnceValue(func() bool {
+	other := make(chan string)
+
+	go func() { other <- Goroutine() }()
+
+	own := Goroutine()
+
+	return own != <-other && own == Goroutine()
+})

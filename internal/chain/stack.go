@@ -1,10 +1,15 @@
 package chain
 
 import (
+	"database/sql"
+	"path"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
+
+	"github.com/ThreeDotsLabs/watermill/message"
 )
 
 // Parts is a set of known code that was found on a call stack.
@@ -18,30 +23,70 @@ const (
 	Deduplicator
 	RequestHandler // a command handler of Watermill's requestreply component
 	PoolWrite      // Exec or BeginTx of a sql.DB
+	Unknown        // a middleware of Watermill that this package does not know
 
-	backoff   // the loop in which Retry waits between attempts
-	poisoning // PoisonQueue, while it publishes a failed message
-	boundary  // observe: the frames beyond it are outside the transaction
+	backoff    // the loop in which Retry waits between attempts
+	nameLookup // message.SubscriberNameFromCtx
+	poisoning  // PoisonQueue, while it publishes a failed message
+	boundary   // observe: the frames beyond it are outside the transaction
 )
 
 // Has reports whether the set contains part.
 func (p Parts) Has(part Parts) bool { return p&part != 0 }
 
-// Watermill's closures are identified by file, because inlining renames a closure after its caller.
-var files = map[string]Parts{
-	"/message/router/middleware/retry.go":         Retry,
-	"/message/router/middleware/poison.go":        PoisonQueue,
-	"/message/router/middleware/ignore_errors.go": IgnoreErrors,
-	"/message/router/middleware/deduplicator.go":  Deduplicator,
-	"/components/requestreply/handler.go":         RequestHandler,
+// Watermill's code is identified by the folder of its package and by its exported names, which only a breaking release can change.
+// The function's own package would not do, because inlining moves a closure into its caller's package.
+const (
+	middlewareFolder   = "/message/router/middleware"
+	requestReplyFolder = "/components/requestreply"
+)
+
+// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A middleware that is
+// harmless inside the transaction has no part.
+var middlewares = map[string]Parts{
+	"retry": Retry, "poisonqueue": PoisonQueue, "ignoreerrors": IgnoreErrors,
+	"deduplicator": Deduplicator, "deduplicatingpublisherdecorator": 0,
+	"circuitbreaker": 0, "correlationid": 0, "delayonerror": 0, "duplicator": 0, "instantack": 0,
+	"randomfail": 0, "randompanic": 0, "recoverer": 0, "throttle": 0, "timeout": 0,
 }
 
 var functions = map[string]Parts{
-	"database/sql.(*DB).ExecContext":                PoolWrite,
-	"database/sql.(*DB).BeginTx":                    PoolWrite,
-	reflect.TypeFor[Parts]().PkgPath() + ".observe": boundary,
+	nameOf((*sql.DB).ExecContext):         PoolWrite,
+	nameOf((*sql.DB).BeginTx):             PoolWrite,
+	nameOf(message.SubscriberNameFromCtx): nameLookup,
 
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware.poisonQueue.publishPoisonMessage": poisoning,
+	reflect.TypeFor[Parts]().PkgPath() + ".observe": boundary, // nameOf(observe) would be an initialization cycle
+}
+
+func nameOf(function any) string {
+	return runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name()
+}
+
+// identify returns the part to which a frame belongs, or 0.
+func identify(frame runtime.Frame) Parts {
+	switch folder := path.Dir(frame.File); {
+	case strings.HasSuffix(folder, middlewareFolder):
+		return identifyMiddleware(frame.Function)
+	case strings.HasSuffix(folder, requestReplyFolder) && strings.Contains(frame.Function, ".NewCommandHandler"):
+		return RequestHandler
+	case strings.HasPrefix(frame.Function, "github.com/cenkalti/backoff"):
+		return backoff
+	default:
+		return functions[frame.Function]
+	}
+}
+
+// identifyMiddleware reads a name such as main.setUp.Retry.Middleware.func1 from its end, because inlining puts the callers first.
+func identifyMiddleware(function string) Parts {
+	words := strings.FieldsFunc(strings.ToLower(function), func(r rune) bool { return strings.ContainsRune(".(*)-", r) })
+
+	for _, word := range slices.Backward(words) {
+		if part, ok := middlewares[word]; ok {
+			return part
+		}
+	}
+
+	return Unknown
 }
 
 // partsByPC caches partAt. The size of the program bounds it.
@@ -54,18 +99,7 @@ func partAt(pc uintptr) Parts {
 	}
 
 	frame, _ := runtime.CallersFrames([]uintptr{pc}).Next()
-	part := functions[frame.Function]
-
-	for suffix, p := range files {
-		if part == 0 && strings.HasSuffix(frame.File, suffix) {
-			part = p
-		}
-	}
-
-	if strings.HasPrefix(frame.Function, "github.com/cenkalti/backoff") {
-		part = backoff
-	}
-
+	part := identify(frame)
 	partsByPC.Store(pc, part)
 
 	return part
@@ -81,7 +115,10 @@ type stack struct {
 func (s stack) isPoisoning() bool { return s.underRun && s.parts.Has(poisoning) }
 
 func readStack() (s stack) {
-	var pcs [256]uintptr
+	var (
+		pcs    [256]uintptr
+		callee Parts
+	)
 
 	for _, pc := range pcs[:runtime.Callers(2, pcs[:])] {
 		part := partAt(pc)
@@ -95,7 +132,11 @@ func readStack() (s stack) {
 			s.retryFrames++
 		}
 
-		s.parts |= part
+		if part == PoisonQueue && callee == nameLookup {
+			s.parts |= poisoning
+		}
+
+		s.parts, callee = s.parts|part, part
 	}
 
 	return s
