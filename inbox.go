@@ -91,7 +91,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	ib.upkeep = ib.newUpkeep()
 
 	if c.retention > 0 {
-		ib.upkeepWarning = time.AfterFunc(time.Minute, ib.warnOfNoUpkeep)
+		ib.upkeepWarning = time.AfterFunc(db.Timing.UpkeepWarning, ib.warnOfNoUpkeep)
 	}
 
 	return ib

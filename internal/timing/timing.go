@@ -46,6 +46,10 @@ type Durations struct {
 	UpkeepLease time.Duration
 	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
 	UpkeepRetry time.Duration
+	// Resign limits giving up the upkeep's lease. If that fails, the lease expires.
+	Resign time.Duration
+	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.
+	UpkeepWarning time.Duration
 	// LockPause is the longest pause between two attempts to lock the ledger for a change of its partitions.
 	LockPause time.Duration
 	// Settle is how long a consumer's registration waits for the other handlers of its topic to get their first message.
@@ -70,6 +74,8 @@ func Default() Durations {
 		MaxProbeBackoff: 3 * time.Second,
 		UpkeepLease:     10 * time.Second,
 		UpkeepRetry:     time.Second,
+		Resign:          time.Second,
+		UpkeepWarning:   time.Minute,
 		LockPause:       300 * time.Millisecond,
 		Settle:          2 * time.Second,
 	}

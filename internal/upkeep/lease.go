@@ -56,7 +56,7 @@ func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
 
 // resign gives the lease up, so that another process can take over at once. If this fails, the lease expires.
 func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), u.DB.Timing.Resign)
 	defer cancel()
 
 	_ = u.take(ctx, owner, 0)

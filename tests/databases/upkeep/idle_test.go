@@ -14,8 +14,10 @@ import (
 func TestARetentionWithoutUpkeep(t *testing.T) {
 	t.Parallel()
 
-	errorsOf := func(t *testing.T, db *testdb.DB) (*inbox.Inbox, func() int) {
+	errorsOf := func(t *testing.T, db *testdb.DB, warnAfter time.Duration) (*inbox.Inbox, func() int) {
 		t.Helper()
+
+		db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepWarning = warnAfter })
 
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithRetention(24*time.Hour), inbox.WithLogger(logger))
@@ -24,12 +26,15 @@ func TestARetentionWithoutUpkeep(t *testing.T) {
 	}
 
 	served := testdb.Open(t, testdb.PGX)
-	worker, _ := errorsOf(t, served)
+	worker, _ := errorsOf(t, served, time.Hour)
 	start(t, worker)
+	require.Eventually(t, "a pass has succeeded", func() bool {
+		return served.Int(t, "SELECT count(*) FROM "+served.Table("inbox_upkeep")+" WHERE succeeded_at IS NOT NULL") > 0
+	})
 
-	_, neighbour := errorsOf(t, served) // a process that leaves the upkeep to another one
-	_, alone := errorsOf(t, testdb.Open(t, testdb.PGX))
+	_, neighbour := errorsOf(t, served, time.Second) // a process that leaves the upkeep to another one
+	_, alone := errorsOf(t, testdb.Open(t, testdb.PGX), 2*time.Second)
 
-	require.EventuallyWithin(t, 2*time.Minute, "error that nobody does the upkeep", func() bool { return alone() == 1 })
+	require.Eventually(t, "error that nobody does the upkeep", func() bool { return alone() == 1 })
 	require.Equal(t, "errors beside a process that does the upkeep", neighbour(), 0)
 }

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -55,26 +53,18 @@ func TestRun(t *testing.T) {
 	})
 
 	forEachEngine(t, "the lease is released when Run ends", func(t *testing.T, db *testdb.DB) {
-		var took []time.Duration
+		// The first lease outlasts the test, so the second Run can work only if that lease is released.
+		for _, lease := range []time.Duration{time.Hour, 10 * time.Second} {
+			db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepLease, d.Resign = lease, require.Patience })
 
-		for range 3 {
-			s := &service{DB: db, Inbox: db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing }), inbox.WithRetention(time.Hour))}
+			s := newService(t, db, inbox.WithRetention(time.Hour))
 			s.process(t, "e")
 			s.makeOld(t, 2*time.Hour)
 
-			began := time.Now()
 			stop := start(t, s.Inbox)
 
 			require.Eventually(t, "the old row is gone", func() bool { return s.rows(t, "inbox") == 0 })
-
-			took = append(took, time.Since(began))
-
 			stop()
-		}
-
-		// On a busy machine, releasing it may fail once. Then it has to expire.
-		if fastest := min(took[1], took[2]); fastest > 7*time.Second {
-			t.Errorf("the next Run took %s", fastest)
 		}
 	})
 
@@ -102,6 +92,8 @@ func TestRun(t *testing.T) {
 			failures atomic.Int32
 			logged   log
 		)
+
+		db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepRetry = 10 * time.Millisecond })
 
 		refused := errors.New("the bucket is full")
 		passes, archived := make(chan error, 100), make(chan int64, 100)
