@@ -5,9 +5,7 @@ package crash
 import (
 	"database/sql"
 	"fmt"
-	"os"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,7 +42,7 @@ func TestBacklogThatDoesNotFitIntoMemory(t *testing.T) {
 	// This worker prepares its statements while the tables are nearly empty. It runs them often enough for PostgreSQL
 	// to keep the plans.
 	args := db.args("-topic=orders", "-handlers=gate")
-	first := start(t, newTally(), worker, nil, args...)
+	first := start(t, newTally(), args...)
 	first.release(t)
 	require.Eventually(t, "the samples are finished", func() bool { return db.unfinished(t) == 0 })
 
@@ -75,7 +73,7 @@ func TestBacklogThatDoesNotFitIntoMemory(t *testing.T) {
 
 	peak := first.peakMemory(t)
 	first.kill()
-	second := start(t, newTally(), worker, nil, args...)
+	second := start(t, newTally(), args...)
 	require.Eventually(t, "a new worker has its hands full", func() bool { return second.told.of("gate called") == concurrency })
 
 	held := db.Int(t, `SELECT max(n) FROM (SELECT count(*) AS n FROM `+db.Table("inbox_payloads")+`
@@ -143,12 +141,11 @@ func (db tables) work(t *testing.T) (transactions, rows int) {
 func (p *process) peakMemory(t *testing.T) int {
 	t.Helper()
 
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	_, err := fmt.Fprintln(p.stdin, "memory")
 	require.OK(t, err)
 
-	_, after, _ := strings.Cut(string(status), "VmHWM:")
-	kilobytes, err := strconv.Atoi(strings.Fields(after)[0])
+	bytes, err := strconv.Atoi(require.Await(t, "the worker's answer", p.memory))
 	require.OK(t, err)
 
-	return kilobytes << 10
+	return bytes
 }

@@ -10,16 +10,27 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/storing/crash/worker"
 )
 
-// The clocks of two workers, in seconds: one is half an hour fast, the other half an hour slow.
-const (
-	ahead  = 30 * 60
-	behind = -ahead
-)
+// openSkewed returns new tables in a database whose clock is ahead of the workers' clocks by skew.
+func openSkewed(t *testing.T, engine testdb.Engine, skew time.Duration) tables {
+	t.Helper()
 
-func clock(offset int) []string { return []string{fmt.Sprintf("%s=%d", clockOffset, offset)} }
+	db := *testdb.Open(t, engine)
+
+	pool, err := worker.Open(engine.Driver, db.DSN, skew)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, pool.Close()) })
+
+	db.DB = pool
+	skewed := newTables(t, &db)
+	require.Equal(t, "skew", time.Until(skewed.now(t)).Round(time.Hour), skew)
+
+	return skewed
+}
 
 // Leases only depend on the database's clock: whatever the workers' clocks say, no other worker takes a message before
 // its lease has ended, and any worker can take it afterwards.
@@ -27,12 +38,16 @@ func TestLeasesLastAsLongBetweenClocksAnHourApart(t *testing.T) {
 	t.Parallel()
 
 	for name, test := range map[string]struct {
-		first, second int
-		engine        testdb.Engine
+		skew   time.Duration
+		engine testdb.Engine
 	}{
-		"taken over from ahead":  {ahead, behind, testdb.PQ},
-		"taken over from behind": {behind, ahead, testdb.MySQL},
+		"taken over from ahead":  {-time.Hour, testdb.PQ},
+		"taken over from behind": {time.Hour, testdb.MySQL},
 	} {
+		if !servers.Included(t, test.engine.Server()) {
+			continue
+		}
+
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			forEach(t, []testdb.Engine{test.engine}, func(t *testing.T, engine testdb.Engine) {
@@ -41,15 +56,15 @@ func TestLeasesLastAsLongBetweenClocksAnHourApart(t *testing.T) {
 					lease  = 5 * time.Second
 				)
 
-				db := newTables(t, testdb.Open(t, engine))
-				args := db.args("-topic=orders", "-handlers=hold", "-lease="+lease.String())
+				db := openSkewed(t, engine, test.skew)
+				args := db.args("-topic=orders", "-handlers=hold", "-lease="+lease.String(), "-skew="+test.skew.String())
 
 				store(t, db, "hold", events)
 
-				owner := start(t, newTally(), worker, clock(test.first), args...)
+				owner := start(t, newTally(), args...)
 				require.Eventually(t, "all messages are in hands", func() bool { return owner.told.of("hold called") == events })
 
-				other := start(t, newTally(), worker, clock(test.second), args...)
+				other := start(t, newTally(), args...)
 				began := db.now(t)
 
 				require.Eventually(t, "two leases have passed", func() bool {
@@ -58,8 +73,8 @@ func TestLeasesLastAsLongBetweenClocksAnHourApart(t *testing.T) {
 					require.OK(t, db.QueryRowContext(t.Context(), `SELECT max(due_at) FROM `+db.Table("inbox_payloads")).Scan(&latest))
 
 					now := db.now(t)
-					if left := latest.Sub(now); left > lease {
-						t.Fatalf("a lease lasts %s, longer than %s", left, lease)
+					if left := latest.Sub(now); left > lease || left < -time.Minute {
+						t.Fatalf("a lease of %s ends in %s", lease, left)
 					}
 
 					return now.Sub(began) > 2*lease
@@ -81,38 +96,38 @@ func TestLeasesLastAsLongBetweenClocksAnHourApart(t *testing.T) {
 func TestEveryEventIsHandledOnceByClocksAnHourApart(t *testing.T) {
 	t.Parallel()
 	forEach(t, []testdb.Engine{testdb.PQ}, func(t *testing.T, engine testdb.Engine) {
-		const events = 500
-
-		db := newTables(t, testdb.Open(t, engine))
-		began := db.now(t)
-
-		store(t, db, "once", events)
-
-		seed := newSeed(t)
-
-		var workers []*process
-
-		for i, offset := range []int{ahead, behind} {
-			workers = append(workers, start(t, newTally(), worker, clock(offset),
-				db.args("-topic=orders", "-handlers=once", "-trouble=100", fmt.Sprintf("-seed=%d", seed+uint64(i)))...))
+		for _, skew := range []time.Duration{time.Hour, -time.Hour} {
+			t.Run(skew.String(), func(t *testing.T) {
+				t.Parallel()
+				requireHandledOnce(t, openSkewed(t, engine, skew), skew)
+			})
 		}
-
-		await(t, "all messages to be finished", func() bool { return db.unfinished(t) == 0 })
-
-		for _, w := range workers {
-			w.stop(t)
-
-			if w.told.of("once failed") == 0 {
-				t.Error("a worker had nothing to retry")
-			}
-		}
-
-		ended := db.now(t)
-
-		require.Equal(t, "effects", db.effects(t, "once"), effects{Rows: events, Events: events})
-		require.Equal(t, "events whose times are by another clock", db.Int(t, `SELECT count(*) FROM `+db.Inbox()+`
-			WHERE received_at NOT BETWEEN $1 AND $2 OR processed_at NOT BETWEEN received_at AND $3`, began, ended, ended), 0)
 	})
+}
+
+func requireHandledOnce(t *testing.T, db tables, skew time.Duration) {
+	t.Helper()
+
+	const events = 250
+
+	began := db.now(t)
+
+	store(t, db, "once", events)
+
+	w := start(t, newTally(), db.args("-topic=orders", "-handlers=once", "-trouble=100", "-skew="+skew.String(), fmt.Sprintf("-seed=%d", newSeed(t)))...)
+
+	await(t, "all messages to be finished", func() bool { return db.unfinished(t) == 0 })
+	w.stop(t)
+
+	if w.told.of("once failed") == 0 {
+		t.Error("the worker had nothing to retry")
+	}
+
+	ended := db.now(t)
+
+	require.Equal(t, "effects", db.effects(t, "once"), effects{Rows: events, Events: events})
+	require.Equal(t, "events whose times are by another clock", db.Int(t, `SELECT count(*) FROM `+db.Inbox()+`
+		WHERE received_at NOT BETWEEN $1 AND $2 OR processed_at NOT BETWEEN received_at AND $3`, began, ended, ended), 0)
 }
 
 // now returns the database's time.

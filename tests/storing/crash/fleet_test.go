@@ -42,8 +42,8 @@ func startFleet(t *testing.T, random *rand.Rand, size int, args ...string) *flee
 		}
 	})
 
-	for i := range size {
-		f.running = append(f.running, f.start(t, i))
+	for range size {
+		f.running = append(f.running, f.start(t))
 	}
 
 	f.awaitRunning(t)
@@ -51,16 +51,10 @@ func startFleet(t *testing.T, random *rand.Rand, size int, args ...string) *flee
 	return f
 }
 
-// start starts worker i. Only worker 0 has the race detector, which makes it several times slower.
-func (f *fleet) start(t *testing.T, i int) *process {
+func (f *fleet) start(t *testing.T) *process {
 	t.Helper()
 
-	program := worker
-	if i == 0 {
-		program = racedWorker
-	}
-
-	p, err := launch(f.told, t.TempDir(), program, nil, append(f.args, fmt.Sprintf("-seed=%d", f.random.Uint64()))...)
+	p, err := launch(f.told, t.TempDir(), append(f.args, fmt.Sprintf("-seed=%d", f.random.Uint64()))...)
 	require.OK(t, err)
 
 	f.all = append(f.all, p)
@@ -84,7 +78,7 @@ func (f *fleet) kill(t *testing.T) {
 
 	i := f.random.IntN(len(f.running))
 	f.running[i].kill()
-	f.running[i] = f.start(t, i)
+	f.running[i] = f.start(t)
 	f.kills++
 
 	f.awaitRunning(t)

@@ -7,75 +7,26 @@
 package crash
 
 import (
-	"errors"
-	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/storing/crash/worker"
 )
+
+// workerVariable is in the environment of a process that runs the test's executable as a worker.
+const workerVariable = "INBOX_CRASH_WORKER"
 
 func TestMain(m *testing.M) {
+	if os.Getenv(workerVariable) != "" {
+		worker.Main()
+	}
+
 	running.SetParallel(4)
-
-	dir, err := os.MkdirTemp("", "inbox-crash-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-
-	programs = dir
-
-	// The goroutine that starts processes lives as long as this process. Start it before goleak looks at the goroutines
-	// that are allowed.
-	toolchain := exec.Command("go", "version")
-	if err := errors.Join(servers.StartTied(toolchain, syscall.SIGKILL), toolchain.Wait()); err != nil {
-		fmt.Fprintln(os.Stderr, "tests build their workers with the go command:", err)
-		os.Exit(1)
-	}
-
-	opts := append(leaks.OfBrokerClients(), goleak.IgnoreCurrent())
-
-	goleak.VerifyTestMain(leaks.Patient(m, opts...), append(opts, goleak.Cleanup(func(code int) {
-		if err := os.RemoveAll(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-
-			code = max(code, 1)
-		}
-
-		os.Exit(code)
-	}))...)
-}
-
-// programs is the folder with the compiled workers.
-var programs string
-
-// The programs that run as workers.
-var (
-	worker      = sync.OnceValues(buildWorker)
-	racedWorker = sync.OnceValues(func() (string, error) { return build("raced", "-race") })
-)
-
-// build compiles the worker, and returns the program's path.
-func build(name string, flags ...string) (string, error) {
-	program := filepath.Join(programs, name)
-	args := append([]string{"build", "-ldflags=-s -w", "-o", program}, flags...)
-
-	if out, err := exec.Command("go", append(args, "./worker")...).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the worker: %w\n%s", err, out)
-	}
-
-	return program, nil
+	leaks.Verify(m, leaks.OfBrokerClients()...)
 }
 
 // newSeed returns a test's seed, and logs it.

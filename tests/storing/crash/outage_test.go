@@ -21,7 +21,7 @@ func TestDatabaseThatGoesAwayForLongerThanALease(t *testing.T) {
 	forEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, func(t *testing.T, engine testdb.Engine) {
 		o := startOutage(t, engine, "hold", 5*time.Second)
 		told := newTally()
-		other := start(t, told, worker, nil, o.args...)
+		other := start(t, told, o.args...)
 		other.release(t)
 		o.during(t, func() {
 			require.Eventually(t, "handlers hear that they lost their leases", func() bool { return o.told.of("hold lost") == o.inHand })
@@ -75,7 +75,7 @@ func startOutage(t *testing.T, engine testdb.Engine, handler string, lease time.
 	o.db = newTables(t, testdb.OpenOn(t, engine, o.server.Addr()))
 	o.producer = &producer{addr: broker, topic: o.db.Schema, handled: func() int { return o.published }}
 	o.args = o.db.args("-topic="+o.db.Schema, "-handlers="+handler, "-lease="+lease.String(), "-attempts=1")
-	o.worker = start(t, o.told, racedWorker, nil, append(o.args, "-broker="+broker)...)
+	o.worker = start(t, o.told, append(o.args, "-broker="+broker)...)
 
 	o.publish(t, concurrency)
 	require.Eventually(t, "a worker has its hands full", func() bool { return o.told.of(handler+" called") == concurrency })

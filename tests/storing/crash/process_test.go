@@ -46,7 +46,8 @@ func (y *tally) of(lines ...string) (n int) {
 
 // process is a worker.
 type process struct {
-	told *tally
+	told   *tally
+	memory chan string // answers to peakMemory
 
 	cmd   *exec.Cmd
 	stdin io.WriteCloser
@@ -55,11 +56,11 @@ type process struct {
 	races string // path of the race detector's reports
 }
 
-// start runs a program, and returns when its router is running.
-func start(t *testing.T, told *tally, program func() (string, error), env []string, args ...string) *process {
+// start runs a worker, and returns when its router is running.
+func start(t *testing.T, told *tally, args ...string) *process {
 	t.Helper()
 
-	p, err := launch(told, t.TempDir(), program, env, args...)
+	p, err := launch(told, t.TempDir(), args...)
 	require.OK(t, err)
 
 	t.Cleanup(func() {
@@ -80,15 +81,18 @@ func start(t *testing.T, told *tally, program func() (string, error), env []stri
 	return p
 }
 
-// launch starts a program that keeps its logs in dir.
-func launch(told *tally, dir string, program func() (string, error), env []string, args ...string) (*process, error) {
-	path, err := program()
+// launch starts a worker that keeps its logs in dir.
+func launch(told *tally, dir string, args ...string) (*process, error) {
+	path, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 
-	p := &process{told: told, cmd: exec.Command(path, args...), ended: make(chan struct{}), races: filepath.Join(dir, "race")}
-	p.cmd.Env = append(append(os.Environ(), "GORACE="+os.Getenv("GORACE")+" exitcode=0 log_path="+p.races), env...)
+	p := &process{
+		told: told, memory: make(chan string, 1),
+		cmd: exec.Command(path, args...), ended: make(chan struct{}), races: filepath.Join(dir, "race"),
+	}
+	p.cmd.Env = append(os.Environ(), workerVariable+"=1", "GORACE="+os.Getenv("GORACE")+" exitcode=0 log_path="+p.races)
 
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
@@ -115,7 +119,11 @@ func launch(told *tally, dir string, program func() (string, error), env []strin
 		defer close(p.ended)
 
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			told.add(lines.Text())
+			if bytes, ok := strings.CutPrefix(lines.Text(), "memory "); ok {
+				p.memory <- bytes
+			} else {
+				told.add(lines.Text())
+			}
 		}
 
 		p.err = p.cmd.Wait()

@@ -20,7 +20,7 @@ func forEach(t *testing.T, engines []testdb.Engine, fn func(t *testing.T, engine
 		engines = testdb.Servers
 	}
 
-	for _, engine := range engines {
+	for _, engine := range testdb.Included(t, engines...) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 			fn(t, engine)

@@ -1,7 +1,7 @@
-// Command worker is the service that the tests of this folder start, suspend and kill. It runs Watermill's router, with
+// Package worker is the service that the tests of this folder start, suspend and kill. It runs Watermill's router, with
 // several handlers that are separate consumers. It ends when its standard input is closed.
 // It prints a line for everything that happens, so that the test knows what happened before a kill.
-package main
+package worker
 
 import (
 	"bufio"
@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime"
+	"strconv"
 	"strings"
 	"time"
 
@@ -33,41 +35,48 @@ type settings struct {
 	handlers      string
 	concurrency   int
 	ingest        int
-	lease         time.Duration
+	lease, skew   time.Duration
 	attempts      int
 	trouble       int
 	seed          uint64
 }
 
-func main() {
+// Main runs a worker with the arguments of the process, and exits.
+func Main() {
 	var set settings
 
-	flag.StringVar(&set.driver, "driver", "", "of the database: postgres, pgx or mysql")
-	flag.StringVar(&set.dsn, "dsn", "", "of the database with the tables")
-	flag.StringVar(&set.schema, "schema", "public", "of the inbox and of the tables that handlers write to")
-	flag.StringVar(&set.broker, "broker", "", "RabbitMQ; without it the worker dispatches what is stored")
-	flag.StringVar(&set.topic, "topic", "", "of the messages")
-	flag.StringVar(&set.handlers, "handlers", "", "names of handlers, separated by commas; each is a consumer")
-	flag.IntVar(&set.concurrency, "concurrency", 0, "messages dispatched at a time, instead of the default")
-	flag.IntVar(&set.ingest, "ingest", 1, "subscriptions to the broker for each handler")
-	flag.DurationVar(&set.lease, "lease", 0, "instead of the default")
-	flag.IntVar(&set.attempts, "attempts", 0, "until a message is a dead letter, instead of the default")
-	flag.IntVar(&set.trouble, "trouble", 0, "of 1,000 handler calls, how many fail at each point where they can")
-	flag.Uint64Var(&set.seed, "seed", 0, "of what happens at random")
-	flag.Parse()
+	flags := flag.NewFlagSet("worker", flag.ExitOnError)
+	flags.StringVar(&set.driver, "driver", "", "of the database: postgres, pgx or mysql")
+	flags.StringVar(&set.dsn, "dsn", "", "of the database with the tables")
+	flags.StringVar(&set.schema, "schema", "public", "of the inbox and of the tables that handlers write to")
+	flags.StringVar(&set.broker, "broker", "", "RabbitMQ; without it the worker dispatches what is stored")
+	flags.StringVar(&set.topic, "topic", "", "of the messages")
+	flags.StringVar(&set.handlers, "handlers", "", "names of handlers, separated by commas; each is a consumer")
+	flags.IntVar(&set.concurrency, "concurrency", 0, "messages dispatched at a time, instead of the default")
+	flags.IntVar(&set.ingest, "ingest", 1, "subscriptions to the broker for each handler")
+	flags.DurationVar(&set.lease, "lease", 0, "instead of the default")
+	flags.IntVar(&set.attempts, "attempts", 0, "until a message is a dead letter, instead of the default")
+	flags.IntVar(&set.trouble, "trouble", 0, "of 1,000 handler calls, how many fail at each point where they can")
+	flags.Uint64Var(&set.seed, "seed", 0, "of what happens at random")
+	flags.DurationVar(&set.skew, "skew", 0, "how far the clock of the database is ahead")
+	_ = flags.Parse(os.Args[1:]) // exits on an error
 
 	log := watermill.NewSlogLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	if err := run(set, log); err != nil {
 		log.Error("Worker failed", err, nil)
 		os.Exit(1)
 	}
+
+	os.Exit(0)
 }
 
 func run(set settings, log watermill.LoggerAdapter) error {
-	db, err := sqlx.Open(set.driver, set.dsn)
+	pool, err := Open(set.driver, set.dsn, set.skew)
 	if err != nil {
 		return err
 	}
+
+	db := sqlx.NewDb(pool, set.driver)
 	defer db.Close()
 
 	db.SetMaxOpenConns(40)
@@ -118,7 +127,11 @@ func run(set settings, log watermill.LoggerAdapter) error {
 	}
 
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		h.release()
+		if lines.Text() == "memory" {
+			tellMemory()
+		} else {
+			h.release()
+		}
 	}
 
 	return errors.Join(router.Close(), <-stopped)
@@ -156,3 +169,11 @@ func subscribe(ib *inbox.Inbox, consumer string, set settings, log watermill.Log
 
 // tell prints a line without buffering.
 func tell(who, what string) { fmt.Fprintln(os.Stdout, who, what) }
+
+// tellMemory prints the most memory that the Go runtime has held so far. That leaves out the race detector's memory.
+func tellMemory() {
+	var stats runtime.MemStats
+
+	runtime.ReadMemStats(&stats)
+	tell("memory", strconv.FormatUint(stats.Sys, 10))
+}
