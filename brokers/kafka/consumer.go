@@ -74,7 +74,7 @@ func (c *consumer) connect(ctx context.Context) sarama.Client {
 	connected := make(chan sarama.Client)
 
 	go func() {
-		client, err := sarama.NewClient(c.config.Brokers, c.config.OverwriteSaramaConfig)
+		client, err := newClient(c.config.Brokers, c.config.OverwriteSaramaConfig)
 		if err != nil {
 			c.logger.Error("Cannot reconnect", err, c.fields)
 		}

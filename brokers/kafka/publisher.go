@@ -42,7 +42,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 
-	client, err := sarama.NewClient(brokers, config)
+	client, err := newClient(brokers, config)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: cannot connect: %w", err)
 	}

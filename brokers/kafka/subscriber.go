@@ -160,7 +160,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	}
 	s.logger.Info("Subscribing to Kafka topic", fields)
 
-	client, err := sarama.NewClient(s.config.Brokers, s.config.OverwriteSaramaConfig)
+	client, err := newClient(s.config.Brokers, s.config.OverwriteSaramaConfig)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: cannot connect: %w", err)
 	}
