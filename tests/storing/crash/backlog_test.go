@@ -25,7 +25,7 @@ func TestBacklogThatDoesNotFitIntoMemory(t *testing.T) {
 	const (
 		samples     = 200
 		concurrency = 16 // the default
-		mostMemory  = 50 << 20
+		mostMemory  = 35 << 20
 		mostRead    = 500 // rows for each handled message
 		leastRate   = 50  // messages per second, on a busy machine
 	)
