@@ -26,15 +26,16 @@ import (
 //
 // With the context of a running handler of this inbox, or inside its [InTx], statements run in the event's transaction,
 // one at a time. Results stream; if another statement arrives first, their remaining rows are buffered. BeginTx sets a
-// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see [WithTxOptions].
-// A statement that its context interrupts fails the attempt, and so does a savepoint that is left open.
+// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see [WithConsumerTxOptions].
+// A statement that its context interrupts fails the attempt, and so does a savepoint that is left open. Writes become
+// visible only when the handler has returned, so a lock that the handler releases, such as a sync.Mutex, does not cover them.
 //
 // Once the handler's transaction has ended, statements with its context return an error. With any other context,
 // including that of another inbox's handler and that of [WithoutTx], DB behaves like the pool passed to [New]. A
 // handler of stored messages without [Inbox.Middleware] has no transaction before InTx: its statements use the pool,
 // and a write logs one warning.
 //
-// The statements of a [sql.Conn] are routed in the same way, and those for the pool stay on one connection. Use the pool
+// A [sql.Conn] is one session: once it has joined a handler, so do its statements without a handler's context. Use the pool
 // itself for [sql.Conn.Raw], Stats and connection limits. Close closes only the returned database and ends its goroutine;
 // the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent use.
 func (ib *Inbox) DB() *sql.DB {

@@ -77,7 +77,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	ib := &Inbox{config: c, db: db, registry: registry.New(db, c.engine, c.recordedSettings())}
 
 	ib.processor = &process.Processor{
-		DB: db, Options: c.txOptions, Timeout: c.txTimeout,
+		DB: db, Options: c.txOptions, ConsumerOptions: c.consumerTxOptions, Timeout: c.txTimeout,
 		Retried: func(ctx context.Context, ev identity.Event, err error) {
 			ib.callErrorHook(ctx, ib.hooks.Retried, Event(ev), err)
 		},
@@ -124,6 +124,8 @@ type config struct {
 
 	rowSecurity bool // see WithRowLevelSecurity
 
+	consumerTxOptions map[string]*sql.TxOptions
+
 	hooks  Hooks
 	logger watermill.LoggerAdapter
 
@@ -156,10 +158,6 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 		if err := opt.apply(c); err != nil {
 			return nil, err
 		}
-	}
-
-	if c.txOptions != nil && !e.Supports(c.txOptions.Isolation) {
-		return nil, fmt.Errorf("WithTxOptions: %s has no isolation level %q", d, c.txOptions.Isolation)
 	}
 
 	if _, ok := e.(store.Partitioner); c.period > 0 && !ok {

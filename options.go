@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"database/sql"
+	"errors"
 	"fmt"
 	"time"
 
@@ -116,22 +117,52 @@ func WithEventTime(fn func(*message.Message) (time.Time, bool)) Option {
 
 // WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own, READ COMMITTED
 // on PostgreSQL. At REPEATABLE READ and above, a concurrent duplicate causes a serialization failure on PostgreSQL, and
-// the inbox retries. SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
+// the inbox retries. On MySQL, the inbox leaves REPEATABLE READ for a consumer that would read outdated rows through [Inbox.DB].
+// SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
 func WithTxOptions(o *sql.TxOptions) Option {
-	return optionFunc(func(c *config) error {
-		if o == nil {
-			return fmt.Errorf("WithTxOptions: options are nil")
+	return optionFunc(func(c *config) (err error) {
+		if c.txOptions, err = c.copyTxOptions(o); err != nil {
+			return fmt.Errorf("WithTxOptions: %w", err)
 		}
-
-		if o.ReadOnly {
-			return fmt.Errorf("WithTxOptions: ReadOnly is true, but an inbox writes")
-		}
-
-		copied := *o
-		c.txOptions = &copied
 
 		return nil
 	})
+}
+
+// WithConsumerTxOptions is [WithTxOptions] for one consumer, which by default is the name of the router's handler. It has
+// precedence, and may be given once for each consumer. Use it if a single repository asks BeginTx for a stricter level.
+func WithConsumerTxOptions(consumer string, o *sql.TxOptions) Option {
+	return optionFunc(func(c *config) error {
+		if consumer == "" {
+			return errors.New("WithConsumerTxOptions: the consumer is empty")
+		}
+
+		copied, err := c.copyTxOptions(o)
+		if err != nil {
+			return fmt.Errorf("WithConsumerTxOptions(%q): %w", consumer, err)
+		}
+
+		if c.consumerTxOptions == nil {
+			c.consumerTxOptions = make(map[string]*sql.TxOptions)
+		}
+
+		c.consumerTxOptions[consumer] = copied
+
+		return nil
+	})
+}
+
+func (c *config) copyTxOptions(o *sql.TxOptions) (*sql.TxOptions, error) {
+	switch {
+	case o == nil:
+		return nil, errors.New("options are nil")
+	case o.ReadOnly:
+		return nil, errors.New("ReadOnly is true, but an inbox writes")
+	case !c.engine.Supports(o.Isolation):
+		return nil, fmt.Errorf("%s has no isolation level %q", c.engine.Name(), o.Isolation)
+	default:
+		return &sql.TxOptions{Isolation: o.Isolation}, nil
+	}
 }
 
 // WithTxTimeout limits the time from begin to commit. When it expires, the transaction is rolled back and the message

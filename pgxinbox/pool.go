@@ -135,7 +135,12 @@ func (t *poolTx) Commit(ctx context.Context) error {
 		return t.real.Commit(ctx)
 	}
 
-	return asPgxError(t.savepoint.Commit())
+	err := t.savepoint.Commit()
+	if errors.Is(err, bridge.ErrRolledBack) {
+		return pgx.ErrTxCommitRollback
+	}
+
+	return asPgxError(err)
 }
 
 func (t *poolTx) Rollback(ctx context.Context) error {

@@ -14,6 +14,9 @@ import (
 // OutermostInTx is the name of the savepoint of an inbox.InTx that is not inside another savepoint.
 const OutermostInTx = session.InTxPrefix + "1"
 
+// ErrRolledBack is the result of [Scope.Commit] after a failed statement has aborted the savepoint.
+var ErrRolledBack = session.ErrRolledBack
+
 // IsPlainRead reports whether a statement only reads. In doubt it returns false.
 func IsPlainRead(query string) bool { return sqltext.IsPlainRead(query) }
 
@@ -117,7 +120,7 @@ type Cursor interface {
 
 // Query calls send, which runs query and opens result, when the connection is free.
 func (s *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (Cursor, error) {
-	cursor, err := s.scope.Query(ctx, query, result, send)
+	cursor, err := s.scope.Query(ctx, query, nil, result, send)
 	if err != nil {
 		return nil, err
 	}

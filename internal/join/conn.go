@@ -16,6 +16,7 @@ type conn struct {
 	real   *sql.Conn // or nil
 	tx     *tx       // or nil
 	uses   int       // how often the connection has returned to its pool
+	visit  visit
 
 	// Set while a handler has borrowed the real connection.
 	giveBack func()
@@ -41,7 +42,7 @@ func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
 
 // Ping takes no second connection under a handler.
 func (c *conn) Ping(ctx context.Context) error {
-	route, err := c.driver.Route(ctx, nil)
+	route, err := c.route(ctx)
 
 	switch {
 	case err != nil:
@@ -58,7 +59,25 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 		return c.driver.Route(ctx, &c.tx.route)
 	}
 
-	return c.driver.Route(ctx, nil)
+	route, err := c.driver.Route(ctx, nil)
+	if c.visit.note(err); err != nil {
+		return route, err
+	}
+
+	return c.visit.steer(route), nil
+}
+
+// joined calls send, which runs a statement in a handler's transaction.
+func (c *conn) joined(query string, send func() error) error {
+	if c.tx != nil {
+		return send()
+	}
+
+	end := c.visit.begin(query)
+	err := send()
+	end(err)
+
+	return err
 }
 
 // onReal calls fn when c.real is set. Like the pool itself, it passes over idle connections that turn out to be broken.
@@ -118,6 +137,7 @@ func (c *conn) releaseReal() {
 // IsValid is called by database/sql whenever the connection returns to its pool.
 func (c *conn) IsValid() bool {
 	c.uses++
+	c.visit.end()
 	c.releaseReal()
 
 	return true
@@ -127,6 +147,7 @@ func (c *conn) IsValid() bool {
 func (*conn) ResetSession(context.Context) error { return nil }
 
 func (c *conn) Close() error {
+	c.visit.end()
 	c.releaseReal()
 
 	return nil

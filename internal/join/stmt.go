@@ -129,6 +129,9 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 	send := func() error {
 		return s.run(ctx, route, func(r runner) (err error) {
 			result, err = r.ExecContext(ctx, s.query, arguments(args)...)
+			if err == nil && route.Scope != nil && changedNothing(result) {
+				route.Scope.NoteNoRows()
+			}
 
 			return err
 		})
@@ -137,10 +140,16 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 	if route.Scope == nil {
 		err = send()
 	} else {
-		err = route.Scope.Exec(ctx, s.query, send)
+		err = s.conn.joined(s.query, func() error { return route.Scope.Exec(ctx, s.query, send) })
 	}
 
 	return result, err
+}
+
+func changedNothing(result sql.Result) bool {
+	changed, err := result.RowsAffected()
+
+	return changed == 0 && err == nil
 }
 
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
@@ -165,7 +174,11 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	if route.Scope == nil {
 		err = send(ctx)
 	} else {
-		result.cursor, err = route.Scope.Query(ctx, s.query, result, send)
+		err = s.conn.joined(s.query, func() (err error) {
+			result.cursor, err = route.Scope.Query(ctx, s.query, arguments(args), result, send)
+
+			return err
+		})
 	}
 
 	if err != nil {

@@ -90,6 +90,7 @@ func (b *Batches) join(w *Work) (turn, error) {
 
 	_, m.alone = b.suspects[w.Key]
 	m.repeated = m.alone
+	m.alone = m.alone || b.p.avoidsBatches(w)
 	b.waiting = append(b.waiting, m)
 	b.mu.Unlock()
 
@@ -214,6 +215,8 @@ func (b *Batches) take(size int) (members []*member) {
 			m.work.result.State = Refused
 			m.turn <- turn{done: true}
 		case b.running[m.work.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
+			rest = append(rest, m)
+		case len(members) > 0 && b.p.configuredOptions(m.work) != b.p.configuredOptions(members[0].work): // of another consumer
 			rest = append(rest, m)
 		default:
 			b.running[m.work.Key], batch[ticket.Outcome()] = m, true

@@ -26,17 +26,21 @@ var ErrSkip = errors.New("skip event")
 
 // Processor processes the events of one inbox. It is safe for concurrent use.
 type Processor struct {
-	DB      *store.DB
-	Options *sql.TxOptions // nil: the database's defaults
-	Timeout time.Duration  // from begin to commit; 0: no limit
-	Timed   Timed          // gets the durations of steps, after the transaction
+	DB              *store.DB
+	Options         *sql.TxOptions            // nil: the database's defaults
+	ConsumerOptions map[string]*sql.TxOptions // replace Options
+	Timeout         time.Duration             // from begin to commit; 0: no limit
+	Timed           Timed                     // gets the durations of steps, after the transaction
 	// Retried is called before a transaction is run again after a conflict with another one.
 	Retried func(ctx context.Context, ev identity.Event, err error)
 
-	budget           connectionBudget
-	guardedConsumers sync.Map // by name, see attemptAlone
-	slowConsumers    sync.Map // by name, see warnOfSlowHandler
-	reportedSites    bypass.Sites
+	budget            connectionBudget
+	guardedConsumers  sync.Map // by name, see attemptAlone
+	slowConsumers     sync.Map // by name, see warnOfSlowHandler
+	earlyUnlockers    sync.Map // by name, see Tx.NoteEarlyUnlock
+	isolatedConsumers sync.Map // sql.IsolationLevel by name, see withNeededIsolation
+	pollingConsumers  sync.Map // by name, see warnOfPolling
+	reportedSites     bypass.Sites
 }
 
 // Work is an event to be processed.
@@ -66,6 +70,9 @@ type Work struct {
 	wrote       bool         // its function may have written something, in a batch; guarded by the mutex of its transaction
 	guarded     bool         // see attemptAlone
 	batches     *Batches     // or nil
+
+	isolation        sql.IsolationLevel // see withNeededIsolation
+	isolationIsFinal bool
 }
 
 // Collides reports whether an event that is a Duplicate or Stored is on record with another payload.
@@ -168,7 +175,7 @@ func (p *Processor) alone(w *Work) error {
 		ctx, cancel := p.bound(w.txContext())
 		defer cancel()
 
-		return p.attemptAlone(ctx, w)
+		return p.withNeededIsolation(w, func() error { return p.attemptAlone(ctx, w) })
 	}, func(err error) { p.Retried(w.Context, w.Event.Event, err) })
 }
 

@@ -57,6 +57,17 @@ func (t *Tx) GuardsStatements() bool {
 	return known || t.Work.guarded
 }
 
+// NoteEarlyUnlock implements [session.Handler].
+func (t *Tx) NoteEarlyUnlock() {
+	p := t.transaction.p
+
+	if _, known := p.earlyUnlockers.LoadOrStore(t.Work.Consumer, true); !known {
+		p.DB.Settings.Logger.Error("Inbox saw a handler release a lock before the writes under it are committed, so the next holder can overwrite them; "+
+			"use a lock that ends with the transaction, such as pg_advisory_xact_lock or a row lock (FOR UPDATE)",
+			errors.New("the event commits only when the handler has returned"), t.Work.LogFields())
+	}
+}
+
 // attemptAlone is an attempt at one event. Code that was written for a pool may catch an error, such as a unique violation,
 // and continue, although PostgreSQL has aborted the transaction. A savepoint around each statement prevents that, but costs
 // two round trips. So a consumer gets these savepoints only after a repeated attempt has shown that they help.

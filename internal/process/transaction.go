@@ -26,8 +26,9 @@ type transaction struct {
 	session     *session.Session
 	steps       stopwatch
 	usage       usage
-	ranFunction bool    // a function of the user has run, and may be the cause of errors
-	deleted     []*Work // whose stored messages are gone if it commits
+	isolation   sql.IsolationLevel // if the inbox has chosen it
+	ranFunction bool               // a function of the user has run, and may be the cause of errors
+	deleted     []*Work            // whose stored messages are gone if it commits
 	collections []*collection
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
 	ordered     bool        // it has several messages of one ordering key
@@ -48,7 +49,9 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 		w.transaction = t
 	}
 
-	t.tx, err = p.DB.BeginForHandlers(ctx, p.Options, t.isNested)
+	opts, adapted := p.txOptions(works[0])
+
+	t.tx, err = p.DB.BeginForHandlers(ctx, opts, t.isNested)
 	if err != nil {
 		t.steps.StepEnded(StepClaim, t.steps.begun, err)
 		t.steps.tell()
@@ -57,7 +60,12 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 	}
 
 	t.tx.Batch, t.tx.ShardKey = len(works) > 1, works[0].ShardKey
-	t.session = session.New(ctx, t.tx, p.DB.Engine, p.Options)
+	t.session = session.New(ctx, t.tx, p.DB.Engine, opts)
+
+	if adapted {
+		t.isolation = opts.Isolation
+		t.session.Adapt(works[0].isolationIsFinal)
+	}
 
 	if ctx.Done() != nil { // a handler that takes too long may wait for something that needs this connection
 		t.stopTimeout = context.AfterFunc(ctx, func() { t.tx.End(nil) })
@@ -152,7 +160,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	if !t.tx.Batch {
 		w.result.Outputs, err = w.Run(ctx, w.result.Tx)
 
-		switch err = identity.Usable(err); {
+		switch err = t.session.Explain(identity.Usable(err)); {
 		case errors.Is(err, ErrSkip):
 			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
 		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
@@ -168,8 +176,10 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 
 		return err
 	})
-	if err != nil {
-		return identity.Usable(err)
+	if err = t.session.Explain(identity.Usable(err)); err != nil {
+		t.learnFromBatch()
+
+		return err
 	}
 
 	return t.check(ctx, w, false)

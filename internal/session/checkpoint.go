@@ -14,7 +14,7 @@ func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 		s.bufferResult()
 
 		if s.rollBackCanceled(); s.failure != nil {
-			return s.failure
+			return s.refusal()
 		}
 
 		if err := s.execOwn(command + name); err != nil {

@@ -29,7 +29,7 @@ type Cursor struct {
 }
 
 // Query calls send, which runs query with the context that it gets and opens result, with exclusive use of the connection.
-func (sc *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (*Cursor, error) {
+func (sc *Scope) Query(ctx context.Context, query string, args []any, result Result, send func(context.Context) error) (*Cursor, error) {
 	s := sc.session
 
 	if err := s.lock(); err != nil {
@@ -37,7 +37,7 @@ func (sc *Scope) Query(ctx context.Context, query string, result Result, send fu
 	}
 	defer s.mu.Unlock()
 
-	st, err := sc.start(ctx, query)
+	st, err := sc.start(ctx, query, args)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -15,17 +16,23 @@ import (
 var errOverlap = errors.New("inbox: rolling back a nested transaction would also undo writes that were made outside it while it was open; " +
 	"end each BeginTx or InTx before the handler writes anything else")
 
+// ErrRolledBack is the result of committing a nested transaction that a failed statement has aborted.
+var ErrRolledBack = errors.New("inbox: a failed statement has aborted the transaction, so Commit has rolled it back")
+
 type savepoint struct {
 	ctx       context.Context // its end rolls the savepoint back
 	number    int
 	parent    *savepoint // whose scope began it, or nil
 	goroutine string     // that began it
+	ofUser    bool       // of BeginTx: on a pool it would be a transaction
 	inTx      bool       // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
 
 	wrote         bool // its own statements may have written
 	foreignWrites bool // a rollback may also undo the writes of others
 	shared        bool // other goroutines no longer wait for it
 	ended         bool
+	abortedBy     error // after which the server accepts only a rollback; kept until the owner ends the savepoint
+	statements    int   // counted for checkSnapshot
 }
 
 // InTxPrefix and a number, 1 for the outermost savepoint, name the savepoint of an inbox.InTx.
@@ -52,7 +59,7 @@ func (sc *Scope) Begin(ctx context.Context, level sql.IsolationLevel) (*Scope, e
 		}
 	}
 
-	return sc.begin(&savepoint{ctx: ctx, parent: sc.savepoint})
+	return sc.begin(&savepoint{ctx: ctx, parent: sc.savepoint, ofUser: true})
 }
 
 // BeginInTx begins the savepoint of an inbox.InTx.
@@ -88,33 +95,43 @@ type isolationReader interface {
 	DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error)
 }
 
-func (s *Session) checkIsolation(wanted sql.IsolationLevel) (err error) {
-	dialect, ok := s.dialect.(isolationReader)
-	if !ok {
-		return nil
-	}
-
-	if s.isolation == sql.LevelDefault {
+func (s *Session) readIsolation() (err error) {
+	if dialect, ok := s.dialect.(isolationReader); ok && s.isolation == sql.LevelDefault {
 		if s.isolation, err = dialect.DefaultIsolation(s.ctx, s.tx); err != nil {
 			return fmt.Errorf("inbox: reading the isolation level: %w", err)
 		}
 	}
 
-	if wanted > s.isolation {
-		return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; raise it with inbox.WithTxOptions",
-			wanted, s.isolation)
-	}
-
 	return nil
 }
 
+func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
+	if _, ok := s.dialect.(isolationReader); !ok {
+		return nil
+	}
+
+	if err := s.readIsolation(); err != nil || wanted <= s.isolation {
+		return err
+	}
+
+	if s.adapted { // the inbox has lowered the level, and can raise it again
+		s.doom(&IsolationError{Needed: sql.LevelSerializable})
+
+		return ErrDoomed
+	}
+
+	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
+		"raise it for this handler with inbox.WithConsumerTxOptions, or for all with inbox.WithTxOptions", wanted, s.isolation)
+}
+
 // Commit keeps the writes of a nested transaction. If it fails, they are undone.
-func (sc *Scope) Commit() error { return sc.end(sc.session.commit) }
+func (sc *Scope) Commit() error { return sc.end(sc.session.commit, ErrRolledBack) }
 
 // Rollback undoes the writes of a nested transaction. If that is impossible, the session fails.
-func (sc *Scope) Rollback() error { return sc.end(sc.session.rollBack) }
+func (sc *Scope) Rollback() error { return sc.end(sc.session.rollBack, nil) }
 
-func (sc *Scope) end(end func(*savepoint) error) error {
+// end returns ifAborted if a failed statement has left only a rollback.
+func (sc *Scope) end(end func(*savepoint) error, ifAborted error) error {
 	s := sc.session
 
 	if err := s.lock(); err != nil {
@@ -126,13 +143,25 @@ func (sc *Scope) end(end func(*savepoint) error) error {
 		return ErrEnded
 	}
 
-	if s.rollBackCanceled(); sc.savepoint.ended {
-		return sql.ErrTxDone
+	sp := sc.savepoint
+
+	if s.rollBackCanceled(); !sp.ended {
+		s.bufferResult()
 	}
 
-	s.bufferResult()
+	aborted := sp.abortedBy != nil
+	sp.abortedBy = nil
 
-	return end(sc.savepoint)
+	switch {
+	case aborted && sp.ended: // by awaitTurn
+		return ifAborted
+	case aborted:
+		return cmp.Or(s.rollBack(sp), ifAborted)
+	case sp.ended:
+		return sql.ErrTxDone
+	default:
+		return end(sp)
+	}
 }
 
 // noteWrite marks the savepoints whose rollback would undo a write that a pool would keep.
@@ -155,6 +184,15 @@ func (s *Session) innermost() *savepoint {
 	}
 
 	return s.savepoints[len(s.savepoints)-1]
+}
+
+// usersTransaction returns the outermost open savepoint of a BeginTx, or nil.
+func (s *Session) usersTransaction() *savepoint {
+	if i := slices.IndexFunc(s.savepoints, func(sp *savepoint) bool { return sp.ofUser }); i >= 0 {
+		return s.savepoints[i]
+	}
+
+	return nil
 }
 
 func (s *Session) push(sp *savepoint) error {
@@ -180,7 +218,11 @@ func (s *Session) push(sp *savepoint) error {
 }
 
 func (s *Session) commit(sp *savepoint) error {
-	err := s.check()
+	err := s.refusal()
+	if err == nil {
+		err = s.clearStaging(sp)
+	}
+
 	if err == nil {
 		err = s.release(sp)
 	}
@@ -213,7 +255,7 @@ func (s *Session) rollBack(sp *savepoint) error {
 
 		s.fail(errOverlap)
 
-		return s.failure
+		return s.refusal()
 	}
 
 	err := s.send("ROLLBACK TO SAVEPOINT ", sp)

@@ -6,6 +6,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -31,9 +32,11 @@ type Session struct {
 	tx      *store.Tx
 	dialect store.Dialect
 
-	callback atomic.Pointer[string] // the goroutine that the running statement waits for, see Scope.EnterCallback
-	exposed  atomic.Bool            // user code has the transaction itself
-	reported atomic.Pointer[error]  // by Fail, and not yet in failure
+	callback  atomic.Pointer[string]                  // the goroutine that the running statement waits for, see Scope.EnterCallback
+	exposed   atomic.Bool                             // user code has the transaction itself
+	reported  atomic.Pointer[error]                   // by Fail, and not yet in failure
+	interrupt atomic.Pointer[context.CancelCauseFunc] // see OnDoom
+	missed    atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
 
 	mu             sync.Mutex
 	isolation      sql.IsolationLevel // LevelDefault until it is known
@@ -44,6 +47,14 @@ type Session struct {
 	lastUse        time.Time          // of the connection, while a savepoint is open
 	abortedBy      error              // the statement error after which the server accepts only a rollback
 	failure        error              // why the transaction must not be committed
+	doomed         bool               // see doom
+
+	adapted  bool // see Adapt
+	final    bool // see Adapt
+	hasRead  bool // a handler has read a table without a lock
+	snapshot snapshot
+	locks    sessionLocks
+	staging  []sqltext.Staging
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -89,7 +100,7 @@ func (s *Session) check() error {
 	}
 
 	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
-		s.fail(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
+		s.doom(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
 	}
 
 	return s.failure
@@ -145,6 +156,8 @@ type Handler interface {
 	Open() bool
 	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
 	GuardsStatements() bool
+	// NoteEarlyUnlock is called when the handler releases a lock of the session before its writes under that lock are committed.
+	NoteEarlyUnlock()
 }
 
 // Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.
@@ -159,6 +172,9 @@ func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h
 
 // Tx returns the transaction, for use in the functions that the scope calls.
 func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
+
+// IsOpen reports whether the handler is still running.
+func (sc *Scope) IsOpen() bool { return sc.handler.Open() }
 
 // Locked calls fn while nobody else uses the session. fn may use the driver's state, but must not send anything.
 func (sc *Scope) Locked(fn func() error) error {
@@ -214,7 +230,7 @@ func (sc *Scope) Exec(ctx context.Context, query string, send func() error) erro
 	}
 	defer sc.session.mu.Unlock()
 
-	st, err := sc.start(ctx, query)
+	st, err := sc.start(ctx, query, nil)
 	if err != nil {
 		return err
 	}
@@ -227,9 +243,13 @@ type statement struct {
 	ctx   context.Context
 	scope *Scope
 	guard *savepoint // or nil
+	sent  bool       // the server runs it, so its success shows that the transaction is not aborted
+
+	effects  sqltext.Effects
+	mayWrite bool
 }
 
-func (sc *Scope) start(ctx context.Context, query string) (st statement, err error) {
+func (sc *Scope) start(ctx context.Context, query string, args []any) (st statement, err error) {
 	if err := sc.awaitTurn(ctx, false); err != nil {
 		return st, err
 	}
@@ -238,16 +258,26 @@ func (sc *Scope) start(ctx context.Context, query string) (st statement, err err
 		return st, err
 	}
 
-	if len(sc.session.savepoints) > 0 && !sqltext.IsPlainRead(query) {
+	effects, mayWrite := sqltext.EffectsOf(query), !sqltext.IsPlainRead(query)
+	if err := sc.checkSnapshot(query, args, effects, mayWrite); err != nil {
+		return st, err
+	}
+
+	if mayWrite {
 		sc.noteWrite()
 	}
 
-	return sc.guard(ctx)
+	sc.noteStaging(effects.Staging)
+
+	st, err = sc.guard(ctx)
+	st.effects, st.mayWrite = effects, mayWrite
+
+	return st, err
 }
 
 // guard returns a statement that is about to be sent, in a savepoint if the handler needs that.
 func (sc *Scope) guard(ctx context.Context) (st statement, err error) {
-	st = statement{ctx: ctx, scope: sc}
+	st = statement{ctx: ctx, scope: sc, sent: true}
 
 	if sc.savepoint == nil && sc.handler.GuardsStatements() {
 		st.guard = &savepoint{ctx: context.Background(), wrote: true}
@@ -266,12 +296,22 @@ func (st statement) finish(err error) error {
 	s.noteUse()
 
 	if err == nil {
+		if s.locks.note(st.effects, st.mayWrite) {
+			st.scope.handler.NoteEarlyUnlock()
+		}
+
 		if st.guard != nil {
 			return s.commit(st.guard)
 		}
 
+		if st.sent && st.scope.savepoint != nil { // the user may have rolled back to a savepoint of their own
+			st.scope.savepoint.abortedBy = nil
+		}
+
 		return nil
 	}
+
+	s.missed.Store(true)
 
 	dialect, canAbort := s.dialect.(aborter)
 
@@ -280,11 +320,13 @@ func (st statement) finish(err error) error {
 		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
 		s.fail(err)
 	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err): // only a new transaction can succeed
-		s.fail(err)
+		s.doom(err)
 	case st.guard != nil:
 		_ = s.rollBack(st.guard) // a failed rollback fails the session
 	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
 		s.abortedBy = err
+	case canAbort && dialect.AbortsTx(err):
+		st.scope.savepoint.abortedBy = cmp.Or(st.scope.savepoint.abortedBy, err)
 	default:
 		s.noteFailedStatement()
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/call"
@@ -50,9 +51,11 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 
 		switch {
 		case s.failure != nil:
-			return s.failure
+			return s.refusal()
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
+			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s", sc.savepoint.abortedBy.Error())
 		case sc.savepoint != nil && sc.savepoint.ended:
 			return sql.ErrTxDone
 		}
@@ -61,7 +64,13 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 		if blocker == nil {
 			s.bufferResult()
 
-			return s.check()
+			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
+				_ = s.rollBack(top) // its owner can only roll back, and may have deferred that; a failure fails the session
+
+				continue
+			}
+
+			return s.refusal()
 		}
 
 		if remaining := patience - time.Since(s.lastUse); remaining > 0 {

@@ -164,8 +164,10 @@ func (tx *Tx) End(err error) (lost bool) {
 		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
 			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
 
+		pinned := tx.Pins.Load() > 0 && !tx.db.Engine.OneWriter() // closing a connection of SQLite can lose a database in memory
+
 		// After a failover, a new connection may reach the new server.
-		if tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
+		if pinned || tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
 			tx.db.discard(tx.Conn)
 		} else {
 			_ = tx.Conn.Close()

@@ -32,6 +32,11 @@ type Tx struct {
 	Guard   Guard       // set with the first claim; nil if the server needs none
 	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
 
+	// Pins counts the user's sessions that may have left a lock or a setting on the connection. End gives it up unless that is 0.
+	Pins atomic.Int32
+	// HasRead is set by the inbox's own queries, which can fix the transaction's snapshot.
+	HasRead atomic.Bool
+
 	// LockTimeout limits each wait for a lock after a batch's claim; 0: the database's setting. The caller requests it before
 	// the claim, which may lower it.
 	LockTimeout time.Duration
@@ -89,6 +94,8 @@ func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) er
 // Each calls row for each row that a statement returns.
 func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
 	var rows *sql.Rows
+
+	tx.HasRead.Store(true)
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction

@@ -24,3 +24,12 @@ func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.Isolation
 
 	return store.ParseIsolation(name)
 }
+
+// ClearStaging returns a statement that does what ON COMMIT would do. pg_temp keeps it away from permanent tables.
+func (Engine) ClearStaging(table string, drop bool) string {
+	if drop {
+		return `DROP TABLE IF EXISTS pg_temp.` + table + ` CASCADE`
+	}
+
+	return `DO $inbox$ BEGIN DELETE FROM pg_temp.` + table + `; EXCEPTION WHEN undefined_table OR invalid_schema_name THEN END $inbox$`
+}

@@ -1,0 +1,24 @@
+package session
+
+import "github.com/watermill-inbox/inbox/internal/sqltext"
+
+// sessionLocks follows locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are committed before
+// its release. In a handler they are not, so the next holder can miss them.
+type sessionLocks struct {
+	writes int
+	held   []int // the value of writes at each lock, innermost last
+}
+
+// note records a successful statement, and reports whether it has released a lock that covers writes.
+func (l *sessionLocks) note(effects sqltext.Effects, mayWrite bool) (early bool) {
+	switch last := len(l.held) - 1; {
+	case effects.ReleasesLock && last >= 0:
+		early, l.held = l.writes > l.held[last], l.held[:last]
+	case effects.TakesLock:
+		l.held = append(l.held, l.writes)
+	case mayWrite:
+		l.writes++
+	}
+
+	return early
+}

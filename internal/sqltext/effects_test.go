@@ -1,0 +1,32 @@
+package sqltext
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestEffectsOf(t *testing.T) {
+	t.Parallel()
+
+	for query, want := range map[string]Effects{
+		"SELECT 1":                                                   {},
+		"(select a from t) union (select 1)":                         {ReadsTable: true},
+		"DELETE FROM t":                                              {},
+		"SELECT 'for update' FROM t -- for update":                   {ReadsTable: true},
+		"SELECT a FROM t FOR UPDATE SKIP LOCKED":                     {ReadsTable: true, LocksRows: true},
+		"SELECT a FROM t LOCK IN SHARE MODE":                         {ReadsTable: true, LocksRows: true},
+		"SELECT GET_LOCK(?, 10)":                                     {TakesLock: true},
+		"SELECT pg_advisory_xact_lock(1)":                            {},
+		"select pg_catalog.pg_advisory_unlock ($1)":                  {ReleasesLock: true},
+		"DO RELEASE_LOCK('a')":                                       {ReleasesLock: true},
+		"CREATE TEMP TABLE t (a int) ON COMMIT PRESERVE ROWS":        {},
+		`CREATE TEMP TABLE pg_temp."a.b" ON COMMIT DROP AS SELECT 1`: {Staging: []Staging{{`"a.b"`, true}}},
+		"create temp table a (n int); create temporary table if not exists pg_temp.b (n int not null) on commit delete rows": {
+			Staging: []Staging{{"b", false}},
+		},
+	} {
+		if got := EffectsOf(query); !reflect.DeepEqual(got, want) {
+			t.Errorf("EffectsOf(%q) = %+v", query, got)
+		}
+	}
+}
