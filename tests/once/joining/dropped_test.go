@@ -22,6 +22,7 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -36,7 +37,7 @@ func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, te
 
 	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
 		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
-			db.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check })
+			db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 			db.Exec(t, "CREATE TABLE "+db.Table("counter")+" (id integer PRIMARY KEY, n integer)")
 			db.Exec(t, "INSERT INTO "+db.Table("counter")+" VALUES (1, 0)")
 
@@ -67,7 +68,9 @@ func (s *service) handleMany(t *testing.T, n int, fn func(ctx context.Context) e
 	return errs
 }
 
-func (s *service) increment() string { return "UPDATE " + s.Table("counter") + " SET n = n + 1 WHERE id = 1" }
+func (s *service) increment() string {
+	return "UPDATE " + s.Table("counter") + " SET n = n + 1 WHERE id = 1"
+}
 
 func (s *service) count(t *testing.T) int {
 	t.Helper()
@@ -248,7 +251,7 @@ func TestDroppedContext(t *testing.T) {
 		s.Exec(t, "GRANT ALL ON "+s.Schema+".* TO "+s.Schema)
 
 		db := testdb.Reopen(t, s.Engine, s.Schema+s.DSN[strings.Index(s.DSN, "@"):], s.Schema)
-		db.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check / 10 })
+		db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check / 10 })
 
 		limited := newService(t, db)
 		limited.SetMaxOpenConns(5)
@@ -315,7 +318,7 @@ func TestDroppedContext_with_pgx(t *testing.T) {
 
 		shared := &testdb.DB{DB: stdlib.OpenDBFromPool(pool), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
 		t.Cleanup(func() { shared.Close() })
-		shared.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check })
+		shared.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 
 		s := newService(t, shared, inbox.WithoutPreparedStatements())
 		require.ErrorNames(t, s.handle(t, func(context.Context) error { return pgxinbox.NewPool(s.inbox, pool).Ping(dropped) }), "whole pool of 1")

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -21,7 +22,7 @@ const idleLimit = time.Second
 
 func newImpatientService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
-	db.SetDurations(t, func(d *testdb.Durations) { d.Idle = idleLimit })
+	db.SetTiming(t, func(d *timing.Durations) { d.Idle = idleLimit })
 
 	return newService(t, db, opts...)
 }
@@ -147,7 +148,7 @@ func TestSlowHandler(t *testing.T) {
 	})
 
 	testdb.ForEach(t, postgres, "two handlers that wait for each other through the pool do not wait for ever", func(t *testing.T, db *testdb.DB) {
-		db.SetDurations(t, func(d *testdb.Durations) { d.Bypass = check })
+		db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
 
 		s, locked := newImpatientService(t, db), [2]chan struct{}{make(chan struct{}), make(chan struct{})}
 		s.SetMaxOpenConns(5)
