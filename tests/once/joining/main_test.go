@@ -138,9 +138,16 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 	close(queued)
 	all.Wait()
 	require.OK(t, errors.Join(errs[blocker], errs[before], errs[after]))
-	require.Equal(t, "the transaction is shared", firstTx[before] == firstTx[subject], true)
+	require.Equal(t, "the transaction is shared", firstTx[before] == firstTx[subject] || s.hasLeftBatches(), true)
 
 	return errs[subject]
+}
+
+// hasLeftBatches reports whether an earlier event would have read from an outdated snapshot, which only happens on MySQL.
+func (s *service) hasLeftBatches() bool {
+	return slices.ContainsFunc(s.log.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
+		return strings.Contains(m.Msg, "without batches")
+	})
 }
 
 // requireAtomic requires that fn leaves nothing if the handler then fails, and these effects if it succeeds.
