@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -17,7 +18,7 @@ func TestARetentionWithoutUpkeep(t *testing.T) {
 	errorsOf := func(t *testing.T, db *testdb.DB, warnAfter time.Duration) (*inbox.Inbox, func() int) {
 		t.Helper()
 
-		db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepWarning = warnAfter })
+		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepWarning = warnAfter })
 
 		logger := watermill.NewCaptureLogger()
 		ib := db.New(t, inbox.WithRetention(24*time.Hour), inbox.WithLogger(logger))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -55,7 +56,7 @@ func TestRun(t *testing.T) {
 	forEachEngine(t, "the lease is released when Run ends", func(t *testing.T, db *testdb.DB) {
 		// The first lease outlasts the test, so the second Run can work only if that lease is released.
 		for _, lease := range []time.Duration{time.Hour, 10 * time.Second} {
-			db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepLease, d.Resign = lease, require.Patience })
+			db.SetTiming(t, func(d *timing.Durations) { d.UpkeepLease, d.Resign = lease, require.Patience })
 
 			s := newService(t, db, inbox.WithRetention(time.Hour))
 			s.process(t, "e")
@@ -93,7 +94,7 @@ func TestRun(t *testing.T) {
 			logged   log
 		)
 
-		db.SetDurations(t, func(d *testdb.Durations) { d.UpkeepRetry = 10 * time.Millisecond })
+		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepRetry = 10 * time.Millisecond })
 
 		refused := errors.New("the bucket is full")
 		passes, archived := make(chan error, 100), make(chan int64, 100)
