@@ -14,6 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -136,22 +137,24 @@ func TestRequestReply(t *testing.T) {
 		d.requireRecorded(t, "place-order placeOrder place o1")
 	})
 
-	t.Run("the caller is told of a success when it is committed, and not if the commit fails", func(t *testing.T) {
-		t.Parallel()
+	if servers.Included(t, "postgres") {
+		t.Run("the caller is told of a success when it is committed, and not if the commit fails", func(t *testing.T) {
+			t.Parallel()
 
-		d := newDesk(t, false, func(ctx context.Context, s *service, run int) error {
-			if run > 1 {
-				return nil
-			}
+			d := newDesk(t, false, func(ctx context.Context, s *service, run int) error {
+				if run > 1 {
+					return nil
+				}
 
-			return s.failCommit(ctx)
+				return s.failCommit(ctx)
+			})
+			d.db.Exec(t, "CREATE TABLE "+d.db.Table("orders")+" (id text PRIMARY KEY, parent text REFERENCES "+d.db.Table("orders")+
+				" DEFERRABLE INITIALLY DEFERRED)")
+
+			require.OK(t, d.ask(t, "o1"))
+			require.Equal(t, "effects when answers were sent", d.sent.effects, []map[string]int{{"reserve o1": 1}})
 		})
-		d.db.Exec(t, "CREATE TABLE "+d.db.Table("orders")+" (id text PRIMARY KEY, parent text REFERENCES "+d.db.Table("orders")+
-			" DEFERRABLE INITIALLY DEFERRED)")
-
-		require.OK(t, d.ask(t, "o1"))
-		require.Equal(t, "effects when answers were sent", d.sent.effects, []map[string]int{{"reserve o1": 1}})
-	})
+	}
 
 	t.Run("another error is no answer: the command is undone and tried again", func(t *testing.T) {
 		t.Parallel()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
 func retry(times int) middleware.Retry {
@@ -31,78 +32,82 @@ func TestRetry(t *testing.T) {
 	t.Parallel()
 
 	// MassTransit 4299: no transaction is open during the pause.
-	t.Run("outside gives each attempt a transaction of its own and holds none between them", func(t *testing.T) {
-		t.Parallel()
+	if servers.Included(t, "postgres") {
+		t.Run("outside gives each attempt a transaction of its own and holds none between them", func(t *testing.T) {
+			t.Parallel()
 
-		var (
-			s            = newStation(t)
-			ib           = s.db.New(t)
-			l            log
-			transactions []string
-			openInPauses []int
-		)
+			var (
+				s            = newStation(t)
+				ib           = s.db.New(t)
+				l            log
+				transactions []string
+				openInPauses []int
+			)
 
-		w := s.work(func(run int, msg *message.Message) error {
-			tx, _ := inbox.TxFromContext(msg.Context())
+			w := s.work(func(run int, msg *message.Message) error {
+				tx, _ := inbox.TxFromContext(msg.Context())
 
-			var id string
-			if err := tx.QueryRowContext(msg.Context(), "SELECT pg_current_xact_id()::text").Scan(&id); err != nil {
-				return err
-			}
+				var id string
+				if err := tx.QueryRowContext(msg.Context(), "SELECT pg_current_xact_id()::text").Scan(&id); err != nil {
+					return err
+				}
 
-			transactions = append(transactions, id)
+				transactions = append(transactions, id)
 
-			if run < 4 {
-				return errBusiness
-			}
+				if run < 4 {
+					return errBusiness
+				}
 
-			return nil
+				return nil
+			})
+
+			r := retry(3)
+			r.OnRetryHook = func(int, time.Duration) { openInPauses = append(openInPauses, s.openTransactions()) }
+
+			s.start(t, w, l.middleware, r.Middleware, ib.Middleware)
+			s.publish(t, newOrder("e1"))
+
+			slices.Sort(transactions)
+			require.Equal(t, "transactions", len(slices.Compact(transactions)), 4)
+			require.Equal(t, "open transactions in pauses", openInPauses, []int{0, 0})
+			require.Equal(t, "deliveries", len(l.deliveries()), 1)
+			s.db.RequireOnce(t, "e1")
 		})
+	}
 
-		r := retry(3)
-		r.OnRetryHook = func(int, time.Duration) { openInPauses = append(openInPauses, s.openTransactions()) }
+	if servers.Included(t, "postgres") {
+		t.Run("inside, on PostgreSQL, the attempt after an SQL error can use the transaction", func(t *testing.T) {
+			t.Parallel()
 
-		s.start(t, w, l.middleware, r.Middleware, ib.Middleware)
-		s.publish(t, newOrder("e1"))
+			var (
+				s        = newStation(t)
+				ib       = s.db.New(t)
+				outer    log
+				inner    log
+				attempts = 3
+			)
 
-		slices.Sort(transactions)
-		require.Equal(t, "transactions", len(slices.Compact(transactions)), 4)
-		require.Equal(t, "open transactions in pauses", openInPauses, []int{0, 0})
-		require.Equal(t, "deliveries", len(l.deliveries()), 1)
-		s.db.RequireOnce(t, "e1")
-	})
+			w := s.work(func(run int, msg *message.Message) error {
+				if run == 1 {
+					return exec(msg, "INSERT INTO "+s.db.Table("missing")+" VALUES (1)")
+				}
 
-	t.Run("inside, on PostgreSQL, the attempt after an SQL error can use the transaction", func(t *testing.T) {
-		t.Parallel()
+				return nil
+			})
 
-		var (
-			s        = newStation(t)
-			ib       = s.db.New(t)
-			outer    log
-			inner    log
-			attempts = 3
-		)
+			s.start(t, w, outer.middleware, ib.Middleware, retry(attempts-1).Middleware, inner.middleware)
+			s.publish(t, newOrder("e1"))
 
-		w := s.work(func(run int, msg *message.Message) error {
-			if run == 1 {
-				return exec(msg, "INSERT INTO "+s.db.Table("missing")+" VALUES (1)")
+			var states []string
+			for _, err := range inner.deliveries() {
+				states = append(states, sqlState(err))
 			}
 
-			return nil
+			require.Equal(t, "SQL states of the attempts", states, []string{"42P01", ""})
+			require.Equal(t, "deliveries", len(outer.deliveries()), 1)
+			s.db.RequireOnce(t, "e1")
 		})
-
-		s.start(t, w, outer.middleware, ib.Middleware, retry(attempts-1).Middleware, inner.middleware)
-		s.publish(t, newOrder("e1"))
-
-		var states []string
-		for _, err := range inner.deliveries() {
-			states = append(states, sqlState(err))
-		}
-
-		require.Equal(t, "SQL states of the attempts", states, []string{"42P01", ""})
-		require.Equal(t, "deliveries", len(outer.deliveries()), 1)
-		s.db.RequireOnce(t, "e1")
-	})
+	}
 }
 
 func TestDelayOnError(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -171,31 +172,33 @@ func TestMistakes_get_one_warning_that_names_the_fix(t *testing.T) {
 		})
 	}
 
-	t.Run("a write to the pool", func(t *testing.T) {
-		t.Parallel()
+	if servers.Included(t, "postgres") { // SQLite has one writer
+		t.Run("a write to the pool", func(t *testing.T) {
+			t.Parallel()
 
-		s := newService(t)
-		s.start(t, func(msg *message.Message) error {
-			_, err := s.db.ExecContext(msg.Context(), s.insert(), msg.UUID)
+			s := newService(t)
+			s.start(t, func(msg *message.Message) error {
+				_, err := s.db.ExecContext(msg.Context(), s.insert(), msg.UUID)
 
-			return err
+				return err
+			})
+			s.deliver(t, "e1", "e2")
+			s.requireOneWarning(t, "ib.DB()")
 		})
-		s.deliver(t, "e1", "e2")
-		s.requireOneWarning(t, "ib.DB()")
-	})
 
-	t.Run("a write with WithoutTx gets none", func(t *testing.T) {
-		t.Parallel()
+		t.Run("a write with WithoutTx gets none", func(t *testing.T) {
+			t.Parallel()
 
-		s := newService(t)
-		s.start(t, func(msg *message.Message) error {
-			_, err := s.db.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
+			s := newService(t)
+			s.start(t, func(msg *message.Message) error {
+				_, err := s.db.ExecContext(inbox.WithoutTx(msg.Context()), s.insert(), msg.UUID)
 
-			return err
+				return err
+			})
+			s.deliver(t, "e1")
+			s.requireQuiet(t)
 		})
-		s.deliver(t, "e1")
-		s.requireQuiet(t)
-	})
+	}
 
 	t.Run("the recommended order gets none", func(t *testing.T) {
 		t.Parallel()
@@ -215,7 +218,7 @@ func TestDefaultLogger_is_quiet_until_something_is_wrong(t *testing.T) {
 
 	var err error
 
-	s.ib, err = inbox.New(s.db.DB, inbox.Postgres, inbox.WithTable(s.db.Inbox()))
+	s.ib, err = inbox.New(s.db.DB, s.db.Engine.Dialect, inbox.WithTable(s.db.Inbox()))
 	require.OK(t, err)
 
 	var output running.Output
