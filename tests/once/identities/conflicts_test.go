@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -16,7 +17,7 @@ import (
 func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Option) *service {
 	t.Helper()
 
-	db.SetDurations(t, func(d *testdb.Durations) { d.Settle = 50 * time.Millisecond })
+	db.SetTiming(t, func(d *timing.Durations) { d.Settle = 50 * time.Millisecond })
 
 	s, stopped := newService(t, db, opts...), make(chan error, 1)
 	recorded := func() (settings string) {
