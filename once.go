@@ -7,8 +7,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
@@ -132,7 +132,7 @@ func readSteps(ctx context.Context, d *worker.Delivery) (kept []store.Step, dupl
 }
 
 // watched returns fn with the paused watchdog running meanwhile. An abandoned handler makes no further calls.
-func watched(dog *process.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
+func watched(dog *attempt.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
 	return func(ctx context.Context) ([]byte, error) {
 		if err := dog.Err(); err != nil {
 			return nil, err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/bypass"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -47,13 +48,13 @@ type Processor struct {
 type Work struct {
 	store.Event
 	Message        *message.Message
-	Context        context.Context // has the values for Run; its end stops the waiting for a transaction, but not the transaction
-	Parent         *Tx             // the transaction of a handler around this one, or nil
-	Lease          Lease           // of a stored message, or nil
-	Watchdog       *Watchdog       // or nil
-	HasSubscriber  bool            // a subscriber of the inbox stores the message if it fails
-	MayHaveOutputs bool            // the outputs of a duplicate are read
-	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
+	Context        context.Context   // has the values for Run; its end stops the waiting for a transaction, but not the transaction
+	Parent         *Tx               // the transaction of a handler around this one, or nil
+	Lease          Lease             // of a stored message, or nil
+	Watchdog       *attempt.Watchdog // or nil
+	HasSubscriber  bool              // a subscriber of the inbox stores the message if it fails
+	MayHaveOutputs bool              // the outputs of a duplicate are read
+	InTx           bool              // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
 	// OtherInboxLease is the lease of an inbox with another connection pool, which may have stored this very message in the same
 	// tables, or nil.
 	OtherInboxLease Lease

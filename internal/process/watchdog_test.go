@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		w := &Work{Watchdog: NewWatchdog(10 * time.Second), Run: func(context.Context, *Tx) ([]*message.Message, error) {
+		w := &Work{Watchdog: attempt.NewWatchdog(10 * time.Second), Run: func(context.Context, *Tx) ([]*message.Message, error) {
 			time.Sleep(6 * time.Second)
 
 			return nil, nil

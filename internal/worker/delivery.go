@@ -10,6 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -27,7 +28,7 @@ type Delivery struct {
 	arrived  *message.Message  // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
 	received time.Time         // when the event arrived from the broker
 	delayEnd time.Time         // zero without a delay
-	watchdog *process.Watchdog // nil without WithHandlerTimeout
+	watchdog *attempt.Watchdog // nil without WithHandlerTimeout
 	recorded atomic.Bool       // the outcome is in the database, or was given up
 	freed    atomic.Bool       // its slot was released
 	collides atomic.Bool       // the event is on record with another payload
@@ -144,7 +145,7 @@ func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg 
 func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *message.Message) *Delivery {
 	d := &Delivery{sub: s, event: ev, msg: msg, received: time.Now(), delayEnd: delayEndOf(msg, ev.Time)}
 	if s.settings.HandlerTimeout > 0 {
-		d.watchdog = process.NewWatchdog(s.settings.HandlerTimeout)
+		d.watchdog = attempt.NewWatchdog(s.settings.HandlerTimeout)
 	}
 
 	ctx, d.cancel = context.WithCancelCause(ctx)

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // slowAfter returns after how long a running handler is logged: 5 minutes with the default lease.
@@ -107,7 +107,7 @@ func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool)
 }
 
 // Watchdog returns the watchdog of the attempt, or nil without WithHandlerTimeout.
-func (d *Delivery) Watchdog() *process.Watchdog { return d.watchdog }
+func (d *Delivery) Watchdog() *attempt.Watchdog { return d.watchdog }
 
 func (d *Delivery) timeoutErr() error {
 	if d.watchdog == nil {

@@ -1,0 +1,71 @@
+package attempt
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// Watchdog limits the time of one attempt at a message (inbox.WithHandlerTimeout). It is paused while the inbox waits for the
+// database or for a batch, so outages and slow neighbours cost no attempts, and it never fires during a commit. It is safe for
+// concurrent use.
+type Watchdog struct {
+	expired context.Context
+	expire  func()
+
+	mu      sync.Mutex
+	timer   *time.Timer
+	left    time.Duration // when it was last paused or resumed
+	resumed time.Time
+	pauses  int
+}
+
+// NewWatchdog returns a paused watchdog.
+func NewWatchdog(limit time.Duration) *Watchdog {
+	expired, cancel := context.WithCancelCause(context.Background())
+
+	return &Watchdog{expired: expired, left: limit, pauses: 1, expire: func() {
+		cancel(fmt.Errorf("inbox: the handler exceeded WithHandlerTimeout(%s): %w", limit, context.DeadlineExceeded))
+	}}
+}
+
+// Expired is closed when the time is used up.
+func (w *Watchdog) Expired() <-chan struct{} { return w.expired.Done() }
+
+// Context returns a context that ends when the time is used up.
+func (w *Watchdog) Context() context.Context { return w.expired }
+
+// Err returns an error once the time is used up. Its result does not change during a pause.
+func (w *Watchdog) Err() error { return context.Cause(w.expired) }
+
+// Pause stops the clock until a matching Resume, and returns the remaining time.
+func (w *Watchdog) Pause() (left time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if w.pauses++; w.pauses == 1 {
+		w.left -= time.Since(w.resumed)
+
+		if !w.timer.Stop() {
+			w.expire() // without waiting for the timer's goroutine
+		}
+	}
+
+	return w.left
+}
+
+// Resume ends a pause.
+func (w *Watchdog) Resume() { w.ResumeWith(0) }
+
+// ResumeWith ends a pause with at least the given time remaining.
+func (w *Watchdog) ResumeWith(left time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.left = max(w.left, left)
+
+	if w.pauses--; w.pauses == 0 {
+		w.resumed, w.timer = time.Now(), time.AfterFunc(w.left, w.expire)
+	}
+}
