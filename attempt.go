@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/worker"
+	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // Attempt describes the current attempt at a message.
@@ -26,12 +26,10 @@ func (a Attempt) IsLast() bool { return a.Limit > 0 && a.Number >= a.Limit }
 //
 // To compensate on the last attempt, write the compensation and return nil: an error would roll it back.
 func AttemptFromContext(ctx context.Context) (a Attempt, ok bool) {
-	d := worker.FromContext(ctx)
-	if d == nil {
+	current, ok := attempt.From(ctx).Dispatched()
+	if !ok {
 		return Attempt{}, false
 	}
 
-	a.Number, a.Limit, a.ReceivedAt = d.Attempt()
-
-	return a, true
+	return Attempt{Number: current.State().Claim.Number(), Limit: current.Policy.MaxAttempts, ReceivedAt: current.Received}, true
 }

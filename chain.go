@@ -2,10 +2,11 @@ package inbox
 
 import (
 	"errors"
-	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/chain"
 	"github.com/watermill-inbox/inbox/internal/process"
 )
@@ -17,11 +18,11 @@ func (ib *Inbox) guarded(h message.HandlerFunc, transactional message.HandlerMid
 	inTransaction := transactional(g.callHandler)
 
 	return func(msg *message.Message) ([]*message.Message, error) {
-		if ib.hasOwnTransaction(msg) {
-			return h(msg)
+		if running, ok := attempt.From(msg.Context()).RunningCall(ib.db); ok && running.WasGiven(msg) {
+			return h(msg) // both the router and the handler have the middleware
 		}
 
-		if g.deliveries.next() {
+		if g.deliveries.Next() {
 			g.inspectOutside(msg)
 		}
 
@@ -51,7 +52,7 @@ func (ib *Inbox) guarded(h message.HandlerFunc, transactional message.HandlerMid
 type chainGuard struct {
 	ib                *Inbox
 	handler           message.HandlerFunc
-	deliveries, calls sampler
+	deliveries, calls call.Sampler
 }
 
 var deduplicatorWarning = warning{
@@ -82,7 +83,7 @@ var insideWarnings = map[chain.Parts]warning{
 
 // callHandler runs inside the transaction.
 func (g *chainGuard) callHandler(msg *message.Message) ([]*message.Message, error) {
-	outputs, found, err := chain.Run(process.InheritedTx(msg.Context()), g.handler, msg, g.calls.next())
+	outputs, found, err := chain.Run(process.TxAt(attempt.From(msg.Context())), g.handler, msg, g.calls.Next())
 	if found == 0 {
 		return outputs, err
 	}
@@ -119,16 +120,4 @@ func (g *chainGuard) inspectOutside(msg *message.Message) {
 
 func (g *chainGuard) warn(msg *message.Message, w warning) {
 	g.ib.warnOnce(message.HandlerNameFromCtx(msg.Context()), w)
-}
-
-// sampler selects the calls whose stack is inspected: the first calls of a handler, and a few later calls in case its
-// behaviour depends on the message.
-type sampler struct{ count atomic.Uint64 }
-
-func (s *sampler) next() bool {
-	const first, every = 64, 1024
-
-	n := s.count.Add(1)
-
-	return n <= first || n%every == 0
 }

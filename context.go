@@ -11,8 +11,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jmoiron/sqlx"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/process"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // TxFromContext returns the transaction in which an event is being handled, given the context of its message. Writes in
@@ -70,12 +70,8 @@ func Raw(ctx context.Context, fn func(driverConn any) error) error {
 // EventFromContext returns the event that is being handled. When you call other services, pass its key as the
 // idempotency key, see [KeyOf].
 func EventFromContext(ctx context.Context) (Event, bool) {
-	if tx := process.FromContext(ctx); tx != nil {
-		return Event(tx.Work.Event.Event), true
-	}
-
-	if d := worker.FromContext(ctx); d != nil {
-		return Event(d.Event().Event), true
+	if a := attempt.From(ctx).Attempt; a != nil {
+		return Event(a.Event.Event), true
 	}
 
 	return Event{}, false
@@ -128,8 +124,8 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
 func completeInTx(ctx context.Context, fn func(tx *process.Tx) error) error {
-	if d := worker.FromContext(ctx); d != nil && process.FromContext(ctx) == nil {
-		return d.InTx(ctx, fn)
+	if p := attempt.From(ctx); p.Attempt != nil && !p.IsInCall() {
+		return p.Attempt.Source.RunInTx(ctx, func(tx attempt.Tx) error { return fn(tx.(*process.Tx)) })
 	}
 
 	return fmt.Errorf("inbox: %w", errNoTx)
@@ -169,11 +165,7 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Tx {
-	tx, d := attached(ctx)
-	if tx == nil && d != nil {
-		tx = d.Transaction()
-	}
-
+	tx := process.TxAt(attempt.From(ctx))
 	if tx == nil || !tx.Open() {
 		return nil
 	}
@@ -197,7 +189,7 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 		parent, cancel = context.WithDeadline(original, deadline)
 	}
 
-	handlerCtx := process.NewContext(parent, tx)
+	handlerCtx := tx.Work.Attempt.CallContext(parent, tx, msg)
 
 	msg.SetContext(handlerCtx)
 	msg.Metadata, msg.Payload = maps.Clone(metadata), bytes.Clone(payload)

@@ -9,12 +9,12 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/join"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/session"
 	"github.com/watermill-inbox/inbox/internal/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin without
@@ -69,34 +69,7 @@ func checkPool(db *sql.DB) error {
 // While the handler runs, such a statement needs a second connection and does not see the handler's writes. It fails
 // within seconds if it needs a lock that the handler holds, as every write does on SQLite.
 func WithoutTx(ctx context.Context) context.Context {
-	return context.WithValue(ctx, detachedKey{}, detached{process.InheritedTx(ctx), worker.FromContext(ctx)})
-}
-
-// detached names what WithoutTx hides. A handler that is later called with the context has its own transaction.
-type detached struct {
-	tx       *process.Tx
-	delivery *worker.Delivery
-}
-
-type (
-	detachedKey struct{}
-	inOnceKey   struct{} // marks the context of a function of Once
-)
-
-// attached returns the transaction and the delivery of the context's handler. Each is nil if absent or hidden by WithoutTx.
-func attached(ctx context.Context) (*process.Tx, *worker.Delivery) {
-	tx, d := process.FromContext(ctx), worker.FromContext(ctx)
-	hidden, _ := ctx.Value(detachedKey{}).(detached)
-
-	if tx == hidden.tx {
-		tx = nil
-	}
-
-	if d == hidden.delivery {
-		d = nil
-	}
-
-	return tx, d
+	return attempt.Detach(ctx)
 }
 
 // statementRouter decides where the statements of [Inbox.DB] go. It has no reference to the inbox, which the goroutine of
@@ -110,62 +83,54 @@ type statementRouter struct {
 }
 
 func (r *statementRouter) route(ctx context.Context) (join.Route, error) {
-	innermost, d := attached(ctx)
+	innermost := attempt.From(ctx)
 
-	for tx := innermost; tx != nil; tx, _ = attached(tx.Work.Context) { // outwards through nested inboxes
-		if r.owns(tx.DB()) {
-			return r.routeTo(ctx, tx)
+	for p := range innermost.Outward() { // through nested inboxes
+		if p.Detached {
+			return join.Route{Detached: true}, nil
+		}
+
+		if r.owns(p.Attempt.DB) {
+			return r.routeAt(p, innermost)
 		}
 	}
 
-	switch {
-	case d != nil && r.owns(d.DB()):
-		return r.routeDelivery(ctx, d)
-	case innermost != nil && innermost.DB().Pool.DB == r.pool:
+	if innermost.IsInCall() && !innermost.Detached && innermost.Attempt.DB.Pool.DB == r.pool {
 		return join.Route{Warn: onFirstWrite(&r.warnedOfOtherInbox, func() {
 			r.logger.Error("Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write; "+
 				"use the DB of the handler's inbox, or inbox.WithoutTx",
-				errUnprotectedWrite, innermost.Work.LogFields())
+				errUnprotectedWrite, innermost.Attempt.Event.LogFields())
 		})}, nil
-	default:
-		return join.Route{Detached: ctx.Value(detachedKey{}) != nil}, nil
 	}
+
+	return join.Route{Detached: innermost.Detached}, nil
 }
 
 func (r *statementRouter) owns(db *store.DB) bool {
 	return db.Pool.DB == r.pool && db.Tables == r.tables
 }
 
-func (r *statementRouter) routeTo(ctx context.Context, tx *process.Tx) (join.Route, error) {
-	if !tx.Open() {
+// routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
+func (r *statementRouter) routeAt(p, innermost *attempt.Position) (join.Route, error) {
+	switch tx := process.TxAt(p); {
+	case tx != nil && !tx.Open():
 		return join.Route{}, session.ErrEnded
-	}
-
-	route := join.Route{Scope: tx.Scope()}
-	if ctx.Value(inOnceKey{}) == tx {
-		route.Warn = onFirstWrite(&r.warnedOfOnce, func() {
+	case tx != nil && p == innermost && p.InOnce:
+		return join.Route{Scope: tx.Scope(), Warn: onFirstWrite(&r.warnedOfOnce, func() {
 			r.logger.Error("Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips; write after Once has returned",
 				errUnprotectedWrite, tx.Work.LogFields())
-		})
-	}
-
-	return route, nil
-}
-
-// routeDelivery routes the context of a subscriber's message outside the middleware.
-func (r *statementRouter) routeDelivery(ctx context.Context, d *worker.Delivery) (join.Route, error) {
-	switch tx := d.Transaction(); {
+		})}, nil
 	case tx != nil:
-		return r.routeTo(ctx, tx)
-	case d.UnderMiddleware(): // the context of an outer middleware, such as PoisonQueue
+		return join.Route{Scope: tx.Scope()}, nil
+	case p.Attempt.State().UnderMiddleware: // the context of an outer middleware, such as PoisonQueue
 		return join.Route{}, nil
-	case d.IsOver():
+	case p.Attempt.IsOver():
 		return join.Route{}, session.ErrEnded
 	default:
 		return join.Route{Warn: onFirstWrite(&r.warnedOfNoTx, func() {
 			r.logger.Error("Inbox saw a write outside the event's transaction, which each attempt repeats; "+
 				"write inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx",
-				errUnprotectedWrite, d.Event().LogFields())
+				errUnprotectedWrite, p.Attempt.Event.LogFields())
 		})}, nil
 	}
 }

@@ -7,10 +7,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/process"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // RetryAfter sets the delay before a message's next attempt, for example after an HTTP 429 or 503 response with a
@@ -25,9 +24,7 @@ import (
 // It returns err unchanged, and has an effect only if the handler then fails. ctx is the context of a message from
 // [Inbox.Subscriber], with or without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
 func RetryAfter(ctx context.Context, d time.Duration, err error) error {
-	if delivery := deliveryForVerdict(ctx); delivery != nil {
-		delivery.RetryAfter(roundUp(max(0, d)), err)
-	}
+	recordVerdict(ctx, attempt.Verdict{Postpone: true, Delay: roundUp(max(0, d))}, err)
 
 	return err
 }
@@ -40,21 +37,21 @@ func RetryAfter(ctx context.Context, d time.Duration, err error) error {
 // It returns err unchanged, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last
 // error, and its [Entry].Rejected is true.
 func Reject(ctx context.Context, err error) error {
-	if delivery := deliveryForVerdict(ctx); delivery != nil {
-		delivery.Reject(err)
-	}
+	recordVerdict(ctx, attempt.Verdict{Reject: true}, err)
 
 	return err
 }
 
-// deliveryForVerdict returns the delivery to which RetryAfter and Reject apply, or nil. They do not apply in a shared
-// transaction, where ctx may belong to an innocent message: after a failure each message runs again alone.
-func deliveryForVerdict(ctx context.Context) *worker.Delivery {
+// recordVerdict does nothing in a shared transaction, where ctx may belong to an innocent message: after a failure each message
+// runs again alone.
+func recordVerdict(ctx context.Context, verdict attempt.Verdict, err error) {
 	if tx := openTx(ctx); tx != nil && tx.StoreTx().Batch {
-		return nil
+		return
 	}
 
-	return worker.FromContext(ctx)
+	if a, ok := attempt.From(ctx).Dispatched(); ok {
+		a.Record(attempt.Judged{Verdict: verdict, Err: err})
+	}
 }
 
 // RecordErrors is a middleware that records the errors of handlers of stored messages: in [Entry].LastError, and for
@@ -68,23 +65,21 @@ func deliveryForVerdict(ctx context.Context) *worker.Delivery {
 // events that are already processed and only await the publication of their outputs.
 func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
-		d := worker.FromContext(msg.Context())
-		if d == nil {
+		a, ok := attempt.From(msg.Context()).Dispatched()
+		if !ok {
 			return h(msg)
 		}
 
-		if d.IsProcessed() && !mayHaveOutputs(msg) { // an earlier version of the handler returned messages, which this one cannot publish
-			d.SetState(process.Duplicate, false)
-
-			return nil, nil
+		if a.State().Claim.Unpublished && !mayHaveOutputs(msg) { // an earlier version of the handler returned messages, which this one cannot publish
+			return nil, a.Apply(attempt.OutputsDropped{})
 		}
 
-		d.Begin(false)
+		a.Record(attempt.Called{})
 
 		err = call.Observe(func() (err error) {
 			if outputs, err = h(msg); errors.Is(identity.Usable(err), ErrSkip) {
-				if d.HasMessage(msg, d.DB()) { // and not just a part of it, whose siblings may have failed
-					d.Skip()
+				if a.Source.HasMessage(msg) { // and not just a part of it, whose siblings may have failed
+					a.Record(attempt.Skip{})
 				}
 
 				outputs, err = nil, nil
@@ -92,7 +87,10 @@ func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 
 			return err
 		}, func(how call.Ending, err error) {
-			d.Fail(err, false)
+			if err != nil { // otherwise the inbox's error stands: a middleware in between may have swallowed it
+				a.Record(attempt.Failed{Err: err})
+			}
+
 			nackIfExited(how, msg)
 		})
 

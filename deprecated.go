@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
@@ -226,7 +227,9 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 
 	return func(msg *message.Message) ([]*message.Message, error) {
 		ctx := msg.Context()
-		if worker.FromContext(ctx) != nil || ib.findNesting(msg).open != nil {
+		_, dispatched := attempt.From(ctx).Dispatched()
+
+		if _, nested := attempt.From(ctx).RunningCall(ib.db); dispatched || nested {
 			return next(msg) // the subscriber or the outer middleware counts
 		}
 
@@ -235,9 +238,9 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 			return next(msg) // reports the error
 		}
 
-		attempt := countedAttempt{ib: ib, msg: msg, event: ev, counter: store.NewAttemptCounter(ib.db, identity.Event(ev))}
+		counted := countedAttempt{ib: ib, msg: msg, event: ev, counter: store.NewAttemptCounter(ib.db, identity.Event(ev))}
 
-		return attempt.run(ctx, next)
+		return counted.run(ctx, next)
 	}
 }
 

@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -49,4 +50,4 @@ var (
 	ErrTooOld = errors.New("event is too old and not on record")
 )
 
-var errNoTx = errors.New("InTx, Batch, Once and Raw need the context of a message that an inbox is handling")
+var errNoTx = attempt.ErrNoTx

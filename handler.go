@@ -1,15 +1,14 @@
 package inbox
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // AddHandler replaces [message.Router.AddHandler]. The handler's writes through [Inbox.DB] or [TxFromContext] are
@@ -98,20 +97,13 @@ func (ib *Inbox) WrapHandler(name string, sub message.Subscriber, h message.Hand
 		opts = append(slices.Clip(opts), WithStoreOnFailure())
 	}
 
-	if sub, err = ib.Subscriber(name, sub, opts...); err != nil {
+	if sub, err = ib.newSubscriber(name, sub, opts, true); err != nil {
 		return nil, nil, err
 	}
 
-	inTransaction := RecordErrors(ib.Middleware(deferAck(h)))
+	transactional := func(h message.HandlerFunc) message.HandlerFunc { return ib.transactional(deferAck(h)) }
 
-	return handlerSubscriber{sub}, func(msg *message.Message) ([]*message.Message, error) {
-		ctx := msg.Context()
-		defer msg.SetContext(ctx)
-
-		msg.SetContext(context.WithValue(ctx, enteredKey{}, worker.FromContext(ctx)))
-
-		return inTransaction(msg)
-	}, nil
+	return sub, RecordErrors(ib.guarded(h, transactional)), nil
 }
 
 var (
@@ -128,7 +120,7 @@ func deferAck(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		standIn := message.NewMessage(msg.UUID, msg.Payload)
 		standIn.Metadata = msg.Metadata
-		standIn.SetContext(context.WithValue(msg.Context(), standInKey{}, standIn))
+		standIn.SetContext(attempt.WithStandIn(msg.Context(), standIn))
 
 		outputs, err := h(standIn)
 		if err == nil && isClosed(standIn.Nacked()) {
@@ -138,28 +130,3 @@ func deferAck(h message.HandlerFunc) message.HandlerFunc {
 		return outputs, err
 	}
 }
-
-type (
-	enteredKey struct{} // the delivery that has passed the router's middlewares and entered a wrapped handler
-	standInKey struct{} // the message that deferAck has passed to the handler
-)
-
-// hasOwnTransaction reports whether [Inbox.Middleware] is redundant for a message, because a handler from
-// [Inbox.WrapHandler] will begin its transaction or has begun it.
-func (ib *Inbox) hasOwnTransaction(msg *message.Message) bool {
-	ctx := msg.Context()
-	if message.SubscriberNameFromCtx(ctx) != handlerSubscriberName {
-		return false
-	}
-
-	d := worker.FromContext(ctx)
-
-	return d != nil && d.DB().Same(ib.db) && (ctx.Value(enteredKey{}) != d || ctx.Value(standInKey{}) == msg)
-}
-
-// handlerSubscriber marks the messages of wrapped handlers: the router puts its name into their contexts.
-type handlerSubscriber struct{ message.Subscriber }
-
-const handlerSubscriberName = "inbox.HandlerSubscriber"
-
-func (handlerSubscriber) String() string { return handlerSubscriberName }

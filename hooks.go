@@ -217,7 +217,7 @@ func (ib *Inbox) afterCommit(tx *process.Tx) {
 		return
 	}
 
-	ctx := WithoutTx(context.WithoutCancel(process.NewContext(tx.Work.Context, tx)))
+	ctx := WithoutTx(context.WithoutCancel(tx.Work.Attempt.CallContext(tx.Work.Context, tx, tx.Work.Message)))
 	for _, fn := range fns {
 		ib.guard(ev, "AfterCommit function", func() { fn(ctx) })
 	}

@@ -6,12 +6,12 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // Middleware makes a handler's database writes happen once per event. It begins a transaction, claims the event's id,
@@ -40,7 +40,15 @@ import (
 // the failed attempts that it can detect. The middleware may be added to both the router and a handler, and is safe for
 // concurrent use.
 func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
-	return ib.guarded(h, ib.transactional)
+	inTransaction := ib.guarded(h, ib.transactional)
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if attempt.From(msg.Context()).PrecedesWrappedHandler(ib.db) {
+			return h(msg)
+		}
+
+		return inTransaction(msg)
+	}
 }
 
 // transactional returns a handler that calls h in the transaction that claims the event.
@@ -48,23 +56,23 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 	batches := ib.processor.NewBatches(ib.batching)
 
 	return ib.limitAttempts(func(msg *message.Message) ([]*message.Message, error) {
-		nesting := ib.findNesting(msg)
-		if nesting.alreadyHandles(msg) {
-			return h(msg)
-		}
-
-		w, d, err := ib.identifyWork(msg, nesting)
+		w, err := ib.identifyWork(msg)
 		if err != nil {
 			return nil, err
 		}
 
-		if !awaitTurn(w, d, batches) {
+		if !awaitTurn(w, batches) {
 			return nil, nil
 		}
 
-		ib.bindHandler(w, d, h)
+		state, err := w.Attempt.Begin(attempt.Middleware)
+		if err != nil {
+			return nil, fmt.Errorf("inbox: event %s: %w", w.Event.Event, err)
+		}
 
-		result := ib.processAndReport(w, d, batches)
+		w.Claim, w.Run = state.Claim, ib.bindHandler(w, h)
+
+		result := ib.processAndReport(w, batches)
 		if result.State == process.Failed {
 			return nil, result.Err
 		}
@@ -73,45 +81,54 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 	})
 }
 
-// identifyWork finds out which event a message is. It also returns the delivery if the message is from a subscriber of
-// this inbox; the event then keeps the identity that it got there.
-func (ib *Inbox) identifyWork(msg *message.Message, nesting nesting) (w *process.Work, d *worker.Delivery, err error) {
+// identifyWork finds a message's event and attempt. If a subscriber of this inbox has dispatched the message, both come from there.
+func (ib *Inbox) identifyWork(msg *message.Message) (w *process.Work, err error) {
 	if isClosed(msg.Acked()) || isClosed(msg.Nacked()) {
-		return nil, nil, fmt.Errorf("inbox: %w: message %q", ErrAlreadyAcked, identity.Printable(msg.UUID))
+		return nil, fmt.Errorf("inbox: %w: message %q", ErrAlreadyAcked, identity.Printable(msg.UUID))
 	}
 
-	ctx := msg.Context()
-	inherited := worker.InheritedDelivery(ctx)
-	w = &process.Work{Message: msg, Context: ctx, Parent: nesting.parent, Ticket: ordering.Unordered, MayHaveOutputs: mayHaveOutputs(msg)}
+	position := attempt.From(msg.Context())
+	w = &process.Work{
+		Message: msg, Context: msg.Context(), Nested: position.IsNested(), Ticket: ordering.Unordered, MayHaveOutputs: mayHaveOutputs(msg),
+	}
 
-	if inherited != nil && inherited.HasMessage(msg, ib.db) {
-		w.Event = inherited.Event()
+	origin, dispatched := position.DispatchedOrigin()
+	own := dispatched && origin.DB.Same(ib.db)
+
+	if own && origin.Source.HasMessage(msg) {
+		w.Event = origin.Event
 	} else if w.Event, err = ib.identifyEvent(msg); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
-	if own := worker.FromContext(ctx); own != nil {
-		own.NoteTransactional()
-		w.Watchdog = own.Watchdog()
+	if running, ok := position.RunningCall(ib.db); ok && running.Attempt.Event.Key == w.Key { // a second claim would wait for ever
+		return nil, fmt.Errorf("inbox: %w: a copy of event %s is being handled inside its own handler", ErrInFlight, w.Event)
 	}
 
-	switch {
-	case inherited == nil || !inherited.HasEvent(w.Key):
-	case inherited.DB().Same(ib.db): // also if an outer middleware has replaced the message
-		d, w.Lease, w.HasSubscriber = inherited, inherited.Lease(), true
+	setup := attempt.Setup{DB: ib.db, Event: w.Event, Message: msg, Source: attempt.Broker{}}
+	if around, ok := position.Dispatched(); ok { // also for a part of its message, and for its message in another inbox
+		around.Source.NoteTransactional()
+		setup.Watchdog = around.Watchdog
+	}
+
+	switch sameEvent := dispatched && origin.Event.Key == w.Key; { // also if an outer middleware has replaced the message
+	case sameEvent && own:
+		w.Attempt = origin
+	case sameEvent:
+		w.Attempt, w.OtherInboxClaim = attempt.New(setup, attempt.State{}), origin.State().Claim
 	default:
-		w.OtherInboxLease = inherited.Lease()
+		w.Attempt = attempt.New(setup, attempt.State{})
 	}
 
-	return w, d, nesting.refuseCopy(w.Event)
+	return w, nil
 }
 
 // identifyEvent returns the event of a message that no subscriber of this inbox has identified.
 func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 	ev, err := ib.identify(msg, ib.consumer(msg))
 	if err != nil {
-		if d := worker.FromContext(msg.Context()); d != nil {
-			d.NoteError(err)
+		if a, ok := attempt.From(msg.Context()).Dispatched(); ok {
+			a.Record(attempt.ErrorNoted{Err: err})
 		}
 
 		return store.Event{}, err
@@ -129,18 +146,27 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 	return event, err
 }
 
-// bindHandler sets the function that runs between the claim and the commit.
-func (ib *Inbox) bindHandler(w *process.Work, d *worker.Delivery, h message.HandlerFunc) {
-	if d != nil {
-		d.Begin(true) // the claim may fail before the handler runs
+// awaitTurn keeps the messages of an ordering key in order when a subscriber of brokers/ has several of them in flight.
+// It returns false if the message was nacked because its predecessor has failed.
+func awaitTurn(w *process.Work, batches *process.Batches) bool {
+	switch ticket := ordering.FromContext(w.Context); {
+	case w.Nested: // the outer handler already enforces ordering
+		return true
+	case batches != nil && (w.Attempt.IsDispatched() || ticket.BelongsTo(w.Message)): // the batches wait, so that a key's messages can share a transaction
+		w.Ticket = ticket
+
+		return true
+	default: // the next message only comes after this message's ack, but the predecessor may still be in the inbox
+		return ticket.AwaitTurn()
 	}
+}
 
-	w.Run = func(ctx context.Context, tx *process.Tx) ([]*message.Message, error) {
-		if d != nil {
-			d.Begin(true)
-		}
+// bindHandler returns the function that runs between the claim and the commit.
+func (ib *Inbox) bindHandler(w *process.Work, h message.HandlerFunc) func(context.Context, *process.Tx) ([]*message.Message, error) {
+	return func(ctx context.Context, tx *process.Tx) ([]*message.Message, error) {
+		w.Attempt.Record(attempt.Called{})
 
-		if w.Lease == nil && w.OtherInboxLease == nil { // a stored event is on record, and so never too old
+		if !w.Claim.IsLeased() && !w.OtherInboxClaim.IsLeased() { // a stored event is on record, and so never too old
 			if err := ib.tooOld(w.Event.Event); err != nil {
 				return nil, err
 			}

@@ -10,7 +10,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // Once calls fn and saves its result, so that later attempts at the same event get the result without calling fn again.
@@ -55,29 +54,33 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		err       error
 	)
 
-	tx, d := openTx(ctx), worker.FromContext(ctx)
+	tx := openTx(ctx)
 
-	if d != nil && d.Watchdog() != nil { // only the call counts as the handler's time
-		d.Watchdog().Pause()
-		defer d.Watchdog().Resume()
-
-		fn = watched(d.Watchdog(), fn)
+	a, dispatched := attempt.From(ctx).Dispatched()
+	if !dispatched && tx != nil {
+		a = tx.Work.Attempt
+	} else if !dispatched {
+		return failed(errNoTx)
 	}
 
-	switch {
-	case tx != nil:
+	if a.Watchdog != nil { // only the call counts as the handler's time
+		a.Watchdog.Pause()
+		defer a.Watchdog.Resume()
+
+		fn = watched(a.Watchdog, fn)
+	}
+
+	if tx != nil {
 		db, event, isNew = tx.DB(), tx.Work.Event, tx.AddOnceName(step)
-		ctx = context.WithValue(ctx, inOnceKey{}, tx)
+		ctx = attempt.EnterOnce(ctx)
 		err = tx.Scope().Use(ctx, func() (err error) {
 			kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)
 
 			return err
 		})
-	case d != nil:
-		db, event, isNew = d.DB(), d.Event(), d.AddOnceName(step)
-		kept, duplicate, err = readSteps(ctx, d)
-	default:
-		return failed(errNoTx)
+	} else {
+		db, event, isNew = a.DB, a.Event, a.AddOnceName(step)
+		kept, duplicate, err = readSteps(ctx, a)
 	}
 
 	if err == nil && !isNew {
@@ -95,7 +98,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	if duplicate {
-		d.SkipDuplicate()
+		a.Source.SkipDuplicate()
 
 		return failed(fmt.Errorf("the event is finished, or another delivery is handling it: %w", ErrSkip))
 	}
@@ -111,7 +114,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return nil, err
 	}
 
-	unleased := d != nil && d.HasOutlivedLease()
+	unleased := a.Source.HasOutlivedLease()
 	if err := keeper.Keep(context.WithoutCancel(ctx), event, step, result, unleased); err != nil { // the handler can go on with the result
 		db.Settings.Logger.Error("Inbox could not save the result of a step, so the next attempt would repeat the call; check the database", err,
 			fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step}))
@@ -121,12 +124,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 }
 
 // readSteps returns the kept results for a handler that has no transaction, and whether its message is a duplicate.
-func readSteps(ctx context.Context, d *worker.Delivery) (kept []store.Step, duplicate bool, err error) {
-	if duplicate, err = d.StoreNow(); err != nil {
+func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
+	if duplicate, err = a.Source.Reserve(); err != nil {
 		return nil, false, err
 	}
 
-	kept, err = d.DB().ReadSteps(ctx, d.Event())
+	kept, err = a.DB.ReadSteps(ctx, a.Event)
 
 	return kept, duplicate, err
 }

@@ -8,10 +8,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/wire"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // keepOutputs makes sure that the messages returned by a handler survive the commit: it stores them or, with
@@ -82,7 +82,7 @@ func (ib *Inbox) publishInTx(ctx context.Context, tx *process.Tx, outputs []*mes
 
 	for _, output := range outputs {
 		if output.Context() == context.Background() { // a new message, which continues the trace
-			output.SetContext(worker.WithoutDelivery(context.WithoutCancel(ctx)))
+			output.SetContext(attempt.Leave(context.WithoutCancel(ctx)))
 		}
 	}
 
@@ -106,7 +106,7 @@ func mayHaveOutputs(msg *message.Message) bool {
 // and the incoming message, which the handler may have returned, has its original contents back.
 func detachAll(outputs []*message.Message, tx *process.Tx) []*message.Message {
 	for i, output := range outputs {
-		if output == nil || process.InheritedTx(output.Context()) != tx {
+		if output == nil || !attempt.From(output.Context()).ComesFrom(tx) {
 			continue
 		}
 
@@ -116,7 +116,7 @@ func detachAll(outputs []*message.Message, tx *process.Tx) []*message.Message {
 		}
 
 		// A Pub/Sub that passes contexts on must not pass on which delivery the incoming message was.
-		outputs[i].SetContext(WithoutTx(worker.WithoutDelivery(context.WithoutCancel(output.Context()))))
+		outputs[i].SetContext(attempt.Leave(context.WithoutCancel(output.Context())))
 	}
 
 	return outputs

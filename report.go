@@ -3,26 +3,22 @@ package inbox
 import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/process"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// processAndReport processes an event for the middleware or for InTx, and reports the result, also after a panic or
-// Goexit. d is nil unless the message is from a subscriber of this inbox.
-func (ib *Inbox) processAndReport(w *process.Work, d *worker.Delivery, batches *process.Batches) (result process.Result) {
-	if d != nil {
-		defer d.TxRecorded()
-	}
-
+// processAndReport processes an event for the middleware or for InTx, and reports the result, also after a panic or Goexit.
+// The caller has begun the transaction of the event's attempt.
+func (ib *Inbox) processAndReport(w *process.Work, batches *process.Batches) (result process.Result) {
 	_ = call.Observe(func() error {
 		result = ib.processor.Process(w, batches)
-		ib.reportResult(w, d, result) // observed too, because a hook may end the goroutine
+		ib.reportResult(w, result) // observed too, because a hook may end the goroutine
 
 		return nil
 	}, func(how call.Ending, err error) {
 		if how != call.Returned && result.IsZero() {
-			ib.reportResult(w, d, process.Result{State: process.Failed, Err: err})
+			ib.reportResult(w, process.Result{State: process.Failed, Err: err})
 		}
 
 		nackIfExited(how, w.Message)
@@ -31,8 +27,8 @@ func (ib *Inbox) processAndReport(w *process.Work, d *worker.Delivery, batches *
 	return result
 }
 
-// reportResult tells the subscriber, the hooks and the next message of the ordering key what has become of an event.
-func (ib *Inbox) reportResult(w *process.Work, d *worker.Delivery, result process.Result) {
+// reportResult tells the attempt, the hooks and the next message of the ordering key what has become of an event.
+func (ib *Inbox) reportResult(w *process.Work, result process.Result) {
 	switch result.State {
 	case process.Refused:
 		w.Ticket.NackAfterPredecessor()
@@ -43,20 +39,23 @@ func (ib *Inbox) reportResult(w *process.Work, d *worker.Delivery, result proces
 		defer w.Ticket.RecordOutcome(nil)
 	}
 
-	if d != nil {
-		d.RecordResult(w, result)
+	defer w.Attempt.Release()
+
+	ev := Event(w.Event.Event)
+	if err := w.Attempt.End(w.Summarize(result)); err != nil {
+		ib.logger.Error("Inbox found an attempt in an impossible state; report this as a bug", err, fieldsOf(ev))
 	}
 
-	switch ev := Event(w.Event.Event); result.State {
+	switch result.State {
 	case process.Processed:
 		ib.afterCommit(result.Tx)
 	case process.Duplicate, process.Stored:
-		if w.Lease == nil { // otherwise the subscriber has dispatched it again, and not a broker
+		if !w.Claim.IsLeased() { // otherwise the subscriber has dispatched it again, and not a broker
 			ib.reportDuplicate(w.Context, ev)
+		}
 
-			if d == nil && w.Collides() { // a subscriber reports collisions when it answers the broker
-				ib.reportCollision(w.Context, ev)
-			}
+		if w.Claim.Kind == attempt.Plain && w.Collides() { // a subscriber reports collisions when it answers the broker
+			ib.reportCollision(w.Context, ev)
 		}
 	case process.Failed:
 		if !w.InTx && w.TimeoutErr() == nil { // the subscriber reports timeouts, and nacks after InTx, from which a handler may recover

@@ -41,6 +41,11 @@ import (
 //
 // Subscribe returns [ErrNotMigrated] if the inbox's tables are missing.
 func (ib *Inbox) Subscriber(consumer string, sub message.Subscriber, opts ...SubscriberOption) (message.Subscriber, error) {
+	return ib.newSubscriber(consumer, sub, opts, false)
+}
+
+// newSubscriber is [Inbox.Subscriber]. wrapped says that the subscriber is for a handler of [Inbox.WrapHandler].
+func (ib *Inbox) newSubscriber(consumer string, sub message.Subscriber, opts []SubscriberOption, wrapped bool) (message.Subscriber, error) {
 	switch {
 	case sub == nil:
 		return nil, fmt.Errorf("inbox: subscriber of consumer %q is nil", identity.Printable(consumer))
@@ -56,12 +61,12 @@ func (ib *Inbox) Subscriber(consumer string, sub message.Subscriber, opts ...Sub
 		return nil, fmt.Errorf("inbox: consumer %q: %w", consumer, err)
 	}
 
-	wrapped, err := ib.workers.Subscriber(consumer, sub, settings)
+	sub, err = ib.workers.Subscriber(consumer, sub, settings, wrapped)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
 
-	return wrapped, nil
+	return sub, nil
 }
 
 const defaultMaxAttempts = 20

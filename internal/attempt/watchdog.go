@@ -36,8 +36,14 @@ func (w *Watchdog) Expired() <-chan struct{} { return w.expired.Done() }
 // Context returns a context that ends when the time is used up.
 func (w *Watchdog) Context() context.Context { return w.expired }
 
-// Err returns an error once the time is used up. Its result does not change during a pause.
-func (w *Watchdog) Err() error { return context.Cause(w.expired) }
+// Err returns an error once the time is used up. Its result does not change during a pause. A nil watchdog never expires.
+func (w *Watchdog) Err() error {
+	if w == nil {
+		return nil
+	}
+
+	return context.Cause(w.expired)
+}
 
 // Pause stops the clock until a matching Resume, and returns the remaining time.
 func (w *Watchdog) Pause() (left time.Duration) {

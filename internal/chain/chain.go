@@ -20,6 +20,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/process"
 )
 
@@ -41,17 +42,8 @@ const maxInspections = 64
 // found is the known code that ran in h; without inspect, it only has Retry and PoisonQueue. It has PoolWrite only if h
 // never looked up the transaction.
 func Run(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
-	if msg.Context().Value(observedKey{tx}) != nil { // the middleware is on both the router and the handler
-		outputs, err = h(msg)
-
-		return outputs, 0, err
-	}
-
 	return observe(tx, h, msg, inspect)
 }
-
-// observedKey finds the observer of a transaction in a context.
-type observedKey struct{ tx *process.Tx }
 
 func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
 	o := &observer{Context: msg.Context(), tx: tx, msg: msg}
@@ -103,13 +95,9 @@ type observer struct {
 }
 
 func (o *observer) Value(key any) any {
-	if key == (observedKey{o.tx}) {
-		return o
-	}
-
 	value := o.Context.Value(key)
 
-	if _, ok := value.(*process.Tx); ok {
+	if attempt.IsPosition(value) {
 		o.usedTx.Store(true)
 		o.inspect()
 	} else if key == subscriberNameKey && readStack().isPoisoning() {

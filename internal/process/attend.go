@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/bypass"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -73,7 +74,7 @@ func (t *transaction) logFields() watermill.LogFields {
 
 // isNested reports whether the transaction begins inside a running handler, which holds a connection.
 func (t *transaction) isNested() bool {
-	parent := t.works[0].Parent
+	w := t.works[0]
 
-	return parent != nil && parent.Open() || bypass.Find(t.p.DB.Pool.DB) != nil
+	return w.Nested && attempt.From(w.Context).HasRunningOrigin() || bypass.Find(t.p.DB.Pool.DB) != nil
 }

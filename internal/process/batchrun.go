@@ -58,7 +58,7 @@ func (r *batch) run() {
 	ctx, cancel := r.batches.p.bound(r.ctx)
 	defer cancel()
 
-	_ = call.Observe(func() error { return r.batches.p.attempt(ctx, r.works, r) }, func(_ call.Ending, err error) { r.end(err) })
+	_ = call.Observe(func() error { return r.batches.p.runTransaction(ctx, r.works, r) }, func(_ call.Ending, err error) { r.end(err) })
 }
 
 func (r *batch) lockTimeout() time.Duration { return r.timeout }
@@ -94,7 +94,7 @@ func (r *batch) giveUp() {
 		return
 	}
 
-	disband := running != nil || started && r.works[0].Watchdog != nil
+	disband := running != nil || started && r.works[0].Attempt.Watchdog != nil
 	if disband {
 		r.works[0].transaction.stop(errOverdue)
 	}

@@ -56,8 +56,8 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 			return nil
 		}
 
-		if w.Lease != nil {
-			if owned, err := t.p.DB.Queue.Owned(ctx, t.tx, []store.Token{w.Lease.Token()}); err != nil || !owned[w.Key] {
+		if w.Claim.IsLeased() {
+			if owned, err := t.p.DB.Queue.Owned(ctx, t.tx, []store.Token{w.Claim.Token}); err != nil || !owned[w.Key] {
 				return errors.Join(err, store.ErrLeaseLost)
 			}
 		}
@@ -73,7 +73,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 			return nil
 		case w.record.Known:
 			return t.claimStored(ctx, w)
-		case w.Lease != nil: // its record was purged while the message was stored, so it is new
+		case w.Claim.IsLeased(): // its record was purged while the message was stored, so it is new
 			fresh, err = t.p.DB.Ledger.Claim(ctx, t.tx, []store.Event{w.Event})
 			if err != nil {
 				return err
@@ -103,10 +103,10 @@ func (t *transaction) claimNew(ctx context.Context, works []*Work) (fresh store.
 	)
 
 	for _, w := range works {
-		if w.Lease == nil {
+		if !w.Claim.IsLeased() {
 			events = append(events, w.Event)
 		} else {
-			tokens = append(tokens, w.Lease.Token())
+			tokens = append(tokens, w.Claim.Token)
 		}
 	}
 
@@ -129,10 +129,10 @@ func (t *transaction) claimNew(ctx context.Context, works []*Work) (fresh store.
 func (t *transaction) claimStored(ctx context.Context, w *Work) (err error) {
 	var isClaimed bool
 
-	if w.OtherInboxLease != nil {
+	if w.OtherInboxClaim.IsLeased() {
 		var fresh store.Keys
 
-		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, []store.Token{w.OtherInboxLease.Token()})
+		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, []store.Token{w.OtherInboxClaim.Token})
 		isClaimed = fresh[w.Key]
 	} else {
 		isClaimed, err = t.p.DB.Ledger.ClaimOrphan(ctx, t.tx, w.Key)
@@ -161,7 +161,7 @@ func (t *transaction) claimAll(ctx context.Context) error {
 	for _, w := range byKey {
 		if fresh[w.Key] {
 			w.result.State = claimed
-		} else if w.Lease == nil {
+		} else if !w.Claim.IsLeased() {
 			others = append(others, w.Key)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 //
 // It sets w.ownsFormer if it has written the former record, as a placeholder: see [store.Tx.MarkFormer].
 func (t *transaction) claimFormer(ctx context.Context, w *Work) (decided bool, err error) {
-	if w.ownsFormer = false; w.Former == nil || w.Lease != nil {
+	if w.ownsFormer = false; w.Former == nil || w.Claim.IsLeased() {
 		return false, nil
 	}
 

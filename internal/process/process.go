@@ -47,17 +47,16 @@ type Processor struct {
 // Work is an event to be processed.
 type Work struct {
 	store.Event
+	Attempt        *attempt.Attempt
+	Claim          attempt.Claim
 	Message        *message.Message
-	Context        context.Context   // has the values for Run; its end stops the waiting for a transaction, but not the transaction
-	Parent         *Tx               // the transaction of a handler around this one, or nil
-	Lease          Lease             // of a stored message, or nil
-	Watchdog       *attempt.Watchdog // or nil
-	HasSubscriber  bool              // a subscriber of the inbox stores the message if it fails
-	MayHaveOutputs bool              // the outputs of a duplicate are read
-	InTx           bool              // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
-	// OtherInboxLease is the lease of an inbox with another connection pool, which may have stored this very message in the same
-	// tables, or nil.
-	OtherInboxLease Lease
+	Context        context.Context // has the values for Run; its end stops the waiting for a transaction, but not the transaction
+	Nested         bool            // the message comes from inside another handler
+	MayHaveOutputs bool            // the outputs of a duplicate are read
+	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
+	// OtherInboxClaim is the claim of an inbox with another connection pool, which may have stored this very message in the same
+	// tables.
+	OtherInboxClaim attempt.Claim
 	Ticket          *ordering.Ticket // ordering.Unordered, unless messages of one ordering key are in flight together
 
 	// Run is called in the transaction that has claimed the event, and again after a failure. It returns the messages
@@ -78,7 +77,7 @@ type Work struct {
 
 // Collides reports whether an event that is a Duplicate or Stored is on record with another payload.
 func (w *Work) Collides() bool {
-	return w.OtherInboxLease == nil && w.Fingerprint.Differs(w.record.Fingerprint)
+	return !w.OtherInboxClaim.IsLeased() && w.Fingerprint.Differs(w.record.Fingerprint)
 }
 
 // Result is the outcome of processing an event.
@@ -107,26 +106,32 @@ const (
 	Failed                 // Run or the database has failed
 )
 
-// Lease is the lease of a stored message, which its transaction completes.
-type Lease interface {
-	Token() store.Token
-	// IsOrdered reports whether completing the message makes another one due. Then a transaction cannot delete it.
-	IsOrdered() bool
-	// SetTransaction is called with the transaction that has locked the message, and with nil when that has ended.
-	SetTransaction(t *Tx)
-	// SetDeleted is called before the commit of a transaction that deletes the message, and with false if that has failed.
-	SetDeleted(deleted bool)
-	IsDeleted() bool
+// Summarize returns the part of a result that the event's attempt records.
+func (w *Work) Summarize(r Result) attempt.Result {
+	summary := attempt.Result{Ending: attempt.RolledBack, Err: r.Err, Publishes: len(r.Outputs) > 0}
+
+	switch r.State {
+	case Processed:
+		summary.Ending = attempt.Committed
+	case Duplicate, Stored:
+		summary.Ending, summary.Collides = attempt.Known, w.Collides()
+	case Skipped:
+		summary.Ending = attempt.Ignored
+	case Refused:
+		summary.Ending = attempt.Refused
+	}
+
+	return summary
 }
 
 // Process processes an event, in a batch if there is one. Meanwhile it waits for the database if that is
 // unavailable, and for another transaction that is processing the event. A panic of Run continues in the caller.
 func (p *Processor) Process(w *Work, b *Batches) Result {
-	if w.Lease != nil && w.Lease.IsDeleted() { // an earlier call of the handler has completed the message
+	if w.Attempt.State().Stage == attempt.Deleted { // an earlier call of the handler has completed the message
 		return Result{State: Duplicate}
 	}
 
-	if w.Watchdog != nil {
+	if w.Attempt.Watchdog != nil {
 		defer w.watch(b)()
 	}
 
@@ -149,14 +154,12 @@ func (p *Processor) Process(w *Work, b *Batches) Result {
 // attemptUntilFinal returns when the event's state is final, or with an error.
 func (p *Processor) attemptUntilFinal(w *Work, b *Batches) error {
 	return p.DB.Outages.For(w.ShardKey).Hold(w.Context, func() error {
-		if b == nil || w.Parent != nil || w.TimeoutErr() != nil { // a handler inside another one must not wait for a slot that the other holds
+		if b == nil || w.Nested || w.TimeoutErr() != nil { // a handler inside another one must not wait for a slot that the other holds
 			return p.alone(w)
 		}
 
 		t, err := b.join(w)
-		if w.Lease != nil {
-			w.Lease.SetTransaction(nil) // the transaction of the batch has ended
-		}
+		w.Attempt.Unbind() // the transaction of the batch has ended
 
 		if t.done || err != nil {
 			return err
@@ -207,10 +210,10 @@ func (unbatched) beforeRun(*Work) error      { return nil }
 func (unbatched) beforeCommit() error        { return nil }
 func (unbatched) lockTimeout() time.Duration { return 0 }
 
-// attempt is one transaction: claim the events, run the function of each that is new, and commit.
+// runTransaction is one transaction: claim the events, run the function of each that is new, and commit.
 //
 // If it returns an error, or panics, nothing has happened to the events that were claimed.
-func (p *Processor) attempt(ctx context.Context, works []*Work, progress progress) (err error) {
+func (p *Processor) runTransaction(ctx context.Context, works []*Work, progress progress) (err error) {
 	for _, w := range works {
 		w.result, w.wrote = Result{}, false
 	}

@@ -72,7 +72,7 @@ func (t *Tx) NoteEarlyUnlock() {
 // and continue, although PostgreSQL has aborted the transaction. A savepoint around each statement prevents that, but costs
 // two round trips. So a consumer gets these savepoints only after a repeated attempt has shown that they help.
 func (p *Processor) attemptAlone(ctx context.Context, w *Work) error {
-	err := p.attempt(ctx, []*Work{w}, unbatched{})
+	err := p.runTransaction(ctx, []*Work{w}, unbatched{})
 	if err == nil || w.transaction.session == nil || !w.transaction.session.NeedsGuards() {
 		return err
 	}
@@ -80,7 +80,7 @@ func (p *Processor) attemptAlone(ctx context.Context, w *Work) error {
 	p.Retried(w.Context, w.Event.Event, err)
 	w.guarded = true
 
-	if err := p.attempt(ctx, []*Work{w}, unbatched{}); err != nil {
+	if err := p.runTransaction(ctx, []*Work{w}, unbatched{}); err != nil {
 		return err
 	}
 

@@ -10,8 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/session"
@@ -144,17 +143,11 @@ func (t *transaction) setWrote(w *Work, wrote bool) {
 func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	t.setWrote(w, true)
 
-	w.result.Tx = &Tx{
-		Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w),
-		topic: message.SubscribeTopicFromCtx(w.Context), handler: message.HandlerNameFromCtx(w.Context),
-	}
+	w.result.Tx = &Tx{Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w)}
 	t.ranFunction = true
 	t.running.Store(w)
 
-	if w.Lease != nil {
-		w.Lease.SetTransaction(w.result.Tx)
-	}
-
+	w.Attempt.Bind(w.Context, w.result.Tx)
 	defer w.result.Tx.Revoke()
 
 	if !t.tx.Batch {
@@ -187,11 +180,14 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 
 // deleteMessages deletes stored messages that have nothing left to do, so that they need no transaction afterwards.
 func (t *transaction) deleteMessages(ctx context.Context) error {
-	var keys []identity.Key
+	var (
+		finished []*Work
+		keys     []identity.Key
+	)
 
 	for _, w := range t.works {
-		if w.result.State == claimed && w.Lease != nil && len(w.result.Outputs) == 0 && !w.Lease.IsOrdered() {
-			t.deleted = append(t.deleted, w)
+		if w.result.State == claimed && w.Claim.IsLeased() && len(w.result.Outputs) == 0 && !w.Claim.Ordered {
+			finished = append(finished, w)
 			keys = append(keys, w.Key)
 		}
 	}
@@ -201,11 +197,15 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 	}
 
 	if err := t.p.DB.Ledger.DeleteMessages(ctx, t.tx, keys); err != nil {
-		return t.deleted[0].Wrap(ctx, "completing", err)
+		return finished[0].Wrap(ctx, "completing", err)
 	}
 
-	for _, w := range t.deleted { // before the commit, since a renewal after it would not find the message
-		w.Lease.SetDeleted(true)
+	for _, w := range finished { // before the commit, since a renewal after it would not find the message
+		if err := w.Attempt.Apply(attempt.Deleting{}); err != nil {
+			return w.Wrap(ctx, "completing", err)
+		}
+
+		t.deleted = append(t.deleted, w)
 	}
 
 	return nil
@@ -267,7 +267,9 @@ func (t *transaction) end(ctx context.Context, err error) error {
 
 	if err != nil {
 		for _, w := range t.deleted {
-			w.Lease.SetDeleted(false)
+			if illegal := w.Attempt.Apply(attempt.DeletionFailed{}); illegal != nil {
+				err = errors.Join(err, illegal)
+			}
 		}
 
 		if t.unclaimErr != nil {
@@ -284,8 +286,8 @@ func (t *transaction) end(ctx context.Context, err error) error {
 			t.steps.add(w.result.Tx.steps)
 		}
 
-		if w.Lease != nil && !t.tx.Batch {
-			w.Lease.SetTransaction(nil)
+		if !t.tx.Batch { // a member may have left its batch, and be in another transaction
+			w.Attempt.Unbind()
 		}
 	}
 
@@ -309,7 +311,7 @@ func (t *transaction) failure(ctx context.Context, err error, lost bool) error {
 		return nil
 	}
 
-	f := &store.Failure{Err: err, Broken: lost, NoDeadLetters: !t.works[0].HasSubscriber}
+	f := &store.Failure{Err: err, Broken: lost, NoDeadLetters: t.works[0].Claim.Kind == attempt.Plain}
 	if t.ranFunction || ctx.Err() != nil {
 		f.Origin = store.FromHandler
 	}

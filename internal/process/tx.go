@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jmoiron/sqlx"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -16,52 +16,24 @@ import (
 type Tx struct {
 	Work *Work
 
-	transaction    *transaction
-	steps          stopwatch
-	topic, handler string // as the router has set them in the message's context
+	transaction *transaction
+	steps       stopwatch
 
 	mu          sync.Mutex // guards what follows
 	open        bool       // the function is running
 	afterCommit []func(context.Context)
-	onceNames   map[string]bool // of inbox.Once
+	onceNames   attempt.Names // of inbox.Once
 }
 
-type contextKey struct{}
+// TxAt returns the transaction that code at a position uses, even if it has ended, or nil.
+func TxAt(p *attempt.Position) *Tx {
+	tx, _ := p.Tx().(*Tx)
 
-// NewContext returns a context with the transaction, for a handler.
-func NewContext(ctx context.Context, t *Tx) context.Context {
-	return context.WithValue(ctx, contextKey{}, t)
+	return tx
 }
 
-// InheritedTx returns the transaction whose context this is, or is derived from, even if it has ended, or nil.
-func InheritedTx(ctx context.Context) *Tx {
-	t, _ := ctx.Value(contextKey{}).(*Tx)
-
-	return t
-}
-
-// FromContext returns the transaction that a handler's context belongs to, or nil. In-memory Pub/Subs may pass the context of a
-// published message on to its subscriber.
-func FromContext(ctx context.Context) *Tx {
-	t := InheritedTx(ctx)
-	if t == nil || t.topic != message.SubscribeTopicFromCtx(ctx) || t.handler != message.HandlerNameFromCtx(ctx) {
-		return nil
-	}
-
-	return t
-}
-
-// FindOpenTx returns the open transaction of an inbox among t and its parents, or nil. Such a transaction exists if the
-// middleware is nested in itself.
-func FindOpenTx(t *Tx, db *store.DB) *Tx {
-	for ; t != nil; t = t.Work.Parent {
-		if t.Open() && t.transaction.p.DB.Same(db) {
-			return t
-		}
-	}
-
-	return nil
-}
+// Abort implements [attempt.Tx].
+func (t *Tx) Abort() { t.transaction.tx.End(nil) }
 
 // Open reports whether the function is still running.
 func (t *Tx) Open() bool {
@@ -135,19 +107,7 @@ func (t *Tx) AddOnceName(name string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	return AddName(&t.onceNames, name)
-}
-
-// AddName adds a name, and reports whether it is new.
-func AddName(names *map[string]bool, name string) bool {
-	if *names == nil {
-		*names = make(map[string]bool)
-	}
-
-	known := (*names)[name]
-	(*names)[name] = true
-
-	return !known
+	return t.onceNames.Add(name)
 }
 
 // AfterCommitFuncs returns the registered functions in their order.

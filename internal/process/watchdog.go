@@ -9,7 +9,7 @@ import (
 // watch makes the watchdog count only the time in w.Run until stop is called. A run that the inbox repeats gets its time
 // back. A run that outlasts the watchdog fails, whatever it returns.
 func (w *Work) watch(b *Batches) (stop func()) {
-	dog, run := w.Watchdog, w.Run
+	dog, run := w.Attempt.Watchdog, w.Run
 	left := dog.Pause()
 
 	w.Run = func(ctx context.Context, t *Tx) (outputs []*message.Message, err error) {
@@ -39,20 +39,14 @@ func (w *Work) watch(b *Batches) (stop func()) {
 }
 
 // TimeoutErr returns an error if the handler's time is used up.
-func (w *Work) TimeoutErr() error {
-	if w.Watchdog == nil {
-		return nil
-	}
-
-	return w.Watchdog.Err()
-}
+func (w *Work) TimeoutErr() error { return w.Attempt.Watchdog.Err() }
 
 // txContext returns the context for the event's own transaction. Only the watchdog cancels it.
 func (w *Work) txContext() context.Context {
 	values := context.WithoutCancel(w.Context)
-	if w.Watchdog == nil {
+	if w.Attempt.Watchdog == nil {
 		return values
 	}
 
-	return Values{Context: w.Watchdog.Context(), Of: values}
+	return Values{Context: w.Attempt.Watchdog.Context(), Of: values}
 }

@@ -15,13 +15,14 @@ func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
 	t.Parallel()
 
 	synctest.Test(t, func(t *testing.T) {
-		w := &Work{Watchdog: attempt.NewWatchdog(10 * time.Second), Run: func(context.Context, *Tx) ([]*message.Message, error) {
+		dog := attempt.NewWatchdog(10 * time.Second)
+		w := &Work{Attempt: attempt.New(attempt.Setup{Watchdog: dog}, attempt.State{}), Run: func(context.Context, *Tx) ([]*message.Message, error) {
 			time.Sleep(6 * time.Second)
 
 			return nil, nil
 		}}
 
-		w.Watchdog.Resume()
+		dog.Resume()
 		time.Sleep(time.Second)
 
 		stop := w.watch(nil)
@@ -37,7 +38,7 @@ func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
 		stop()
 
 		start := time.Now()
-		if <-w.Watchdog.Expired(); time.Since(start) != 3*time.Second {
+		if <-dog.Expired(); time.Since(start) != 3*time.Second {
 			t.Errorf("it expired after another %s, want 3s", time.Since(start))
 		}
 	})

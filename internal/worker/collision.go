@@ -31,9 +31,9 @@ func (s *subscription) ackStored(a store.Arrival) {
 }
 
 // ackUnstored acks the broker's message of a delivery that was dispatched without being stored first.
-func (s *subscription) ackUnstored(d *Delivery) {
-	if d.collides.Load() {
-		s.answerCollision(d.arrived, d.event)
+func (s *subscription) ackUnstored(d *delivery) {
+	if d.State().Collides {
+		s.answerCollision(d.arrived, d.Event)
 	} else {
 		d.arrived.Ack()
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -16,8 +17,9 @@ import (
 type completion struct {
 	store.Completion
 
-	delivery *Delivery
-	stage    stage
+	delivery *delivery
+	action   attempt.Action
+	stage    attempt.Stage
 	err      error
 	took     time.Duration // from dispatch to ack or nack; 0 if no handler got the message
 	reported bool          // to the hook Failed
@@ -27,7 +29,7 @@ type completion struct {
 func (s *subscription) complete(c completion) {
 	d := c.delivery
 
-	if c.stage == gone { // there is nothing to write
+	if c.stage == attempt.Deleted { // there is nothing to write
 		s.leases.forget(d)
 
 		if d.hasSlot() {
@@ -37,9 +39,9 @@ func (s *subscription) complete(c completion) {
 		return
 	}
 
-	c.Token, c.OrderingKey, c.Seq = d.lease.Token, d.lease.orderingKey, d.lease.seq
+	c.Token, c.OrderingKey, c.Seq = d.claim().Token, d.row.orderingKey, d.row.seq
 	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
-	c.Published = c.Outcome == store.Done && c.stage == publishing && !identity.IsRequest(d.msg.Metadata)
+	c.Published = c.Outcome == store.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata)
 
 	if c.err == nil {
 		c.err = errNacked
@@ -50,7 +52,7 @@ func (s *subscription) complete(c completion) {
 	again := c.Outcome == store.Retry || c.Outcome == store.Postponed
 	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected
 
-	if failed && d.lease.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
+	if failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = identity.LastError(c.err)
 	}
 
@@ -60,8 +62,8 @@ func (s *subscription) complete(c completion) {
 		c.Delay = s.backoff(c)
 	}
 
-	if failed && !c.reported && c.stage == handling {
-		s.host.Hooks.Failed(d.ctx, d.event.Event, c.err)
+	if failed && !c.reported && c.stage == attempt.Handling {
+		s.host.Hooks.Failed(d.ctx, d.Event.Event, c.err)
 	}
 
 	s.completions <- c
@@ -76,7 +78,7 @@ func (s *subscription) backoff(c completion) time.Duration {
 	if c.Outcome == store.Postponed {
 		d = min(max(d, s.postponing.failure(s.settings.MaxBackoff)/4), s.settings.MaxBackoff)
 	} else {
-		for range c.delivery.lease.attempts - 1 {
+		for range c.delivery.claim().Retries {
 			d = min(2*d, s.settings.MaxBackoff)
 		}
 	}
@@ -223,11 +225,11 @@ func (s *subscription) completeBatch(batch []completion) {
 // followUp tells what has become of a message, and has the next one fetched when it is due.
 func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	d := c.delivery
-	committed := c.stage == processed || c.stage == publishing
+	committed := c.stage == attempt.Processed || c.stage == attempt.Publishing
 
 	if !owned {
 		if !committed {
-			s.host.Logger.Info("Inbox lost the lease of a message before it was completed", d.event.LogFields())
+			s.host.Logger.Info("Inbox lost the lease of a message before it was completed", d.Event.LogFields())
 		}
 
 		return
@@ -240,23 +242,23 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	switch c.Outcome {
 	case store.Done:
 		switch {
-		case committed, c.stage == skipped:
+		case committed, c.stage == attempt.Skipped:
 		case c.Forgets:
 			s.host.Logger.Error("Inbox forgets a failed event, because its handler or an outer middleware such as PoisonQueue acked the message; "+
-				"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds", c.err, d.event.LogFields())
+				"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds", c.err, d.Event.LogFields())
 		default:
-			s.host.Hooks.Processed(d.ctx, d.event.Event)
+			s.host.Hooks.Processed(d.ctx, d.Event.Event)
 		}
 	case store.Retry, store.Postponed:
 		b.wakeIn(c.Delay)
 	case store.Dead, store.Exhausted, store.Rejected:
 		if c.Blocks {
-			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.event.LogFields())
+			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.Event.LogFields())
 		} else {
-			s.host.Logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", c.err, d.event.LogFields())
+			s.host.Logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", c.err, d.Event.LogFields())
 		}
 
-		s.host.Hooks.Dead(d.ctx, d.event.Event, c.err)
+		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
 	case store.Returned:
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -28,7 +29,7 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 
 	ticket := ordering.Unordered.Next()
 	behind := message.NewMessage("e2", nil)
-	d := s.newDelivery(ticket.NewContext(t.Context(), behind, nil), store.Event{}, behind.Copy())
+	d := s.newDelivery(ticket.NewContext(t.Context(), behind, nil), store.Event{}, behind.Copy(), attempt.Claim{Kind: attempt.Unstored})
 	ticket.NackAfterPredecessor()
 	s.conclude(d, true) // the router acks the copy
 

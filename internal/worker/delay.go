@@ -7,6 +7,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // delayOf returns how long a message has to wait, as Watermill's component delay says it: until a time or, from some
@@ -52,8 +54,8 @@ func delayEndOf(msg *message.Message, created time.Time) time.Time {
 // Lag returns how long an event has been waiting since it was created, not counting a delay that its publisher asked for.
 // ctx is the context of a hook.
 func Lag(ctx context.Context, created time.Time) time.Duration {
-	if d := FromContext(ctx); d != nil && d.delayEnd.After(created) {
-		created = d.delayEnd
+	if a, ok := attempt.From(ctx).Dispatched(); ok && a.DelayEnd.After(created) {
+		created = a.DelayEnd
 	}
 
 	return max(0, time.Since(created))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -19,19 +20,19 @@ func (s *subscription) dispatchAll() {
 }
 
 // offer reports whether the reader has received the message.
-func (s *subscription) offer(d *Delivery) bool {
+func (s *subscription) offer(d *delivery) bool {
 	if s.life.isEnding() {
 		return false
 	}
 
 	// Stop before the lease ends, to return the message in time. It is not renewed until a handler has it.
-	wait := time.Until(d.leaseEnd()) - s.settings.Lease/2
+	wait := time.Until(*d.leaseEnd.Load()) - s.settings.Lease/2
 	if wait <= 0 { // the database was slow
 		return false
 	}
 
 	select {
-	case s.out <- d.msg:
+	case s.out <- d.Message:
 		s.dispatched(d)
 
 		return true
@@ -44,7 +45,7 @@ func (s *subscription) offer(d *Delivery) bool {
 }
 
 // dispatched looks after a message that the reader has received, until it is completed.
-func (s *subscription) dispatched(d *Delivery) {
+func (s *subscription) dispatched(d *delivery) {
 	s.slots.readerIsBack()
 	s.leases.track(d)
 	start := s.host.Processor.Timed.Now()
@@ -59,7 +60,7 @@ func (s *subscription) dispatched(d *Delivery) {
 }
 
 // await waits for the message's ack or nack, and decides about its outcome. It returns false if the subscription gives up before.
-func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok bool) {
+func (s *subscription) await(d *delivery, start time.Time) (c completion, ok bool) {
 	dispatched := time.Now()
 	defer func() { c.took = max(time.Since(dispatched), 1) }()
 
@@ -68,8 +69,8 @@ func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok boo
 		return c, false
 	}
 
-	if err := d.timeoutErr(); err != nil {
-		d.NoteError(err)
+	if err := d.Watchdog.Err(); err != nil {
+		d.Record(attempt.ErrorNoted{Err: err})
 		s.reportHandler(d, start, false)
 
 		return s.abandon(d, err)
@@ -78,7 +79,7 @@ func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok boo
 	s.slots.readerIsBack()
 	s.reportHandler(d, start, acked)
 
-	if !d.awaitTransaction() {
+	if !d.AwaitEnd(s.life.working) { // the transaction has locked the message, which would block all other completions
 		return c, false
 	}
 
@@ -86,7 +87,7 @@ func (s *subscription) await(d *Delivery, start time.Time) (c completion, ok boo
 }
 
 // conclude decides about the outcome of a message, and tells if a nack comes too late.
-func (s *subscription) conclude(d *Delivery, acked bool) completion {
+func (s *subscription) conclude(d *delivery, acked bool) completion {
 	c := d.settle(acked)
 	d.cancel(errCompleted)
 
@@ -94,27 +95,29 @@ func (s *subscription) conclude(d *Delivery, acked bool) completion {
 		s.postponing.success()
 	}
 
-	if !acked && c.Outcome == store.Done && c.stage != skipped {
+	if !acked && c.Outcome == store.Done && c.stage != attempt.Skipped {
 		s.host.Logger.Error("Inbox does not repeat a message that was nacked after InTx or the middleware had completed its event; "+
-			"if the handler returns messages, it needs Inbox.Middleware, which keeps them until they are published", cmp.Or(c.err, errNacked), d.event.LogFields())
+			"if the handler returns messages, it needs Inbox.Middleware, which keeps them until they are published", cmp.Or(c.err, errNacked), d.Event.LogFields())
 	}
 
 	return c
 }
 
 // reportHandler reports how long the handler took, unless the middleware does.
-func (s *subscription) reportHandler(d *Delivery, start time.Time, acked bool) {
-	d.mu.Lock()
-	timed, err := d.timed, cmp.Or(d.err, errNacked)
-	d.mu.Unlock()
-
-	if s.host.Processor.Timed == nil || timed {
+func (s *subscription) reportHandler(d *delivery, start time.Time, acked bool) {
+	if s.host.Processor.Timed == nil {
 		return
 	}
 
+	state := d.State()
+	if state.UnderMiddleware {
+		return
+	}
+
+	err := cmp.Or(state.Err, errNacked)
 	if acked {
 		err = nil
 	}
 
-	reportStep(s, process.StepHandler, start, err, []*Delivery{d}, (*Delivery).eventAndContext)
+	reportStep(s, process.StepHandler, start, err, []*delivery{d}, (*delivery).eventAndContext)
 }

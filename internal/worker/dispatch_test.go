@@ -18,7 +18,7 @@ func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_
 
 	s := &subscription{
 		settings: Settings{Lease: lease}, life: newLifetime(t.Context(), context.Background()),
-		slots: slots{free: 1}, ready: make(chan *Delivery, 1), completions: make(chan completion, 1),
+		slots: slots{free: 1}, ready: make(chan *delivery, 1), completions: make(chan completion, 1),
 	}
 
 	s.ready <- s.newLeasedDelivery(store.Leased{}, identity.Event{}, message.NewMessage("e1", nil), time.Now().Add(-lease))

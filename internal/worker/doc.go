@@ -16,7 +16,7 @@
 //	leases (lease.go)                 one that looks for leases that end, and one that renews them; leases.mu
 //	complete.go                       one that records outcomes; postponing.mu
 //	slots (slots.go)                  the number of messages to lease; slots.mu
-//	Delivery (delivery.go)            one message; Delivery.mu
+//	delivery (delivery.go)            one message; atomics, and its attempt.Attempt
 //	isolation (isolation.go)          suspects of a crash run alone, led by the goroutine that fetches; atomics
 //	lifetime (lifetime.go)            the end of a Subscribe; only channels and contexts
 //	Workers (workers.go)              the subscribers of one inbox; Workers.mu

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -38,7 +39,7 @@ func (s *subscription) fetchAll(b *backlog) {
 		for b.behind.Load() && !s.life.isEnding() {
 			var (
 				slots      int
-				deliveries []*Delivery
+				deliveries []*delivery
 			)
 
 			err := hold(s.life.receiving, s.life.messages, b.shard, nil, func(ctx context.Context, _ *store.DB) (err error) {
@@ -86,7 +87,7 @@ func (s *subscription) fetchLimit() int {
 }
 
 // fetch leases up to n messages, for which slots are reserved, and returns the deliveries that need a handler.
-func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n int) (deliveries []*Delivery, err error) {
+func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n int) (deliveries []*delivery, err error) {
 	from := cursor.next(time.Now())
 
 	var (
@@ -108,7 +109,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 
 	slices.SortFunc(fetched.Messages, func(a, b store.Leased) int { return cmp.Compare(a.Seq, b.Seq) })
 
-	deliveries = make([]*Delivery, 0, len(fetched.Messages))
+	deliveries = make([]*delivery, 0, len(fetched.Messages))
 
 	for _, l := range fetched.Messages {
 		if d := s.admit(l, start); d != nil {
@@ -134,7 +135,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 }
 
 // admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns nil.
-func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
+func (s *subscription) admit(l store.Leased, start time.Time) *delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
 	msg := stored.Message
@@ -143,7 +144,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 	}
 
 	d := s.newLeasedDelivery(l, stored.Event, msg, start)
-	d.lease.content, d.lease.unreadable = stored, err != nil
+	d.row.content, d.row.unreadable = stored, err != nil
 	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
 	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
 	refusal := pendingRefusal(stored.History)
@@ -162,7 +163,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, exhausted)
 	case s.storeUnderRealID(d):
 	default:
-		d.lease.suspect = suspect
+		d.row.suspect = suspect
 
 		return d
 	}
@@ -171,7 +172,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *Delivery {
 }
 
 // completeUnhandled completes a message that no handler gets.
-func (s *subscription) completeUnhandled(d *Delivery, end store.Completion, err error) {
+func (s *subscription) completeUnhandled(d *delivery, end store.Completion, err error) {
 	d.cancel(errCompleted)
-	s.complete(completion{Completion: end, delivery: d, stage: processed, err: err}) // as if processed, so that no hook tells of a handler
+	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err}) // as if processed, so that no hook tells of a handler
 }

@@ -10,29 +10,29 @@ import (
 
 // historyWrite returns the records that a completion adds to its message's history.
 func (c completion) historyWrite() store.HistoryWrite {
-	lease := c.delivery.lease
-	if c.Outcome == store.Done || lease.unreadable {
+	row, number := c.delivery.row, c.delivery.claim().Number()
+	if c.Outcome == store.Done || row.unreadable {
 		return store.HistoryWrite{}
 	}
 
 	var records []wire.Record
 
-	if n := lease.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
+	if n := row.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
 		r := store.FailureRecord(wire.LeaseExpired, fmt.Errorf("attempts without an outcome, as when the process dies: %d", n))
-		r.At, r.Attempt = r.At.Add(-c.took), lease.attempts-1
+		r.At, r.Attempt = r.At.Add(-c.took), number-1
 		records = append(records, r)
 	}
 
 	if kind, ok := historyKinds[c.Outcome]; ok && !errors.Is(c.err, errSuspect) {
 		r := store.FailureRecord(kind, c.err)
 		if c.took > 0 {
-			r.Attempt, r.Duration = lease.attempts, c.took
+			r.Attempt, r.Duration = number, c.took
 		}
 
 		records = append(records, r)
 	}
 
-	return store.NewHistoryWrite(c.Key, lease.content, records...)
+	return store.NewHistoryWrite(c.Key, row.content, records...)
 }
 
 var historyKinds = map[store.Outcome]wire.Kind{

@@ -31,7 +31,7 @@ type Host struct {
 	// TooOld returns why an event is refused unless it is on record, or nil.
 	TooOld func(ev identity.Event) error
 	// Process processes the event of a delivery, and reports the result, as it does for the middleware.
-	Process func(w *process.Work, d *Delivery, batches *process.Batches) process.Result
+	Process func(w *process.Work, batches *process.Batches) process.Result
 
 	Hooks Hooks
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
-
-	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // slowAfter returns after how long a running handler is logged: 5 minutes with the default lease.
@@ -28,21 +26,21 @@ func (b *beat) tick() {
 }
 
 // awaitAnswer waits for an ack, a nack or the handler's timeout. It returns false if the subscription gives up before.
-func (s *subscription) awaitAnswer(d *Delivery) (acked, ok bool) {
+func (s *subscription) awaitAnswer(d *delivery) (acked, ok bool) {
 	var expired <-chan struct{}
 
-	if d.watchdog != nil {
-		expired = d.watchdog.Expired()
+	if d.Watchdog != nil {
+		expired = d.Watchdog.Expired()
 
-		d.watchdog.Resume()
-		defer d.watchdog.Pause()
+		d.Watchdog.Resume()
+		defer d.Watchdog.Pause()
 	}
 
 	for start, slow := time.Now(), s.settings.slowAfter(); ; {
 		select {
-		case <-d.msg.Acked():
+		case <-d.Message.Acked():
 			return true, true
-		case <-d.msg.Nacked():
+		case <-d.Message.Nacked():
 			return false, true
 		case <-expired:
 			return false, true
@@ -51,7 +49,7 @@ func (s *subscription) awaitAnswer(d *Delivery) (acked, ok bool) {
 		case <-*s.beat.next.Load():
 		}
 
-		if took := time.Since(start); took >= slow && d.watchdog == nil {
+		if took := time.Since(start); took >= slow && d.Watchdog == nil {
 			slow = 4 * took
 
 			s.logSlowHandler(d, took)
@@ -60,19 +58,19 @@ func (s *subscription) awaitAnswer(d *Delivery) (acked, ok bool) {
 }
 
 // logSlowHandler logs at most one handler per interval: during an outage, all of them wait.
-func (s *subscription) logSlowHandler(d *Delivery, took time.Duration) {
+func (s *subscription) logSlowHandler(d *delivery, took time.Duration) {
 	now, last := time.Now(), s.slowLogged.Load()
 	if (last == nil || now.Sub(*last) >= s.settings.slowAfter()) && s.slowLogged.CompareAndSwap(last, &now) {
 		s.host.Logger.Error("Inbox has a long-running handler that may hang; set WithHandlerTimeout",
-			fmt.Errorf("no ack or nack after %s", took.Round(time.Second)), d.event.LogFields())
+			fmt.Errorf("no ack or nack after %s", took.Round(time.Second)), d.Event.LogFields())
 	}
 }
 
 // abandon ends an attempt whose time is used up, without waiting for the handler. It returns false if the subscription gives
 // up before the handler's transaction is rolled back.
-func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool) {
+func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool) {
 	d.cancel(cause)
-	s.host.Logger.Error("Inbox abandoned a handler that timed out; find out where it hangs, or raise WithHandlerTimeout", cause, d.event.LogFields())
+	s.host.Logger.Error("Inbox abandoned a handler that timed out; find out where it hangs, or raise WithHandlerTimeout", cause, d.Event.LogFields())
 
 	if s.slots.addAbandoned(1) == s.settings.maxAbandoned() {
 		s.host.Logger.Error("Inbox starts no more handlers until abandoned handlers return; restart the process, and make the handler honour its context",
@@ -82,15 +80,15 @@ func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool)
 	rolledBack := make(chan struct{})
 
 	go func() {
-		if tx := d.Transaction(); tx != nil { // it has locked the message, which would block all other completions
-			tx.StoreTx().End(nil)
+		if tx := d.Tx(); tx != nil { // it has locked the message, which would block all other completions
+			tx.Abort()
 		}
 
 		close(rolledBack)
 
 		select {
-		case <-d.msg.Acked():
-		case <-d.msg.Nacked():
+		case <-d.Message.Acked():
+		case <-d.Message.Nacked():
 		case <-s.life.working.Done():
 		}
 
@@ -104,15 +102,4 @@ func (s *subscription) abandon(d *Delivery, cause error) (c completion, ok bool)
 	case <-s.life.working.Done():
 		return c, false
 	}
-}
-
-// Watchdog returns the watchdog of the attempt, or nil without WithHandlerTimeout.
-func (d *Delivery) Watchdog() *attempt.Watchdog { return d.watchdog }
-
-func (d *Delivery) timeoutErr() error {
-	if d.watchdog == nil {
-		return nil
-	}
-
-	return d.watchdog.Err()
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -19,7 +20,7 @@ func TestSlowHandler_is_logged_after_ten_leases(t *testing.T) {
 		s := &subscription{host: Host{Logger: logger}, settings: Settings{Lease: 30 * time.Second}, life: lifetime{working: t.Context()}}
 		s.beat.tick()
 
-		go s.awaitAnswer(s.newDelivery(t.Context(), store.Event{}, message.NewMessage("e1", nil)))
+		go s.awaitAnswer(s.newDelivery(t.Context(), store.Event{}, message.NewMessage("e1", nil), attempt.Claim{Kind: attempt.Unstored}))
 
 		for minute, want := range []int{0, 0, 0, 0, 1, 1, 1} {
 			time.Sleep(time.Minute)

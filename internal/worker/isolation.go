@@ -66,9 +66,9 @@ func (s *subscription) isIdle() bool {
 }
 
 // setAside returns a leased message to the table without counting the attempt, and marks it if it is a suspect.
-func (s *subscription) setAside(d *Delivery, end store.Completion) {
+func (s *subscription) setAside(d *delivery, end store.Completion) {
 	var mark error
-	if d.lease.suspect {
+	if d.row.suspect {
 		mark = errSuspect
 	}
 
@@ -76,15 +76,15 @@ func (s *subscription) setAside(d *Delivery, end store.Completion) {
 }
 
 // dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
-func (s *subscription) dispatchFetched(b *backlog, deliveries []*Delivery) (isolated bool) {
-	if slices.ContainsFunc(deliveries, func(d *Delivery) bool { return d.lease.suspect }) && s.workers.isolation.tryBegin() {
+func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
+	if slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect }) && s.workers.isolation.tryBegin() {
 		s.isolate(b, deliveries)
 
 		return true
 	}
 
 	for _, d := range deliveries {
-		if d.lease.suspect { // another suspect is running
+		if d.row.suspect { // another suspect is running
 			s.setAside(d, store.Completion{Outcome: store.Postponed, Delay: s.host.DB.Timing.Poll})
 		} else {
 			s.ready <- d
@@ -96,7 +96,7 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*Delivery) (isol
 
 // isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
 // against them.
-func (s *subscription) isolate(b *backlog, deliveries []*Delivery) {
+func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 	s.host.Logger.Error("Inbox runs messages one at a time, because their leases expired; find out why the process died",
 		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
@@ -129,7 +129,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*Delivery) {
 }
 
 // dispatchOne leases and dispatches the first due message. It returns nil if that is not possible now.
-func (s *subscription) dispatchOne(b *backlog) *Delivery {
+func (s *subscription) dispatchOne(b *backlog) *delivery {
 	if s.life.isEnding() || s.slots.take(1) == 0 {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (s *subscription) dispatchOne(b *backlog) *Delivery {
 	}
 
 	d := deliveries[0]
-	if d.lease.suspect && !d.lease.crashes.marked { // without the mark, a crash would not convict it
+	if d.row.suspect && !d.row.crashes.marked { // without the mark, a crash would not convict it
 		s.setAside(d, store.Completion{Outcome: store.Returned})
 	} else {
 		s.ready <- d

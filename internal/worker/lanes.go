@@ -123,4 +123,4 @@ func shardKeysOf[T any](items []T, eventOf func(T) store.Event) (keys []store.Sh
 
 func eventOfArrival(a store.Arrival) store.Event { return a.Event }
 
-func eventOfCompletion(c completion) store.Event { return c.delivery.event }
+func eventOfCompletion(c completion) store.Event { return c.delivery.Event }

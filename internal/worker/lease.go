@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -12,16 +13,16 @@ import (
 // leases has the messages that handlers are working on.
 type leases struct {
 	mu    sync.Mutex
-	taken map[identity.Key]*Delivery
+	taken map[identity.Key]*delivery
 
 	renewing sync.WaitGroup // the goroutines of renewAll
 }
 
 // track makes the lease of a message be renewed from now on. If there was another one on the same message, it is lost.
-func (l *leases) track(d *Delivery) {
+func (l *leases) track(d *delivery) {
 	l.mu.Lock()
-	before := l.taken[d.event.Key]
-	l.taken[d.event.Key] = d
+	before := l.taken[d.Event.Key]
+	l.taken[d.Event.Key] = d
 	l.mu.Unlock()
 
 	if before != nil {
@@ -30,18 +31,18 @@ func (l *leases) track(d *Delivery) {
 }
 
 // forget stops renewing the delivery's lease.
-func (l *leases) forget(d *Delivery) {
+func (l *leases) forget(d *delivery) {
 	d.recorded.Store(true)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.taken[d.event.Key] == d {
-		delete(l.taken, d.event.Key)
+	if l.taken[d.Event.Key] == d {
+		delete(l.taken, d.Event.Key)
 	}
 }
 
-func (l *leases) where(condition func(d *Delivery) bool) (found []*Delivery) {
+func (l *leases) where(condition func(d *delivery) bool) (found []*delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -60,11 +61,11 @@ func (s *subscription) renewAll(completed <-chan struct{}) {
 	ticker := time.NewTicker(s.settings.Lease / 6)
 	defer ticker.Stop()
 
-	renewals := make(chan []*Delivery)
+	renewals := make(chan []*delivery)
 	defer close(renewals)
 
 	s.leases.renewing.Go(func() {
-		shards := newLanes(s.host.DB, &s.leases.renewing, (*Delivery).Event, s.renew)
+		shards := newLanes(s.host.DB, &s.leases.renewing, (*delivery).event, s.renew)
 		for deliveries := range renewals {
 			shards.submit(s.life.working, deliveries)
 		}
@@ -82,12 +83,12 @@ func (s *subscription) renewAll(completed <-chan struct{}) {
 		now := time.Now()
 
 		// On the clock of this process, in case the database cannot be reached.
-		for _, d := range s.leases.where(func(d *Delivery) bool { return d.expired(now) }) {
+		for _, d := range s.leases.where(func(d *delivery) bool { return d.expired(now) }) {
 			d.lose()
 		}
 
 		// Half a tick before a third has passed: leases begin shortly after a tick, and would miss the second one after it.
-		due := s.leases.where(func(d *Delivery) bool { return d.renewable(now.Add(s.settings.Lease * 3 / 4)) })
+		due := s.leases.where(func(d *delivery) bool { return d.renewable(now.Add(s.settings.Lease * 3 / 4)) })
 		if len(due) == 0 {
 			continue
 		}
@@ -99,10 +100,10 @@ func (s *subscription) renewAll(completed <-chan struct{}) {
 	}
 }
 
-func (s *subscription) renew(deliveries []*Delivery) {
+func (s *subscription) renew(deliveries []*delivery) {
 	tokens := make([]store.Token, len(deliveries))
 	for i, d := range deliveries {
-		tokens[i] = d.lease.Token
+		tokens[i] = d.claim().Token
 	}
 
 	var (
@@ -110,7 +111,7 @@ func (s *subscription) renew(deliveries []*Delivery) {
 		start time.Time
 	)
 
-	err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(deliveries, (*Delivery).Event), func(ctx context.Context, shard *store.DB) error {
+	err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(deliveries, (*delivery).event), func(ctx context.Context, shard *store.DB) error {
 		// If this connection hangs, another one can do it in time. A busy machine needs more than a part of a very short lease.
 		ctx, cancel := context.WithTimeout(ctx, max(s.settings.Lease/3, time.Second))
 		defer cancel()
@@ -129,69 +130,47 @@ func (s *subscription) renew(deliveries []*Delivery) {
 	}
 
 	for _, d := range deliveries {
-		if owned[d.event.Key] {
-			d.extend(start.Add(s.settings.Lease))
+		if owned[d.Event.Key] {
+			d.extendLease(start)
 		} else {
 			d.lose()
 		}
 	}
 }
 
-func (d *Delivery) leaseEnd() time.Time {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return d.lease.end
-}
-
 // expired reports whether the lease has ended and no transaction has locked the message.
-func (d *Delivery) expired(now time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	return now.After(d.lease.end) && d.tx == nil && d.stage != gone
+func (d *delivery) expired(now time.Time) bool {
+	return now.After(*d.leaseEnd.Load()) && d.Tx() == nil && d.State().Stage != attempt.Deleted
 }
 
-// HasOutlivedLease reports whether the attempt or its lease has ended, and no transaction of the handler has locked the message.
-func (d *Delivery) HasOutlivedLease() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// HasOutlivedLease implements [attempt.Source].
+func (d *delivery) HasOutlivedLease() bool {
+	s := d.State()
 
-	return d.tx == nil && (d.stage == lost || d.stage == settled || d.lease != nil && time.Now().After(d.lease.end))
+	return d.Tx() == nil && (s.Stage == attempt.Lost || s.Stage == attempt.Settled || s.Claim.IsLeased() && time.Now().After(*d.leaseEnd.Load()))
 }
 
 // renewable reports whether the lease can be renewed and ends by then.
-func (d *Delivery) renewable(then time.Time) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (d *delivery) renewable(then time.Time) bool {
+	stage := d.State().Stage
 
-	return d.stage != lost && d.stage != gone && !d.lease.end.After(then)
+	return stage != attempt.Lost && stage != attempt.Deleted && !d.leaseEnd.Load().After(then)
 }
 
-func (d *Delivery) extend(end time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	d.lease.end = end
+// extendLease records that the database has granted or renewed the lease at start or later.
+func (d *delivery) extendLease(start time.Time) {
+	end := start.Add(d.sub.settings.Lease)
+	d.leaseEnd.Store(&end)
 }
 
 // lose cancels the handler's context, because another worker may have the message. If the handler goes on, the fencing
-// token keeps it from recording anything. An event that is processed cannot be lost any more.
-func (d *Delivery) lose() {
-	d.mu.Lock()
-	loses := d.stage == handling || d.stage == skipped
-
-	if loses {
-		d.stage = lost
-	}
-
-	d.mu.Unlock()
-
-	if !loses {
+// token keeps it from recording anything.
+func (d *delivery) lose() {
+	if d.Apply(attempt.LeaseLost{}) != nil { // the event is complete, or the attempt has ended
 		return
 	}
 
-	d.sub.host.Logger.Info("Inbox lost the lease of a message that is being handled", d.event.LogFields())
+	d.sub.host.Logger.Info("Inbox lost the lease of a message that is being handled", d.Event.LogFields())
 	d.cancel(store.ErrLeaseLost)
-	d.sub.host.Hooks.LeaseLost(d.ctx, d.event.Event)
+	d.sub.host.Hooks.LeaseLost(d.ctx, d.Event.Event)
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // mistakes tracks wiring mistakes that a subscription can notice but not correct. Each is logged once.
@@ -16,8 +18,8 @@ type mistakes struct {
 	noTransaction, secondInTx, unkeptOutputs sync.Once
 }
 
-// NoteTransactional records that the subscription's handler uses the middleware or InTx.
-func (d *Delivery) NoteTransactional() {
+// NoteTransactional implements [attempt.Source].
+func (d *delivery) NoteTransactional() {
 	if seen := &d.sub.mistakes.transactional; !seen.Load() {
 		seen.Store(true)
 	}
@@ -25,7 +27,7 @@ func (d *Delivery) NoteTransactional() {
 
 // warnOfNoTransaction is called for a message that was acked with nothing on record. A handler may ignore some events, so
 // this is only a mistake if it has never used a transaction.
-func (d *Delivery) warnOfNoTransaction() {
+func (d *delivery) warnOfNoTransaction() {
 	if d.sub.mistakes.transactional.Load() {
 		return
 	}
@@ -33,25 +35,27 @@ func (d *Delivery) warnOfNoTransaction() {
 	d.sub.mistakes.noTransaction.Do(func() {
 		d.sub.host.Logger.Error("Inbox has no record of an acked event, and would handle a redelivery again; "+
 			"use Inbox.Middleware or InTx, or remove WithStoreOnFailure",
-			errors.New("the handler used no transaction and did not return ErrSkip"), d.event.LogFields())
+			errors.New("the handler used no transaction and did not return ErrSkip"), d.Event.LogFields())
 	})
 }
 
-// warnOfSecondInTx logs in addition to the returned error, which causes no further attempt: the event is complete.
-func (d *Delivery) warnOfSecondInTx() {
-	d.sub.mistakes.secondInTx.Do(func() {
-		d.sub.host.Logger.Error("Inbox refused a second InTx in one call of a handler; put all writes into one InTx", errSecondInTx, d.event.LogFields())
-	})
+// Refused implements [attempt.Source]. It logs in addition to the returned error, which may cause no further attempt.
+func (d *delivery) Refused(err error) {
+	if errors.Is(err, attempt.ErrSecondInTx) {
+		d.sub.mistakes.secondInTx.Do(func() {
+			d.sub.host.Logger.Error("Inbox refused a second InTx in one call of a handler; put all writes into one InTx", err, d.Event.LogFields())
+		})
+	}
 }
 
 // warnOfUnkeptOutputs is called by InTx, which completes the event before the handler returns its outputs.
-func (d *Delivery) warnOfUnkeptOutputs(ctx context.Context) {
+func (d *delivery) warnOfUnkeptOutputs(ctx context.Context) {
 	if message.PublishTopicFromCtx(ctx) == "" {
 		return
 	}
 
 	d.sub.mistakes.unkeptOutputs.Do(func() {
 		d.sub.host.Logger.Error("Inbox cannot keep the messages that a handler returns after InTx, so a crash or a failed publish loses them; "+
-			"add Inbox.Middleware to the handler", errors.New("the handler has a publish topic"), d.event.LogFields())
+			"add Inbox.Middleware to the handler", errors.New("the handler has a publish topic"), d.Event.LogFields())
 	})
 }

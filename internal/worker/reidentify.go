@@ -26,19 +26,19 @@ func hasGeneratedID(ev identity.Event) bool {
 // storeUnderRealID replaces a requeued dead letter whose real id can now be found, so that its copies are deduplicated. It
 // reports whether it has completed the delivery. After a crash between storing and completing, the next attempt stores a
 // duplicate, which is skipped.
-func (s *subscription) storeUnderRealID(d *Delivery) bool {
-	if !hasGeneratedID(d.event.Event) || d.IsProcessed() {
+func (s *subscription) storeUnderRealID(d *delivery) bool {
+	if !hasGeneratedID(d.Event.Event) || d.claim().Unpublished {
 		return false
 	}
 
-	a := s.identify(copyOf(d.msg))
+	a := s.identify(copyOf(d.Message))
 	if errors.Is(a.Refused, store.ErrNoShardKey) {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, a.Refused)
 
 		return true
 	}
 
-	if hasGeneratedID(a.Event.Event) && a.ShardKey == d.event.ShardKey || a.Key == d.event.Key {
+	if hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey || a.Key == d.Event.Key {
 		return false
 	}
 
@@ -53,15 +53,15 @@ func (s *subscription) storeUnderRealID(d *Delivery) bool {
 
 var errReidentified = errors.New("inbox: the message arrived without an event id")
 
-func (s *subscription) storeReplacement(d *Delivery, a store.Arrival) error {
+func (s *subscription) storeReplacement(d *delivery, a store.Arrival) error {
 	err := hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, _ *store.DB) error {
-		return s.host.DB.LinkEvents(ctx, d.event, a.Event)
+		return s.host.DB.LinkEvents(ctx, d.Event, a.Event)
 	})
 	if err != nil {
 		return err
 	}
 
-	if !d.IsOrdered() || a.Refused != nil {
+	if !d.claim().Ordered || a.Refused != nil {
 		a.Received = []*message.Message{a.Message}
 		lease := s.newLease()
 

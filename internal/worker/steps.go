@@ -26,13 +26,10 @@ func reportStep[T any](s *subscription, name string, start time.Time, err error,
 }
 
 // eventAndContext returns the event, and the handler's context in its last call of the inbox, or that of the message.
-func (d *Delivery) eventAndContext() (identity.Event, context.Context) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	if d.handlerCtx != nil {
-		return d.event.Event, d.handlerCtx
+func (d *delivery) eventAndContext() (identity.Event, context.Context) {
+	if ctx, ok := d.HandlerContext(); ok {
+		return d.Event.Event, ctx
 	}
 
-	return d.event.Event, d.ctx
+	return d.Event.Event, d.ctx
 }

@@ -22,6 +22,7 @@ type subscriber struct {
 	consumer string
 	broker   message.Subscriber
 	settings Settings
+	wrapped  bool // see [attempt.State].Wrapped
 
 	mu            sync.Mutex
 	open          context.Context // ends with Close
@@ -32,6 +33,15 @@ type subscriber struct {
 var _ message.SubscribeInitializer = (*subscriber)(nil)
 
 var errClosed = errors.New("inbox: subscriber is closed")
+
+// String returns the name that a router puts into contexts, metrics and poisoned messages.
+func (s *subscriber) String() string {
+	if s.wrapped {
+		return "inbox.HandlerSubscriber"
+	}
+
+	return "worker.subscriber"
+}
 
 // SubscribeInitialize calls that of the broker's subscriber, if it has one.
 func (s *subscriber) SubscribeInitialize(topic string) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
+	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -21,6 +22,8 @@ type subscription struct {
 	host        Host
 	workers     *Workers
 	settings    Settings
+	wrapped     bool // see [attempt.State].Wrapped
+	snapshots   call.Sampler
 	life        lifetime
 	consumer    string
 	topic       string
@@ -38,7 +41,7 @@ type subscription struct {
 	slowLogged  atomic.Pointer[time.Time]
 	batches     *process.Batches // nil without batching
 
-	ready       chan *Delivery // leased, but not received by a handler yet; never more than there are slots
+	ready       chan *delivery // leased, but not received by a handler yet; never more than there are slots
 	completions chan completion
 	out         chan *message.Message
 
@@ -56,6 +59,7 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 		host:        s.host,
 		workers:     s.workers,
 		settings:    s.settings,
+		wrapped:     s.wrapped,
 		life:        newLifetime(ctx, s.open),
 		consumer:    s.consumer,
 		topic:       topic,
@@ -63,8 +67,8 @@ func newSubscription(ctx context.Context, s *subscriber, topic string, paused bo
 		sizeLimit:   limit,
 		owner:       identity.Key(uuid.New()),
 		slots:       slots{free: s.settings.Concurrency, paused: paused, maxAbandoned: s.settings.maxAbandoned()},
-		leases:      leases{taken: make(map[identity.Key]*Delivery)},
-		ready:       make(chan *Delivery, s.settings.Concurrency),
+		leases:      leases{taken: make(map[identity.Key]*delivery)},
+		ready:       make(chan *delivery, s.settings.Concurrency),
 		completions: make(chan completion, 2*s.settings.Concurrency),
 		out:         make(chan *message.Message),
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -30,7 +31,7 @@ func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
 	msg := copyOf(arrived)
 	msg.Payload = bytes.Clone(msg.Payload) // the original is stored if the handler fails
 
-	d := s.newDelivery(arrived.Context(), a.Event, msg)
+	d := s.newDelivery(arrived.Context(), a.Event, msg, attempt.Claim{Kind: attempt.Unstored})
 	d.arrived = arrived
 
 	switch {
@@ -54,12 +55,12 @@ func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
 
 // dispatchRedelivered stores a message before its attempt, because it may have crashed a process. The attempt then counts,
 // and the next redelivery is acked as a duplicate. This ack still waits for the attempt, which keeps the broker's order.
-func (s *subscription) dispatchRedelivered(d *Delivery) {
+func (s *subscription) dispatchRedelivered(d *delivery) {
 	defer s.unstored.Add(-1)
 	defer s.noteRedelivery()
 	defer d.cancel(errCompleted)
 
-	switch duplicate, err := d.StoreNow(); {
+	switch duplicate, err := d.Reserve(); {
 	case errors.Is(err, errPredecessorFailed): // already nacked
 	case err != nil:
 		s.answer(d.arrived, err)
@@ -72,7 +73,7 @@ func (s *subscription) dispatchRedelivered(d *Delivery) {
 }
 
 // dispatchAfterIsolation dispatches a message when suspects no longer run alone.
-func (s *subscription) dispatchAfterIsolation(d *Delivery) {
+func (s *subscription) dispatchAfterIsolation(d *delivery) {
 	if !pollUntil(s.life.receiving, s.tryStartUnstored) {
 		d.cancel(errCompleted)
 		d.arrived.Nack()
@@ -88,14 +89,14 @@ func (s *subscription) dispatchAfterIsolation(d *Delivery) {
 }
 
 // offerUnstored reports whether the reader has received the message. Otherwise the subscription is ending.
-func (s *subscription) offerUnstored(d *Delivery) bool {
+func (s *subscription) offerUnstored(d *delivery) bool {
 	select {
-	case s.out <- d.msg:
+	case s.out <- d.Message:
 		return true
 	case <-s.life.receiving.Done():
 	}
 
-	if d.lease != nil {
+	if d.claim().IsLeased() {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Returned}, nil)
 	}
 
@@ -106,25 +107,25 @@ func (s *subscription) offerUnstored(d *Delivery) bool {
 }
 
 // awaitUnstored waits for the handler, and answers the broker.
-func (s *subscription) awaitUnstored(d *Delivery) {
+func (s *subscription) awaitUnstored(d *delivery) {
 	until := time.Now().Add(store.LongestHold) // also if both the handler and storeOnFailure wait for the database
 
 	switch c, ok := s.await(d, s.host.Processor.Timed.Now()); {
 	case !ok:
 		s.leases.forget(d)
 		d.arrived.Nack()
-	case d.Lease() != nil: // see StoreNow
+	case c.action == attempt.Complete: // see Reserve
 		s.complete(c)
 		s.ackUnstored(d)
-	case c.Outcome == store.Done:
-		if c.stage == handling && !c.Forgets {
+	case c.action == attempt.Ack:
+		if c.stage == attempt.Handling && !c.Forgets {
 			d.warnOfNoTransaction()
 		}
 
 		s.ackUnstored(d)
-	case c.Outcome == store.Returned && (s.life.isEnding() || takenBack(d.arrived)):
+	case c.action == attempt.Nack:
 		d.arrived.Nack()
-	default: // also after the broker's ack deadline, or the next delivery would overrun it, too
+	default:
 		if err := s.storeOnFailure(c, until); err != nil {
 			s.answer(d.arrived, err)
 		} else {
@@ -167,7 +168,7 @@ func (s *subscription) storeOnFailure(c completion, until time.Time) error {
 	case stored == store.StoredLeased:
 		s.complete(c)
 	case stored == store.StoredBefore:
-		s.host.Hooks.Duplicate(c.delivery.ctx, c.delivery.event.Event)
+		s.host.Hooks.Duplicate(c.delivery.ctx, c.delivery.Event.Event)
 	}
 
 	return nil
@@ -175,48 +176,45 @@ func (s *subscription) storeOnFailure(c completion, until time.Time) error {
 
 var errPredecessorFailed = errors.New("an earlier message of the ordering key has failed")
 
-// StoreNow stores a message that came straight from the broker before its attempt ends, so that a lease excludes other
+// Reserve stores a message that came straight from the broker before its attempt ends, so that a lease excludes other
 // copies of the event and a crash counts as an attempt. It reports whether the event is already on record instead. It does
 // nothing if a lease or a transaction already covers the event, or if the message is too large to store.
-func (d *Delivery) StoreNow() (duplicate bool, err error) {
-	d.storing.Lock()
-	defer d.storing.Unlock()
+func (d *delivery) Reserve() (duplicate bool, err error) {
+	err = d.StoreEarly(func() error {
+		if storable := d.sub.sizeLimit.check(d.arrived) == nil; !storable {
+			return nil
+		}
 
-	d.mu.Lock()
-	covered := d.lease != nil || d.timed || d.inTx || d.stage != handling && d.stage != skipped
-	d.mu.Unlock()
+		if !ordering.FromContext(d.ctx).AwaitTurn() { // once stored, it could not go back behind its predecessor
+			d.Record(attempt.Skip{})
 
-	if storable := !covered && d.sub.sizeLimit.check(d.arrived) == nil; !storable {
-		return false, nil
-	}
+			return errPredecessorFailed
+		}
 
-	if !ordering.FromContext(d.ctx).AwaitTurn() { // once stored, it could not go back behind its predecessor
-		d.Skip()
+		stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold))
+		if err != nil {
+			return err
+		}
 
-		return false, errPredecessorFailed
-	}
+		if duplicate = stored != store.StoredLeased; !duplicate {
+			d.sub.leases.track(d)
+		}
 
-	stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold))
-	if err != nil {
-		return false, err
-	}
+		return nil
+	})
 
-	if stored == store.StoredLeased {
-		d.sub.leases.track(d)
-	}
-
-	return stored != store.StoredLeased, nil
+	return duplicate, err
 }
 
-// SkipDuplicate finishes a delivery for which StoreNow has found the event on record.
-func (d *Delivery) SkipDuplicate() {
-	d.Skip()
-	d.sub.host.Hooks.Duplicate(d.ctx, d.event.Event)
+// SkipDuplicate finishes a delivery for which Reserve has found the event on record.
+func (d *delivery) SkipDuplicate() {
+	d.Record(attempt.Skip{})
+	d.sub.host.Hooks.Duplicate(d.ctx, d.Event.Event)
 }
 
 // storeLeased stores the broker's message as leased for its first attempt, and gives that lease to the delivery. It does
 // not wait for the database any longer than until.
-func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, error) {
+func (s *subscription) storeLeased(d *delivery, until time.Time) (store.Result, error) {
 	if err := s.sizeLimit.check(d.arrived); err != nil {
 		return 0, err
 	}
@@ -227,7 +225,7 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 
 	var (
 		lease    = s.newLease()
-		arrivals = []store.Arrival{{Event: d.event, Message: d.arrived, Lease: true}}
+		arrivals = []store.Arrival{{Event: d.Event, Message: d.arrived, Lease: true}}
 		stored   []store.Result
 		start    time.Time
 	)
@@ -243,16 +241,15 @@ func (s *subscription) storeLeased(d *Delivery, until time.Time) (store.Result, 
 		return 0, err
 	}
 
-	d.collides.Store(d.event.Fingerprint.Differs(arrivals[0].Recorded))
+	change := attempt.Stored{Claim: d.claim(), Collides: d.Event.Fingerprint.Differs(arrivals[0].Recorded)}
 
 	switch stored[0] {
 	case store.StoredLeased:
-		d.mu.Lock() // the handler may be running
-		d.lease = &held{Token: store.Token{Key: d.event.Key, Owner: lease.Owner, Number: lease.Number}, attempts: 1, end: start.Add(lease.Duration)}
-		d.mu.Unlock()
+		change.Claim = attempt.Claim{Kind: attempt.Leased, Token: store.Token{Key: d.Event.Key, Owner: lease.Owner, Number: lease.Number}}
+		d.extendLease(start)
 	case store.StoredDue: // the event is processed, and its outputs are to be published
 		s.backlogs.wakeAll()
 	}
 
-	return stored[0], nil
+	return stored[0], d.Apply(change)
 }

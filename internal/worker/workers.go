@@ -29,8 +29,9 @@ func New(host Host) *Workers {
 	}
 }
 
-// Subscriber adds a subscriber. All subscribers of a consumer must have the same settings.
-func (w *Workers) Subscriber(consumer string, broker message.Subscriber, settings Settings) (message.Subscriber, error) {
+// Subscriber adds a subscriber. All subscribers of a consumer must have the same settings. wrapped says that the
+// handler opens its own transaction, behind the router's middlewares.
+func (w *Workers) Subscriber(consumer string, broker message.Subscriber, settings Settings, wrapped bool) (message.Subscriber, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -40,7 +41,7 @@ func (w *Workers) Subscriber(consumer string, broker message.Subscriber, setting
 		}
 	}
 
-	s := &subscriber{host: w.host, workers: w, consumer: consumer, broker: broker, settings: settings}
+	s := &subscriber{host: w.host, workers: w, consumer: consumer, broker: broker, settings: settings, wrapped: wrapped}
 	s.open, s.close = context.WithCancel(context.Background())
 	w.subscribers[s] = struct{}{}
 

@@ -268,10 +268,13 @@ func TestRetry(t *testing.T) {
 		p.store(t, "e1")
 
 		msg := p.next(t)
+		for range 3 {
+			require.ErrorIs(t, write(db, msg, errBroken), errBroken)
+		}
+
 		for range 3 { // as a Retry outside of the inbox does
 			_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errBroken })(msg)
 			require.ErrorIs(t, err, errBroken)
-			require.ErrorIs(t, write(db, msg, errBroken), errBroken)
 		}
 
 		msg.Nack()

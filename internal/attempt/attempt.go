@@ -1,0 +1,300 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Attempt is one attempt at one message. It is safe for concurrent use.
+type Attempt struct {
+	Setup
+
+	storing sync.Mutex
+
+	mu         sync.Mutex
+	state      State
+	tx         Tx
+	closed     chan struct{}   // non-nil while somebody waits for the end of the transaction
+	ran        bool            // the open transaction has claimed the event and called the handler
+	handlerCtx context.Context // with the values that middlewares have set, or nil
+	onceNames  Names
+}
+
+// Setup is the part of an attempt that never changes.
+type Setup struct {
+	DB       *store.DB
+	Event    store.Event
+	Message  *message.Message
+	Source   Source
+	Watchdog *Watchdog // nil without WithHandlerTimeout
+
+	// The remaining fields are set by subscribers.
+	Policy   Policy
+	Received time.Time // when the event arrived from the broker
+	DelayEnd time.Time // zero unless the publisher asked for a delay
+	// Snapshot is a copy of the message as it was dispatched, for a sample of attempts; otherwise nil.
+	Snapshot *message.Message
+}
+
+// Tx is a handler's access to a transaction.
+type Tx interface {
+	// Open reports whether the handler is still running.
+	Open() bool
+	// Abort rolls back while the handler may be running.
+	Abort()
+}
+
+// Source is the subscriber that has dispatched a message, or [Broker].
+type Source interface {
+	// HasMessage reports whether msg is the dispatched message or a copy of it, and not a part with an id of its own.
+	HasMessage(msg *message.Message) bool
+	// NoteTransactional records that the handler uses the middleware or InTx.
+	NoteTransactional()
+	// Refused is called with the reason why no transaction was opened.
+	Refused(err error)
+	// RunInTx runs fn in a transaction that completes the message.
+	RunInTx(ctx context.Context, fn func(tx Tx) error) error
+	// Reserve makes sure that no other copy of the event runs beside this attempt. It reports whether the event is
+	// on record instead.
+	Reserve() (duplicate bool, err error)
+	// SkipDuplicate finishes the message after Reserve has found a duplicate.
+	SkipDuplicate()
+	// HasOutlivedLease reports whether the attempt runs on although another worker may have the message.
+	HasOutlivedLease() bool
+}
+
+// ErrNoTx is returned for a context that has no running handler.
+var ErrNoTx = errors.New("InTx, Batch, Once and Raw need the context of a message that an inbox is handling")
+
+// Broker is the source of a message that has no inbox subscriber. The broker redelivers the message after a failure.
+type Broker struct{}
+
+// HasMessage implements [Source].
+func (Broker) HasMessage(*message.Message) bool { return false }
+
+// NoteTransactional implements [Source].
+func (Broker) NoteTransactional() {}
+
+// Refused implements [Source].
+func (Broker) Refused(error) {}
+
+// RunInTx fails, because only the middleware opens the transaction of such a message.
+func (Broker) RunInTx(context.Context, func(Tx) error) error {
+	return fmt.Errorf("inbox: %w", ErrNoTx)
+}
+
+// Reserve does nothing, because the middleware's claim excludes other copies.
+func (Broker) Reserve() (bool, error) { return false, nil }
+
+// SkipDuplicate implements [Source].
+func (Broker) SkipDuplicate() {}
+
+// HasOutlivedLease implements [Source].
+func (Broker) HasOutlivedLease() bool { return false }
+
+// New returns an attempt that begins in the given state.
+func New(setup Setup, initial State) *Attempt { return &Attempt{Setup: setup, state: initial} }
+
+// IsDispatched reports whether a subscriber of the inbox has dispatched the message.
+func (a *Attempt) IsDispatched() bool { return a.Source != Broker{} }
+
+// State returns a copy of the current state.
+func (a *Attempt) State() State {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	return a.state
+}
+
+// Apply changes the state. An illegal change has no effect, and returns an error.
+func (a *Attempt) Apply(c Change) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	return a.applyLocked(c)
+}
+
+func (a *Attempt) applyLocked(c Change) (err error) {
+	a.state, err = c.apply(a.state)
+
+	return err
+}
+
+// Remark is a [Change] that is legal in every state.
+type Remark interface {
+	Change
+	isAlwaysLegal()
+}
+
+func (Called) isAlwaysLegal()     {}
+func (Failed) isAlwaysLegal()     {}
+func (ErrorNoted) isAlwaysLegal() {}
+func (Judged) isAlwaysLegal()     {}
+func (Skip) isAlwaysLegal()       {}
+
+// Record applies a change that cannot be refused.
+func (a *Attempt) Record(r Remark) { _ = a.Apply(r) }
+
+// Begin reserves the attempt's transaction for an opener, and returns the state at that moment. The caller must call End and Release.
+func (a *Attempt) Begin(by Opener) (State, error) {
+	state, err := a.begin(by)
+	if err != nil {
+		a.Source.Refused(err)
+	}
+
+	return state, err
+}
+
+func (a *Attempt) begin(by Opener) (State, error) {
+	a.storing.Lock() // the claim must not change under the transaction
+	defer a.storing.Unlock()
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	err := a.applyLocked(opened{by})
+
+	return a.state, err
+}
+
+// Bind makes tx the transaction of every context of the attempt. ctx is the context with which the transaction was opened.
+func (a *Attempt) Bind(ctx context.Context, tx Tx) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	a.tx, a.handlerCtx, a.ran = tx, ctx, true
+}
+
+// Unbind is called when the transaction has been committed or rolled back. Another transaction may follow before End.
+func (a *Attempt) Unbind() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	a.tx = nil
+}
+
+// Tx returns the transaction that has claimed the event and has not ended yet, or nil.
+func (a *Attempt) Tx() Tx {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	return a.tx
+}
+
+// End records the result of the transaction that Begin has reserved.
+func (a *Attempt) End(result Result) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	a.tx = nil
+
+	return a.applyLocked(closed{result})
+}
+
+// Release wakes AwaitEnd. It follows End and the hooks, which must run before the subscriber completes the message.
+func (a *Attempt) Release() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if a.ran = false; a.closed != nil {
+		close(a.closed)
+		a.closed = nil
+	}
+}
+
+// AwaitEnd waits for the transaction of a handler that has acked or nacked before its end. It returns false if ctx ends first.
+func (a *Attempt) AwaitEnd(ctx context.Context) bool {
+	a.mu.Lock()
+	if a.ran && a.closed == nil {
+		a.closed = make(chan struct{})
+	}
+
+	closed := a.closed
+	a.mu.Unlock()
+
+	if closed == nil {
+		return true
+	}
+
+	select {
+	case <-closed:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// StoreEarly calls store if the attempt is running, and neither a lease nor a transaction covers its event. No transaction
+// begins, and the attempt does not settle, until store has returned.
+func (a *Attempt) StoreEarly(store func() error) error {
+	a.storing.Lock()
+	defer a.storing.Unlock()
+
+	if s := a.State(); s.Claim.Kind != Unstored || s.UnderMiddleware || s.Open != Nobody || !s.Stage.IsActive() {
+		return nil
+	}
+
+	return store()
+}
+
+// Settle ends the attempt, and returns its outcome. A second call is an error.
+func (a *Attempt) Settle(answer Answer) (Decision, error) {
+	a.storing.Lock()
+	defer a.storing.Unlock()
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	decision := Decide(a.state, answer, a.Policy)
+
+	return decision, a.applyLocked(settled{})
+}
+
+// IsOver reports whether the handler has nothing left to write: the event is complete, or the attempt has ended.
+func (a *Attempt) IsOver() bool { return !a.State().Stage.IsActive() || a.Watchdog.Err() != nil }
+
+// SetHandlerContext records the context with which a middleware calls the handler, for the steps that are reported later.
+func (a *Attempt) SetHandlerContext(ctx context.Context) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	a.handlerCtx = ctx
+}
+
+// HandlerContext returns the handler's context in its last call of the inbox, if there was such a call.
+func (a *Attempt) HandlerContext() (context.Context, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	return a.handlerCtx, a.handlerCtx != nil
+}
+
+// AddOnceName adds the name of a step of inbox.Once outside a transaction, and reports whether the name is new.
+func (a *Attempt) AddOnceName(name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	return a.onceNames.Add(name)
+}
+
+// Names is a set of the names of steps. The zero value is empty.
+type Names map[string]bool
+
+// Add adds a name, and reports whether it is new.
+func (n *Names) Add(name string) bool {
+	if *n == nil {
+		*n = make(Names)
+	}
+
+	known := (*n)[name]
+	(*n)[name] = true
+
+	return !known
+}
