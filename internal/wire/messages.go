@@ -54,10 +54,15 @@ func DecodeMessages(b []byte) ([]*message.Message, error) {
 
 	d := decoder{rest: b}
 
-	return d.messages()
+	messages := d.messages()
+	if d.failed {
+		return nil, ErrTruncated
+	}
+
+	return messages, nil
 }
 
-func (d *decoder) messages() ([]*message.Message, error) {
+func (d *decoder) messages() []*message.Message {
 	var messages []*message.Message
 
 	for n := d.number(); n > 0 && !d.failed; n-- {
@@ -71,11 +76,7 @@ func (d *decoder) messages() ([]*message.Message, error) {
 		messages = append(messages, msg)
 	}
 
-	if d.failed {
-		return nil, ErrTruncated
-	}
-
-	return messages, nil
+	return messages
 }
 
 // decoder reads an encoding. After the first failure it returns zero values.

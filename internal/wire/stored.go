@@ -58,12 +58,8 @@ func DecodeStored(b []byte) (s Stored, err error) {
 		return s, ErrTruncated
 	}
 
-	messages, err := d.messages()
-	if err != nil {
-		return s, err
-	}
-
-	if len(messages) != 1 {
+	messages := d.messages()
+	if d.failed || len(messages) != 1 {
 		return s, ErrTruncated
 	}
 
