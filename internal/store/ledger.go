@@ -28,6 +28,8 @@ type Ledger interface {
 
 	// Processed looks events up, and tests whether they are processed.
 	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Sightings, error)
+	// Duplicates returns the records of the processed events among keys, with their outputs, in one statement.
+	Duplicates(ctx context.Context, tx *Tx, keys []identity.Key) (Records, error)
 	// Record returns what is on record about an event, with its outputs if wanted.
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
 	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
@@ -59,7 +61,25 @@ type Record struct {
 	Known       bool
 	Processed   bool
 	Fingerprint Fingerprint
-	Outputs     []byte // encoded; nil if there are none, or if they were not wanted
+	Outputs     []byte // encoded; empty if there are none, or if they were not wanted
+}
+
+// Records has the records of several events.
+type Records map[identity.Key]Record
+
+// ProcessedRecords runs a statement that returns the columns key, fingerprint and outputs of processed events.
+func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...any) (Records, error) {
+	found := make(Records)
+
+	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+		var key identity.Key
+
+		r := Record{Known: true, Processed: true}
+		err := rows.Scan(&key, &r.Fingerprint, &r.Outputs)
+		found[key] = r
+
+		return err
+	}, statement, args...)
 }
 
 // Step is what an external call has returned, see inbox.Once.

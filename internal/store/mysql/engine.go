@@ -76,7 +76,7 @@ func fill(t store.Tables, statement, shardedPartTemplate string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, processed, known, record, storeOutputs, deleteMessages,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, duplicates, known, record, storeOutputs, deleteMessages,
 		onRecord, storeEvents, unfinished, storeMessages, findDue, lockDue, leaseFetched, paused, due, lockFree, renew, owned, recordFinished, deletePublished,
 		release, lockOrder, serverRun, hasDue, makeDue, lastSeq, clock, stampOf,
 	}

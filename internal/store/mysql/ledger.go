@@ -169,6 +169,14 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return tx.Sightings(ctx, processed, keyList(keys))
 }
 
+const duplicates = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
+	FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE l.processed_at IS NOT NULL`
+
+// Duplicates returns the records of processed events.
+func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
+	return tx.ProcessedRecords(ctx, duplicates, keyList(keys))
+}
+
 const (
 	known  = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), NULL FROM {ledger} AS l WHERE l.key = ?`
 	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key) FROM {ledger} AS l WHERE l.key = ?`

@@ -54,7 +54,7 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, processed, known, record, storeOutputs, deleteMessage, deleteMessages,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage, deleteMessages,
 		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, finished, clock, due, renew, owned, finish, release,
 		lockOrder, makeDue,
 	}

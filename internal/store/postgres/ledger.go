@@ -198,6 +198,37 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return findOnRecord(ctx, tx, processed, keys)
 }
 
+// duplicates packs the key, the fingerprint, the size of the outputs and the outputs of all events into one value, as sightings does.
+const duplicates = `SELECT string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0))
+		|| COALESCE((SELECT int4send(length(o.messages)) || o.messages FROM {outputs} AS o WHERE o.key = l.key), int4send(0)), '')
+		FILTER (WHERE l.processed_at IS NOT NULL), ` + restorePlanner + ` || ` + isReplicated + `
+	FROM {ledger} AS l WHERE l.key = ANY($1::uuid[])`
+
+// Duplicates returns the records of processed events.
+func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
+	const fingerprintAt, sizeAt, outputsAt = 16, 20, 24
+
+	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
+		return nil, err
+	}
+
+	var packed []byte
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&packed, &tx.Replicated) }, duplicates, keyList(keys))
+	found := make(store.Records, len(keys))
+
+	for len(packed) > 0 {
+		end := outputsAt + binary.BigEndian.Uint32(packed[sizeAt:])
+		found[identity.Key(packed)] = store.Record{
+			Known: true, Processed: true, Outputs: packed[outputsAt:end],
+			Fingerprint: store.Fingerprint(binary.BigEndian.Uint32(packed[fingerprintAt:])),
+		}
+		packed = packed[end:]
+	}
+
+	return found, err
+}
+
 // Without EXISTS: with that, the planner keeps a plan for all partitions, which locks them all each time.
 const (
 	known  = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated + ` FROM {ledger} WHERE key = $1`

@@ -104,6 +104,12 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return tx.Sightings(ctx, `SELECT key, `+fingerprint+`, processed_at IS NOT NULL FROM {ledger} AS l WHERE key {in_list}`, keyList(keys))
 }
 
+// Duplicates returns the records of processed events.
+func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
+	return tx.ProcessedRecords(ctx, `SELECT key, `+fingerprint+`, (SELECT messages FROM {outputs} AS o WHERE o.key = l.key)
+		FROM {ledger} AS l WHERE key {in_list} AND processed_at IS NOT NULL`, keyList(keys))
+}
+
 const (
 	known  = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, NULL FROM {ledger} AS l WHERE key = ?1`
 	record = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
