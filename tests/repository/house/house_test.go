@@ -27,7 +27,7 @@ var floors = [][]string{
 	{"internal/attempt"},
 	{"internal/join", "internal/operator"},
 	{"internal/bypass"},
-	{"internal/session", "internal/schema"},
+	{"internal/session", "internal/publish", "internal/schema"},
 	{"internal/store"},
 	{"internal/wire", "internal/producer"},
 	{"internal/identity"},

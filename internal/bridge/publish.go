@@ -1,0 +1,32 @@
+package bridge
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/publish"
+)
+
+// WithKeptDecorator returns a context whose messages Inbox.Publisher passes to decorate before it stores them.
+func WithKeptDecorator(ctx context.Context, decorate func(*message.Message)) context.Context {
+	return publish.WithDecorator(ctx, decorate)
+}
+
+// ObservePublishers has observe called for each message that a publisher of an inbox passes on to its broker. pub must
+// be the result of that inbox's Publisher. kept is false for a message that is published at once.
+func ObservePublishers(pub message.Publisher, observe func(msg *message.Message, kept bool)) {
+	pub.(*publish.Publisher).SetObserver(observe)
+}
+
+// DescribeDestination returns the topic and publisher of a message in Entry.Outputs, or "" if a handler returned the message.
+func DescribeDestination(output *message.Message) string {
+	d, ok := publish.DestinationOf(output)
+	if !ok {
+		return ""
+	}
+
+	return fmt.Sprintf("topic %s of publisher %s", identity.Printable(d.Topic), identity.Printable(d.Publisher))
+}
