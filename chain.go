@@ -83,7 +83,9 @@ var insideWarnings = map[chain.Parts]warning{
 
 // callHandler runs inside the transaction.
 func (g *chainGuard) callHandler(msg *message.Message) ([]*message.Message, error) {
-	outputs, found, err := chain.Run(process.TxAt(attempt.From(msg.Context())), g.handler, msg, g.calls.Next())
+	tx := process.TxAt(attempt.From(msg.Context()))
+
+	outputs, found, err := chain.Run(tx, g.handler, msg, g.calls.Next())
 	if found == 0 {
 		return outputs, err
 	}
@@ -94,10 +96,10 @@ func (g *chainGuard) callHandler(msg *message.Message) ([]*message.Message, erro
 		}
 	}
 
-	if found.Has(chain.RequestHandler) && err == nil && len(outputs) == 0 {
+	if found.Has(chain.RequestHandler) && err == nil && len(outputs) == 0 && len(tx.Kept()) == 0 {
 		g.warn(msg, warning{
 			"Inbox saw a request answered before its commit",
-			"use cqrsinbox.NewRequestProcessor, with cqrsinbox.Replies as the backend's Publisher",
+			"give the backend a Publisher from ib.Publisher, or use cqrsinbox.NewRequestProcessor with cqrsinbox.Replies",
 		})
 	}
 

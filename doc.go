@@ -5,18 +5,22 @@
 // to a table, in the same database transaction as the handler's changes, and the message is acked after the commit. An
 // event whose id is already in the table is skipped.
 //
-//	ib, err := inbox.New(db, inbox.Postgres)
+//	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(14*24*time.Hour))
 //	...
 //	err = ib.Migrate(ctx)
 //	...
-//	repo := NewRepository(ib.DB())
-//	_, err = ib.AddConsumerHandler(router, "billing", "orders", subscriber, charge)
+//	events, err := ib.Publisher("events", publisher)
+//	...
+//	repo, bus := NewRepository(ib.DB()), NewEventBus(events)
+//	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware) // last
+//	go ib.Run(ctx)
 //
-// Repositories and handlers stay unchanged: [Inbox.DB] runs statements that get the message's context in the event's
-// transaction. [Inbox.AddHandler] also retries failed messages and keeps dead letters. The package cqrsinbox does the same
-// for Watermill's CQRS processors.
+// [Inbox.Middleware] runs each handler in a transaction. Statements of [Inbox.DB] and messages of [Inbox.Publisher] join
+// that transaction through the message's context, and [TxFromContext] returns it. The service keeps its own retries,
+// order and poison queue.
 //
-// The parts are available separately: [Inbox.Middleware] provides the transaction, and [TxFromContext] returns it.
+// As an optional second step, [Inbox.AddHandler] lets the inbox retry failed messages and keep dead letters. The package
+// cqrsinbox does the same for Watermill's CQRS processors.
 //
 // # Long handlers
 //
@@ -34,8 +38,8 @@
 // after a move to another broker. No message is acked before the commit. If anything fails, the record of the event is
 // rolled back with the transaction, and the next delivery calls the handler again.
 //
-// Messages that a handler returns are published at least once, always with the same UUIDs, even if the process dies
-// between the commit and the publish. An event without a usable id is an error.
+// Messages that a handler returns or gives to [Inbox.Publisher] are published after the commit, at least once and always
+// with the same UUIDs, even if the process dies in between. An event without a usable id is an error.
 //
 // # Limits
 //

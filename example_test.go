@@ -59,6 +59,31 @@ func Example() {
 	}
 }
 
+// A handler's messages go out after its commit if they carry its context.
+func ExampleInbox_Publisher() {
+	var (
+		ib     *inbox.Inbox // see New
+		router *message.Router
+		broker = gochannel.NewGoChannel(gochannel.Config{}, nil) // or RabbitMQ, Kafka, NATS, SQL
+	)
+
+	events, err := ib.Publisher("events", broker)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	router.AddMiddleware(ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
+		ctx := msg.Context()
+
+		if _, err := ib.DB().ExecContext(ctx, `INSERT INTO charges (order_id) VALUES ($1)`, string(msg.Payload)); err != nil {
+			return err
+		}
+
+		return events.Publish("charged", message.NewMessageWithContext(ctx, watermill.NewULID(), msg.Payload))
+	})
+}
+
 // The key can be computed anywhere, without a database.
 func ExampleKeyOf() {
 	fmt.Println(inbox.KeyOf(inbox.Event{

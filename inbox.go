@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/registry"
 	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -37,6 +38,8 @@ type Inbox struct {
 	upkeep    *upkeep.Upkeep
 	registry  *registry.Registry
 	joined    joinedDB
+
+	publishers *publish.Publishers
 
 	warned        warnings
 	collisionLogs sync.Map    // by consumer, the time.Time at which a collision was last logged
@@ -86,6 +89,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 		ib.processor.Timed = ib.timed
 	}
 
+	ib.publishers = ib.newPublishers()
 	ib.workers = worker.New(ib.workerHost())
 
 	ib.upkeep = ib.newUpkeep()

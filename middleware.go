@@ -21,12 +21,13 @@ import (
 //	BEGIN
 //	INSERT INTO inbox (key, …) VALUES (…) ON CONFLICT (key) DO NOTHING -- the claim: no row, no handler
 //	…                                                                  -- what the handler writes
-//	INSERT INTO inbox_outputs …                                        -- if it has returned messages
+//	INSERT INTO inbox_outputs …                                        -- if it has published or returned messages
 //	COMMIT
 //
 // An event that was already processed is acked without calling the handler. The messages that the handler returned for
-// it are returned again, with the same UUIDs, because the router may have failed to publish them. An event that a
-// subscriber has stored is also acked, because the subscriber will dispatch it.
+// it are returned again, with the same UUIDs, because the router may have failed to publish them. For the same reason,
+// its messages for [Inbox.Publisher] are published again. An event that a subscriber has stored is also acked, because the
+// subscriber will dispatch it.
 //
 // If the handler fails or panics, if the claim or the commit fails, or if the process dies, the claim is rolled back
 // with the handler's writes, and the next delivery calls the handler again. The handler's error is returned unchanged,

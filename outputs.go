@@ -11,11 +11,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
-// keepOutputs makes sure that the messages returned by a handler survive the commit: it stores them or, with
-// WithOutbox, publishes them in the transaction. It returns those that the router has to publish.
+// keepOutputs checks the messages that a handler has returned, and with WithOutbox publishes them in the transaction. It
+// returns the messages that the transaction has to store for the router.
 func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*message.Message) ([]*message.Message, error) {
 	if len(outputs) == 0 {
 		return nil, nil
@@ -40,21 +39,6 @@ func (ib *Inbox) keepOutputs(ctx context.Context, tx *process.Tx, outputs []*mes
 		}
 
 		return nil, nil
-	}
-
-	encoded := wire.AppendMessages(nil, outputs...)
-
-	stored, err := ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), tx.Work.Key, encoded)
-	if former := tx.Work.OwnedFormer(); err == nil && former != nil { // an old process may get the redelivery
-		_, err = ib.db.Ledger.StoreOutputs(ctx, tx.StoreTx(), former.Key, encoded)
-	}
-
-	if err == nil && !stored {
-		err = errors.New("the event's row is gone: the handler ended the transaction")
-	}
-
-	if err != nil {
-		return nil, tx.Work.Wrap(ctx, "storing the outputs of", err)
 	}
 
 	return outputs, nil
@@ -93,9 +77,9 @@ func (ib *Inbox) publishInTx(ctx context.Context, tx *process.Tx, outputs []*mes
 	return nil
 }
 
-// mayHaveOutputs returns false if the handler has no publisher, which saves duplicates from reading outputs. It must
-// return true outside of a router, where that is unknown, and with WithOutbox, since outputs may have been stored
-// before that option was set. It also does so for requests, whose answer a middleware may publish: see docs/request-reply.md.
+// mayHaveOutputs returns false if the handler has no publisher for returned messages. It must return true outside of a
+// router, where that is unknown, and with WithOutbox, since outputs may have been stored before that option was set. It also
+// does so for requests, whose answer a middleware may publish: see docs/request-reply.md.
 func mayHaveOutputs(msg *message.Message) bool {
 	const noPublisher = "message.disabledPublisher" // of handlers added with Router.AddConsumerHandler
 

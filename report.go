@@ -13,12 +13,17 @@ import (
 func (ib *Inbox) processAndReport(w *process.Work, batches *process.Batches) (result process.Result) {
 	_ = call.Observe(func() error {
 		result = ib.processor.Process(w, batches)
-		ib.reportResult(w, result) // observed too, because a hook may end the goroutine
+
+		// The report is observed too, because a hook may end the goroutine. InTx has succeeded once it has committed, and its
+		// subscriber publishes again.
+		if err := ib.reportResult(w, result); err != nil && !w.InTx {
+			result = process.Result{State: process.Failed, Err: err}
+		}
 
 		return nil
 	}, func(how call.Ending, err error) {
 		if how != call.Returned && result.IsZero() {
-			ib.reportResult(w, process.Result{State: process.Failed, Err: err})
+			_ = ib.reportResult(w, process.Result{State: process.Failed, Err: err}) // which publishes nothing
 		}
 
 		nackIfExited(how, w.Message)
@@ -27,16 +32,17 @@ func (ib *Inbox) processAndReport(w *process.Work, batches *process.Batches) (re
 	return result
 }
 
-// reportResult tells the attempt, the hooks and the next message of the ordering key what has become of an event.
-func (ib *Inbox) reportResult(w *process.Work, result process.Result) {
+// reportResult tells the attempt, the hooks and the next message of the ordering key what has become of an event, and
+// publishes its kept messages. It returns an error if they could not be published.
+func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublished error) {
 	switch result.State {
 	case process.Refused:
 		w.Ticket.NackAfterPredecessor()
 	case process.Failed:
 		w.Ticket.RecordOutcome(result.Err)
-	default: // hooks and AfterCommit functions are in order, too
+	default: // hooks, AfterCommit functions and kept messages are in order, too
 		<-w.Ticket.PredecessorDone()
-		defer w.Ticket.RecordOutcome(nil)
+		defer func() { w.Ticket.RecordOutcome(unpublished) }()
 	}
 
 	defer w.Attempt.Release()
@@ -64,6 +70,8 @@ func (ib *Inbox) reportResult(w *process.Work, result process.Result) {
 
 		ib.reportIfLost(w.Message, w.Event.Event, result.Err)
 	}
+
+	return ib.publishKept(w, result)
 }
 
 // nackIfExited nacks a message whose goroutine has exited. The router does not notice that, and the broker would wait for

@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -55,8 +56,8 @@ type Entry struct {
 	Message *message.Message
 	// Steps are the names of the steps whose results [Once] keeps. Only [Inbox.Entries] with [Filter].Keys fills them in.
 	Steps []string
-	// Outputs are the messages that the handler returned, which are kept to publish them again on redelivery. Only
-	// [Inbox.Entries] with [Filter].Keys fills them in.
+	// Outputs are the messages that the handler gave to [Inbox.Publisher], followed by the messages that it returned.
+	// They are kept to publish them again on redelivery. Only [Inbox.Entries] with [Filter].Keys fills them in.
 	Outputs []*message.Message
 	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message. Of
 	// more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
@@ -265,7 +266,7 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 
 	outputs, steps, err := operator.For(ib.db).Details(ctx, f.Key)
 	if err == nil {
-		e.Outputs, err = wire.DecodeMessages(outputs)
+		e.Outputs, err = publish.List(outputs)
 	}
 
 	if err != nil {

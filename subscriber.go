@@ -247,10 +247,11 @@ func roundUp(d time.Duration) time.Duration {
 // workerHost returns the parts of the inbox that its subscribers use.
 func (ib *Inbox) workerHost() worker.Host {
 	return worker.Host{
-		DB:        ib.db,
-		Processor: ib.processor,
-		Logger:    ib.logger,
-		Batching:  ib.batching,
+		DB:         ib.db,
+		Processor:  ib.processor,
+		Publishers: ib.publishers,
+		Logger:     ib.logger,
+		Batching:   ib.batching,
 		Identify: func(msg *message.Message, consumer string) (identity.Event, error) {
 			ev, err := ib.identify(msg, consumer)
 			if err == nil {

@@ -138,6 +138,7 @@ func (Failed) isAlwaysLegal()     {}
 func (ErrorNoted) isAlwaysLegal() {}
 func (Judged) isAlwaysLegal()     {}
 func (Skip) isAlwaysLegal()       {}
+func (Published) isAlwaysLegal()  {}
 
 // Record applies a change that cannot be refused.
 func (a *Attempt) Record(r Remark) { _ = a.Apply(r) }

@@ -197,6 +197,15 @@ func (Skip) apply(s State) (State, error) {
 	return s, nil
 }
 
+// Published records the result of publishing the messages that inbox.Publisher has kept.
+type Published struct{ Err error }
+
+func (c Published) apply(s State) (State, error) {
+	s.Unsent = c.Err != nil
+
+	return ErrorNoted(c).apply(s)
+}
+
 // OutputsDropped finishes a processed event whose handler can no longer publish its outputs.
 type OutputsDropped struct{}
 

@@ -54,6 +54,8 @@ func Decide(s State, answer Answer, p Policy) Decision {
 	unpublished, verdict := s.Claim.Unpublished, s.Call.Verdict
 
 	switch {
+	case s.Unsent: // even after an ack, which InTx and a poison queue allow
+		d.Outcome = store.Retry
 	case answer.Acked && s.Call.Failed && (s.Stage == Handling || s.Stage == Lost) && !unpublished: // as a poison queue does
 		d.Outcome, d.Forgets = store.Done, true
 	case answer.Acked, s.Stage == Skipped, s.Stage == Deleted, s.Stage == Processed && !unpublished:

@@ -19,6 +19,7 @@ type State struct {
 	Open        Opener // has a transaction running
 	CommittedBy Opener // has committed the event's effects in this attempt
 	Collides    bool   // the event is on record with another payload
+	Unsent      bool   // the event is committed, but its kept messages could not be published
 
 	Err      error // the last error that the inbox saw
 	Reported bool  // the Failed hook has been called

@@ -207,7 +207,7 @@ func (o *observer) notePoisoned() {
 
 	if _, marked := o.msg.Metadata[PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
 		o.poisoned = true
-		o.tx.Revoke()
+		o.tx.Abandon()
 	}
 }
 

@@ -94,8 +94,11 @@ func TypeOf(metadata map[string]string) string { return firstOf(metadata, typeKe
 // IsRequest reports whether a message with this metadata is a request of Watermill's component requestreply. Who asks again has not
 // got the answer, so that is never done with.
 func IsRequest(metadata map[string]string) bool {
-	return metadata["_watermill_requestreply_op_id"] != "" // requestreply.OperationIDMetadataKey
+	return metadata[OperationKey] != ""
 }
+
+// OperationKey is requestreply.OperationIDMetadataKey, which a request and its replies share.
+const OperationKey = "_watermill_requestreply_op_id"
 
 func firstOf(metadata map[string]string, keys []string) string {
 	for _, key := range keys {

@@ -62,7 +62,7 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 			}
 		}
 
-		w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, w.MayHaveOutputs)
+		w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true)
 
 		switch {
 		case err != nil:
@@ -170,25 +170,14 @@ func (t *transaction) claimAll(ctx context.Context) error {
 		return nil
 	}
 
-	processed, err := t.p.DB.Ledger.Processed(ctx, t.tx, others)
+	duplicates, err := t.p.DB.Ledger.Duplicates(ctx, t.tx, others)
 	if err != nil {
 		return err
 	}
 
 	for _, w := range byKey {
-		if !processed[w.Key].Matches {
-			continue
-		}
-
-		w.record = store.Record{Known: true, Processed: true, Fingerprint: processed[w.Key].Fingerprint}
-		if w.MayHaveOutputs {
-			if w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Key, true); err != nil {
-				return err
-			}
-		}
-
-		if w.record.Processed { // unless it was purged since
-			w.result.State = Duplicate
+		if record, ok := duplicates[w.Key]; ok {
+			w.record, w.result.State = record, Duplicate
 		}
 	}
 

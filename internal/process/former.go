@@ -35,7 +35,7 @@ func (t *transaction) claimFormer(ctx context.Context, w *Work) (decided bool, e
 			return false, err
 		}
 
-		if w.record, err = ledger.Record(ctx, t.tx, former.Key, w.MayHaveOutputs); err != nil {
+		if w.record, err = ledger.Record(ctx, t.tx, former.Key, true); err != nil {
 			return false, err
 		}
 

@@ -52,7 +52,7 @@ type Work struct {
 	Message        *message.Message
 	Context        context.Context // has the values for Run; its end stops the waiting for a transaction, but not the transaction
 	Nested         bool            // the message comes from inside another handler
-	MayHaveOutputs bool            // the outputs of a duplicate are read
+	MayHaveOutputs bool            // the handler has a topic for the messages that it returns
 	InTx           bool            // Run is a part of a handler. It may complete what cannot be repeated, so the end of Context does not end the waiting
 	// OtherInboxClaim is the claim of an inbox with another connection pool, which may have stored this very message in the same
 	// tables.
@@ -85,8 +85,12 @@ type Result struct {
 	State   State
 	Err     error              // if Failed or Skipped
 	Outputs []*message.Message // to publish: returned by Run if Processed, read from the record of a Duplicate
+	Kept    []wire.Publication // to publish before Outputs: given to inbox.Publisher, or read from the record of a Duplicate
 	Tx      *Tx                // the committed transaction, if Processed
 }
+
+// Publishes reports whether the event has messages to publish.
+func (r Result) Publishes() bool { return len(r.Outputs) > 0 || len(r.Kept) > 0 }
 
 // IsZero reports whether there is no result yet.
 func (r Result) IsZero() bool { return r.State == unclaimed }
@@ -108,7 +112,7 @@ const (
 
 // Summarize returns the part of a result that the event's attempt records.
 func (w *Work) Summarize(r Result) attempt.Result {
-	summary := attempt.Result{Ending: attempt.RolledBack, Err: r.Err, Publishes: len(r.Outputs) > 0}
+	summary := attempt.Result{Ending: attempt.RolledBack, Err: r.Err, Publishes: r.Publishes()}
 
 	switch r.State {
 	case Processed:
@@ -143,12 +147,16 @@ func (p *Processor) Process(w *Work, b *Batches) Result {
 		return w.result
 	}
 
-	outputs, err := wire.DecodeMessages(w.record.Outputs)
+	outputs, err := wire.DecodeOutputs(w.record.Outputs)
 	if err != nil {
 		return Result{State: Failed, Err: fmt.Errorf("inbox: decoding the outputs of event %s: %w", w.Event.Event, err)}
 	}
 
-	return Result{State: Duplicate, Outputs: outputs}
+	if !w.MayHaveOutputs { // an earlier version of the handler may have returned messages
+		outputs.Returned = nil
+	}
+
+	return Result{State: Duplicate, Outputs: outputs.Returned, Kept: outputs.Kept}
 }
 
 // attemptUntilFinal returns when the event's state is final, or with an error.

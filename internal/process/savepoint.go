@@ -15,8 +15,8 @@ func (t *Tx) Scope() *session.Scope { return t.transaction.session.Scope(t) }
 // Check returns why the transaction must not be committed, or nil.
 func (t *Tx) Check() error { return t.transaction.session.Check() }
 
-// InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone and its AfterCommit
-// functions are dropped.
+// InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
+// and AfterCommit functions are dropped.
 func (t *Tx) InSavepoint(fn func(tx *sql.Tx) error) (err error) {
 	savepoint, err := t.Scope().BeginInTx()
 	if err != nil {
@@ -24,9 +24,10 @@ func (t *Tx) InSavepoint(fn func(tx *sql.Tx) error) (err error) {
 	}
 
 	registered, kept := len(t.AfterCommitFuncs()), false
+	endMessages := t.scopeMessages()
 
 	defer func() {
-		if kept {
+		if endMessages(kept); kept {
 			return
 		}
 

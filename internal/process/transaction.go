@@ -34,6 +34,9 @@ type transaction struct {
 
 	running atomic.Pointer[Work] // whose function was called last, or nil
 
+	ended     chan struct{} // closed after the commit or the rollback
+	committed bool          // valid once ended is closed
+
 	mu         sync.Mutex // guards Work.wrote
 	stopped    sync.Once
 	lost       bool // the connection broke
@@ -41,7 +44,7 @@ type transaction struct {
 }
 
 func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, err error) {
-	t = &transaction{p: p, works: works, steps: p.Timed.stopwatch(works...)}
+	t = &transaction{p: p, works: works, steps: p.Timed.stopwatch(works...), ended: make(chan struct{})}
 	t.ordered = slices.ContainsFunc(works, func(w *Work) bool { return w.Ticket.MustWait() }) // an unfinished predecessor is always in this batch; see Batches.take
 
 	for _, w := range works {
@@ -118,6 +121,10 @@ func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (er
 		return err
 	}
 
+	if err = t.storeOutputs(ctx); err != nil {
+		return err
+	}
+
 	if err = progress.beforeCommit(); err != nil {
 		return err
 	}
@@ -186,7 +193,7 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 	)
 
 	for _, w := range t.works {
-		if w.result.State == claimed && w.Claim.IsLeased() && len(w.result.Outputs) == 0 && !w.Claim.Ordered {
+		if w.result.State == claimed && w.Claim.IsLeased() && !w.result.Publishes() && !w.Claim.Ordered {
 			finished = append(finished, w)
 			keys = append(keys, w.Key)
 		}
@@ -232,6 +239,8 @@ func (t *transaction) commit(ctx context.Context) (err error) {
 	if err != nil {
 		return first.Wrap(ctx, "committing", err)
 	}
+
+	t.committed = true
 
 	for _, w := range t.works {
 		if w.result.State == claimed {
@@ -300,6 +309,8 @@ func (t *transaction) end(ctx context.Context, err error) error {
 // another one has committed their claims.
 func (t *transaction) stop(err error) {
 	t.stopped.Do(func() {
+		defer close(t.ended)
+
 		if t.lost = t.tx.End(err); err != nil {
 			t.unclaimErr = t.unclaim()
 		}

@@ -22,6 +22,7 @@ type Tx struct {
 	mu          sync.Mutex // guards what follows
 	open        bool       // the function is running
 	afterCommit []func(context.Context)
+	kept        keptMessages
 	onceNames   attempt.Names // of inbox.Once
 }
 

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by
@@ -80,6 +81,26 @@ func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...an
 
 		return err
 	}, statement, args...)
+}
+
+// ReadOutputs returns the outputs of an event, in a transaction of its own. It waits for the end of an outage.
+func (db *DB) ReadOutputs(ctx context.Context, event Event) (wire.Outputs, error) {
+	var record Record
+
+	read := func(tx *Tx) (err error) {
+		record, err = db.Ledger.Record(ctx, tx, event.Key, true)
+
+		return err
+	}
+
+	err := db.Outages.For(event.ShardKey).Hold(ctx, func() error {
+		return db.Retry(func() error { return db.inTx(ctx, Limits{ShardKey: event.ShardKey}, read) }, nil)
+	})
+	if err != nil {
+		return wire.Outputs{}, err
+	}
+
+	return wire.DecodeOutputs(record.Outputs)
 }
 
 // Step is what an external call has returned, see inbox.Once.

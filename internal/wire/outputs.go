@@ -22,9 +22,6 @@ type Publication struct {
 	Messages         []*message.Message
 }
 
-// IsEmpty reports whether there is nothing to publish.
-func (o Outputs) IsEmpty() bool { return len(o.Returned) == 0 && len(o.Kept) == 0 }
-
 // keptMarker begins outputs that have publications, and is followed by keptVersion. To [DecodeMessages] it is a message
 // with an impossible length. So a version without inbox.Publisher fails on these outputs, instead of sending the
 // publications to its handler's topic or acking without them.

@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -250,6 +251,10 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 			s.host.Hooks.Processed(d.ctx, d.Event.Event)
 		}
 	case store.Retry, store.Postponed:
+		if errors.Is(c.err, publish.ErrUnpublished) {
+			s.host.Logger.Error("Inbox could not publish the messages of a processed event and will retry; check the publisher", c.err, d.Event.LogFields())
+		}
+
 		b.wakeIn(c.Delay)
 	case store.Dead, store.Exhausted, store.Rejected:
 		if c.Blocks {

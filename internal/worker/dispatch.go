@@ -10,12 +10,21 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// dispatchAll offers leased messages to the reader, and returns those that it does not take, for other workers.
+// dispatchAll dispatches leased messages, or publishes their outputs if their events are processed.
 func (s *subscription) dispatchAll() {
 	for d := range s.ready {
-		if !s.offer(d) {
-			s.completeUnhandled(d, store.Completion{Outcome: store.Returned}, nil)
+		if d.claim().Unpublished && !s.life.isEnding() {
+			s.handlers.Go(func() { s.republish(d) })
+		} else {
+			s.offerOrReturn(d)
 		}
+	}
+}
+
+// offerOrReturn offers a message to the reader, and returns it for other workers if the reader does not take it.
+func (s *subscription) offerOrReturn(d *delivery) {
+	if !s.offer(d) {
+		s.completeUnhandled(d, store.Completion{Outcome: store.Returned}, nil)
 	}
 }
 

@@ -12,15 +12,17 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Host is what the inbox provides for its workers.
 type Host struct {
-	DB        *store.DB
-	Processor *process.Processor
-	Logger    watermill.LoggerAdapter
-	Batching  int // most calls of InTx in one transaction
+	DB         *store.DB
+	Processor  *process.Processor
+	Publishers *publish.Publishers
+	Logger     watermill.LoggerAdapter
+	Batching   int // most calls of InTx in one transaction
 
 	// Identify returns the event that a message is for a consumer.
 	Identify func(msg *message.Message, consumer string) (identity.Event, error)

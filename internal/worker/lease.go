@@ -25,7 +25,7 @@ func (l *leases) track(d *delivery) {
 	l.taken[d.Event.Key] = d
 	l.mu.Unlock()
 
-	if before != nil {
+	if before != nil && before != d {
 		before.lose()
 	}
 }

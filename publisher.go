@@ -1,0 +1,130 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/bypass"
+	"github.com/watermill-inbox/inbox/internal/chain"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/publish"
+)
+
+// Publisher returns a publisher whose messages join the handler's transaction through their context, as the statements of
+// [Inbox.DB] do. Use it in place of pub, also in CQRS buses:
+//
+//	events, err := ib.Publisher("events", publisher)
+//	...
+//	err = events.Publish("invoices", message.NewMessageWithContext(msg.Context(), watermill.NewULID(), payload))
+//
+// A message with the context of a running handler of this inbox, or of its [InTx], is stored with the event. pub gets it
+// after the commit and before the ack: in the order of the calls, at least once, and always with the same UUID. A failed
+// attempt or a failed InTx publishes nothing, but the rollback of a transaction from Inbox.DB drops no message. If pub
+// fails or the process dies, the event's next delivery publishes its messages without calling the handler.
+// [Inbox.Middleware] returns pub's error, and a subscriber of the inbox retries without a limit.
+//
+// With any other context, including those of [WithoutTx] and of a [Once] step, pub gets the message at once. The inbox logs
+// an error if a handler has dropped its context. Requests and error replies of Watermill's request-reply component also go
+// out at once. If the message's handler has already returned, Publish waits for its commit, and fails after a rollback.
+//
+// name is stored with each message, so it must not change, and every process of the service must create the publisher before
+// its handlers start. Until it does, the deliveries of such events fail. Publisher returns an error if pub is nil, or if name
+// is empty, unprintable, longer than 255 bytes or the name of another open publisher. Closing the result closes pub. The
+// result is safe for concurrent use if pub is.
+func (ib *Inbox) Publisher(name string, pub message.Publisher) (message.Publisher, error) {
+	p, err := ib.publishers.Add(name, pub)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: Publisher %q: %w", identity.Printable(name), err)
+	}
+
+	return p, nil
+}
+
+func (ib *Inbox) newPublishers() *publish.Publishers {
+	return publish.New(publish.Host{
+		Route:  ib.routeMessage,
+		Detach: func(ctx context.Context) context.Context { return attempt.Leave(context.WithoutCancel(ctx)) },
+	})
+}
+
+// routeMessage implements [publish.Host].Route.
+func (ib *Inbox) routeMessage(msg *message.Message, chained bool) publish.Keeper {
+	innermost := attempt.From(msg.Context())
+
+	for p := range innermost.Outward() { // through nested inboxes
+		switch tx := process.TxAt(p); {
+		case p.Detached:
+			return nil
+		case tx != nil && tx.DB() == ib.db:
+			return ib.routeInTx(msg, p, tx)
+		case tx == nil && p.Attempt.DB == ib.db:
+			ib.warnOfPublishingWithoutTx(msg, p.Attempt)
+
+			return nil
+		}
+	}
+
+	switch {
+	case innermost.Detached:
+	case innermost.Attempt == nil:
+		bypass.Find(ib.db.Pool.DB).ReportPublish()
+	case innermost.Tx() != nil && !chained:
+		ib.warnOnce(innermost.Attempt.Event.Consumer, warning{
+			"Inbox.Publisher does not join the transaction of another inbox, so each attempt repeats a message",
+			"use the Publisher of the handler's inbox, or inbox.WithoutTx",
+		})
+	}
+
+	return nil
+}
+
+func (ib *Inbox) routeInTx(msg *message.Message, p *attempt.Position, tx *process.Tx) publish.Keeper {
+	switch {
+	case p.InOnce, publish.IsErrorReply(msg): // the next attempt skips a step, so its messages must not be dropped
+		return nil
+	case tx.Open() && publish.IsNewRequest(msg, tx.Work.Message):
+		ib.warnOnce(tx.Work.Consumer, warning{
+			"Inbox publishes a handler's request before the commit, so each attempt repeats it and its receiver cannot see the handler's writes",
+			"send it with inbox.WithoutTx if that is intended",
+		})
+
+		return nil
+	default:
+		return tx
+	}
+}
+
+// warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no transaction. That is
+// correct for the middlewares in front of the handler.
+func (ib *Inbox) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
+	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[chain.PoisonReasonKey] != "" {
+		return
+	}
+
+	ib.warnOnce(a.Event.Consumer, warning{
+		"Inbox saw a message published outside the event's transaction, where an attempt can repeat it and a crash can lose it",
+		"publish inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx",
+	})
+}
+
+// publishKept publishes the messages that were stored with a committed event.
+func (ib *Inbox) publishKept(w *process.Work, result process.Result) error {
+	if len(result.Kept) == 0 || w.Claim.Unpublished { // then the subscriber has published them before it dispatched the message
+		return nil
+	}
+
+	if w.Ticket.PredecessorFailed() && !w.Claim.IsLeased() { // the messages must not overtake those of the predecessor
+		w.Ticket.NackAfterPredecessor()
+
+		return nil
+	}
+
+	err := ib.publishers.PublishKept(w.Context, w.Event.Event, result.Kept)
+	w.Attempt.Record(attempt.Published{Err: err})
+
+	return err
+}

@@ -1,0 +1,262 @@
+// Package publishing_test tests Inbox.Publisher, which keeps a handler's messages until its transaction has committed.
+package publishing_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestMain(m *testing.M) {
+	process.Main(childVariable, dieInPublish)
+	leaks.Verify(m)
+}
+
+var (
+	errFailed     = errors.New("failed on purpose")
+	errBrokerDown = errors.New("the broker is down")
+)
+
+// broker is a publisher that records each message as its topic and its payload.
+type broker struct {
+	mu       sync.Mutex
+	sent     []string
+	messages []*message.Message
+	before   func(msg *message.Message) error // can refuse a message; may be nil
+}
+
+func (b *broker) Publish(topic string, messages ...*message.Message) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	for _, msg := range messages {
+		if b.before != nil {
+			if err := b.before(msg); err != nil {
+				return err
+			}
+		}
+
+		b.sent, b.messages = append(b.sent, topic+":"+string(msg.Payload)), append(b.messages, msg)
+	}
+
+	return nil
+}
+
+func (*broker) Close() error { return nil }
+
+// refuse makes the broker refuse the message with this payload a number of times.
+func (b *broker) refuse(payload string, times int) {
+	b.before = func(msg *message.Message) error {
+		if string(msg.Payload) != payload || times == 0 {
+			return nil
+		}
+
+		times--
+
+		return errBrokerDown
+	}
+}
+
+func (b *broker) all() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	return slices.Clone(b.sent)
+}
+
+func (b *broker) require(t *testing.T, want ...string) {
+	t.Helper()
+	require.Equal(t, "published", b.all(), want)
+}
+
+// service has an inbox with the publisher "events".
+type service struct {
+	*testdb.DB
+
+	inbox  *inbox.Inbox
+	events message.Publisher
+	broker *broker
+	log    *watermill.CaptureLoggerAdapter
+}
+
+func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := newServiceWithoutPublisher(t, db, opts...)
+	s.addPublisher(t)
+
+	return s
+}
+
+func newServiceWithoutPublisher(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
+	t.Helper()
+
+	s := &service{DB: db, broker: &broker{}, log: watermill.NewCaptureLogger()}
+	s.inbox = db.New(t, slices.Concat(billingOfOrders, opts, []inbox.Option{inbox.WithLogger(s.log)})...)
+	t.Cleanup(func() { s.inbox.DB().Close() })
+
+	return s
+}
+
+var billingOfOrders = []inbox.Option{
+	inbox.WithConsumer(func(*message.Message) string { return "billing" }),
+	inbox.WithSource(func(*message.Message) string { return "orders" }),
+}
+
+func (s *service) addPublisher(t *testing.T) {
+	t.Helper()
+
+	var err error
+
+	s.events, err = s.inbox.Publisher("events", s.broker)
+	require.OK(t, err)
+}
+
+// onEachDialect runs a test whose outcome depends on SQL.
+func onEachDialect(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+	testdb.ForEach(t, testdb.All, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
+}
+
+// onOneDialect runs a test whose outcome does not depend on SQL.
+func onOneDialect(t *testing.T, sentence string, test func(t *testing.T, s *service)) {
+	t.Helper()
+	testdb.ForEach(t, []testdb.Engine{testdb.Default()}, sentence, func(t *testing.T, db *testdb.DB) { test(t, newService(t, db)) })
+}
+
+// publish publishes a new message to the topic "paid".
+func (s *service) publish(ctx context.Context, payload string) error {
+	return s.events.Publish("paid", newMessage(ctx, payload))
+}
+
+func newMessage(ctx context.Context, payload string) *message.Message {
+	return message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte(payload))
+}
+
+func (s *service) write(ctx context.Context, effect string) error {
+	_, err := s.inbox.DB().ExecContext(ctx, s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), effect)
+
+	return err
+}
+
+// handle delivers an event to fn under the middleware, without a router.
+func (s *service) handle(id string, fn func(ctx context.Context) error) error {
+	_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, fn(msg.Context())
+	})(message.NewMessage(id, nil))
+
+	return err
+}
+
+func mustNotRun(context.Context) error { return errors.New("the handler ran again") }
+
+// requireWarnings requires one logged error for each text, and no other.
+func (s *service) requireWarnings(t *testing.T, texts ...string) {
+	t.Helper()
+
+	logged := s.log.Captured()[watermill.ErrorLogLevel]
+	if !slices.EqualFunc(logged, texts, func(m watermill.CapturedMessage, text string) bool { return strings.Contains(m.Msg, text) }) {
+		t.Fatalf("logged %v, want %q", logged, texts)
+	}
+}
+
+// mode is a way to add a consumer handler to a router.
+type mode struct {
+	name    string
+	stored  bool // through Inbox.Subscriber
+	inTx    bool // instead of the middleware
+	options []inbox.SubscriberOption
+}
+
+var modes = []mode{
+	{name: "middleware"},
+	{name: "stored on failure", stored: true, options: []inbox.SubscriberOption{inbox.WithStoreOnFailure()}},
+	{name: "stored", stored: true},
+	{name: "stored on failure, InTx", stored: true, inTx: true, options: []inbox.SubscriberOption{inbox.WithStoreOnFailure()}},
+	{name: "stored, InTx", stored: true, inTx: true},
+}
+
+// consume runs a router in which fn has the event's transaction. The outer middlewares run in front of the inbox.
+func (s *service) consume(t *testing.T, m mode, fn message.NoPublishHandlerFunc, outer ...message.HandlerMiddleware) running.Broker {
+	t.Helper()
+
+	source, router := running.NewBroker(), message.NewDefaultRouter(nil)
+	router.AddMiddleware(outer...)
+
+	var subscriber message.Subscriber = source
+
+	if m.stored {
+		var err error
+
+		subscriber, err = s.inbox.Subscriber("billing", source, append(m.options, inbox.WithBackoff(time.Millisecond, 5*time.Millisecond))...)
+		require.OK(t, err)
+	}
+
+	if m.inTx {
+		router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+			return inbox.InTx(msg.Context(), func(*sql.Tx) error { return fn(msg) })
+		})
+	} else {
+		router.AddConsumerHandler("billing", "orders", subscriber, fn).AddMiddleware(s.inbox.Middleware)
+	}
+
+	running.Run(t, router)
+
+	return source
+}
+
+// deliver delivers an event once, and reports whether it was acked.
+func deliver(t *testing.T, source running.Broker, id string) (acked bool) {
+	t.Helper()
+
+	msg := message.NewMessage(id, nil)
+	source <- msg
+
+	select {
+	case <-msg.Acked():
+		return true
+	case <-msg.Nacked():
+	case <-time.After(require.Patience):
+		t.Fatalf("%s was neither acked nor nacked", id)
+	}
+
+	return false
+}
+
+// finish delivers an event until it is acked, and waits until no message is stored.
+func (s *service) finish(t *testing.T, source running.Broker, id string) {
+	t.Helper()
+	require.Eventually(t, "the ack of "+id, func() bool { return deliver(t, source, id) })
+	s.awaitIdle(t)
+}
+
+func (s *service) awaitIdle(t *testing.T) {
+	t.Helper()
+	require.Eventually(t, "no stored messages", func() bool { return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")) == 0 })
+}
+
+// countCalls returns a middleware that counts the calls of a handler.
+func countCalls(calls chan<- struct{}) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			calls <- struct{}{}
+
+			return h(msg)
+		}
+	}
+}

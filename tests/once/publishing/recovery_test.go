@@ -1,0 +1,180 @@
+package publishing_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestRecovery(t *testing.T) {
+	t.Parallel()
+
+	for _, m := range modes {
+		testdb.ForEachDialect(t, m.name+": a failed publish is repeated without the handler", func(t *testing.T, db *testdb.DB) {
+			s := newService(t, db)
+			s.broker.refuse("2", 2)
+
+			var runs atomic.Int32
+
+			m.options = append(m.options[:len(m.options):len(m.options)], inbox.WithMaxAttempts(2))
+			source := s.consume(t, m, func(msg *message.Message) error {
+				ctx := msg.Context()
+
+				err := errors.Join(s.write(ctx, "e1"), s.publish(ctx, "1"), s.publish(ctx, "2"))
+				if runs.Add(1) == 1 {
+					return errFailed
+				}
+
+				return err
+			})
+
+			s.finish(t, source, "e1")
+			s.RequireOnce(t, "e1")
+			require.Equal(t, "runs of the handler", runs.Load(), 2)
+			s.broker.require(t, "paid:1", "paid:1", "paid:1", "paid:2")
+			require.Equal(t, "UUID of the repetition", s.broker.messages[2].UUID, s.broker.messages[0].UUID)
+		})
+
+		onOneDialect(t, m.name+": an unknown publisher is an error until the process has it", func(t *testing.T, first *service) {
+			first.broker.refuse("1", 1)
+			require.ErrorIs(t, first.handle("e1", func(ctx context.Context) error { return first.publish(ctx, "1") }), errBrokerDown)
+
+			s := newServiceWithoutPublisher(t, first.DB)
+			source := s.consume(t, m, func(msg *message.Message) error { return mustNotRun(msg.Context()) })
+
+			require.Equal(t, "acked", deliver(t, source, "e1"), m.stored)
+
+			if m.stored {
+				require.Eventually(t, "a stored message that names the publisher", func() bool {
+					return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")+` WHERE last_error LIKE '%"events"%no publisher of that name%'`) == 1
+				})
+			}
+
+			s.addPublisher(t)
+
+			if !m.stored {
+				s.finish(t, source, "e1")
+			}
+
+			s.awaitIdle(t)
+			s.broker.require(t, "paid:1")
+		})
+	}
+
+	onOneDialect(t, "a stored message is published although a PoisonQueue acks the failure", func(t *testing.T, s *service) {
+		poisonQueue, err := middleware.PoisonQueue(&broker{}, "poison")
+		require.OK(t, err)
+
+		s.broker.refuse("1", 1)
+		s.finish(t, s.consume(t, mode{stored: true}, func(msg *message.Message) error { return s.publish(msg.Context(), "1") }, poisonQueue), "e1")
+		s.broker.require(t, "paid:1")
+	})
+
+	onOneDialect(t, "returned messages follow the kept messages, also in a later attempt", func(t *testing.T, s *service) {
+		source, router := running.NewBroker(), message.NewDefaultRouter(nil)
+		s.broker.refuse("kept", 1)
+
+		_, err := s.inbox.AddHandler(router, "billing", "orders", source, "invoices", s.events, func(msg *message.Message) ([]*message.Message, error) {
+			return []*message.Message{newMessage(msg.Context(), "returned")}, s.publish(msg.Context(), "kept")
+		}, inbox.WithBackoff(time.Millisecond, time.Millisecond))
+		require.OK(t, err)
+		running.Run(t, router)
+
+		s.finish(t, source, "e1")
+		s.broker.require(t, "paid:kept", "invoices:returned")
+		require.Equal(t, "rows of outputs", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_outputs")), 0)
+	})
+
+	onOneDialect(t, "the next message of an ordering key waits for the publish", func(t *testing.T, s *service) {
+		s.broker.refuse("e1", 3)
+
+		oneKey := inbox.WithOrderingKey(func(*message.Message) string { return "ann" })
+		source := s.consume(t, mode{stored: true, inTx: true, options: []inbox.SubscriberOption{oneKey}}, func(msg *message.Message) error {
+			return s.publish(msg.Context(), msg.UUID)
+		})
+
+		source.DeliverIDs(t, "e1", "e2")
+		s.awaitIdle(t)
+		s.broker.require(t, "paid:e1", "paid:e2")
+	})
+}
+
+const childVariable = "INBOX_TEST_PUBLISHING_CHILD"
+
+type childSpec struct{ Driver, DSN, Table string }
+
+// killer is a publisher that kills its process.
+type killer struct{ message.Publisher }
+
+func (killer) Publish(string, ...*message.Message) error {
+	self, err := os.FindProcess(os.Getpid())
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(self.Kill(), process.UntilStopped())
+}
+
+// dieInPublish stores an event, commits it in InTx, and dies before its message is published.
+func dieInPublish(spec childSpec) error {
+	db, err := sql.Open(spec.Driver, spec.DSN)
+	if err != nil {
+		return err
+	}
+
+	ib, err := inbox.New(db, inbox.Postgres, append(billingOfOrders, inbox.WithTable(spec.Table))...)
+	if err != nil {
+		return err
+	}
+
+	source, router := running.NewBroker(), message.NewDefaultRouter(nil)
+	events, publisherErr := ib.Publisher("events", killer{})
+	subscriber, err := ib.Subscriber("billing", source, inbox.WithLease(time.Second))
+
+	if err = errors.Join(publisherErr, err); err != nil {
+		return err
+	}
+
+	router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return events.Publish("paid", newMessage(msg.Context(), "1")) })
+	})
+
+	go func() { source <- message.NewMessage("e1", nil) }()
+
+	return router.Run(context.Background())
+}
+
+func TestAfterSIGKILL_a_stored_event_publishes_without_reaching_its_handler(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	db := testdb.Open(t, testdb.PGX)
+	db.SetTiming(t, func(d *timing.Durations) { d.Poll = 50 * time.Millisecond })
+
+	s, calls := newService(t, db), make(chan struct{}, 100)
+	child := process.Start(t, childVariable, childSpec{Driver: db.Engine.Driver, DSN: db.DSN, Table: db.Inbox()})
+	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
+
+	s.consume(t, mode{stored: true, inTx: true}, func(msg *message.Message) error { return mustNotRun(msg.Context()) }, countCalls(calls))
+	s.awaitIdle(t)
+	s.broker.require(t, "paid:1")
+	require.Equal(t, "calls of the handler", len(calls), 0)
+}
