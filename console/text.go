@@ -20,8 +20,9 @@ var functions = template.FuncMap{
 			Count, Until int64
 		}{Key: l.Key, Until: l.DeadAt.UnixMicro()}
 	},
-	"escape": bridge.Escape,
-	"duty":   func(name string) string { return duties[name] },
+	"escape":      bridge.Escape,
+	"destination": bridge.DescribeDestination,
+	"duty":        func(name string) string { return duties[name] },
 }
 
 // ago returns how long ago a time was.

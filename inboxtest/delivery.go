@@ -53,8 +53,9 @@ func (c *consumer) stop() {
 
 // delivery is the result of delivering one copy of a message.
 type delivery struct {
-	outputs []*message.Message
-	err     error // why the message was nacked: an error of the handler or the inbox, or a panic
+	kept    []*message.Message // published through Inbox.Publisher after the commit
+	outputs []*message.Message // returned
+	err     error              // why the message was nacked: an error of the handler or the inbox, or a panic
 }
 
 type reportKey struct{}
@@ -64,14 +65,15 @@ func isOfMessage(ctx context.Context) bool { return ctx.Value(reportKey{}) != ni
 
 // deliver delivers a copy of the message, so that changes by the handler do not affect the next delivery.
 func (c *consumer) deliver(msg *message.Message) delivery {
-	reported := make(chan delivery, 1)
+	reported, kept := make(chan delivery, 1), &keptList{}
 
 	again := msg.Copy()
 	again.Payload = bytes.Clone(msg.Payload)
-	again.SetContext(context.WithValue(msg.Context(), reportKey{}, reported))
+	again.SetContext(context.WithValue(context.WithValue(msg.Context(), reportKey{}, reported), keptKey{}, kept))
 
 	c.source.messages <- again
 	d := <-reported
+	d.kept = kept.all()
 
 	select {
 	case <-again.Acked():
@@ -96,7 +98,7 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 				msg.Nack() // the router does not
 			}
 
-			reported <- delivery{outputs, err}
+			reported <- delivery{outputs: outputs, err: err}
 		}()
 
 		outputs, err = h(msg)

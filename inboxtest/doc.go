@@ -39,8 +39,8 @@
 // A handler behind [inbox.Inbox.Subscriber] without the middleware must call [inbox.InTx] as its last step. The package
 // does not check this.
 //
-// Build repositories and prepare statements on env.Inbox.DB(). The inbox of an [Env] has a pool of its own, so its
-// transactions refuse statements that were prepared on env.DB.
+// Build repositories and prepare statements on env.Inbox.DB(), and build buses on env.Inbox.Publisher. The inbox of an
+// [Env] has a pool of its own, so its transactions refuse statements that were prepared on env.DB.
 //
 // On PostgreSQL, a handler can wait forever for a row that it has locked itself on another connection. The test then
 // hangs until its timeout.

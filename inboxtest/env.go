@@ -3,6 +3,7 @@ package inboxtest
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"net/url"
 	"path/filepath"
 	"testing"
@@ -78,7 +79,7 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 
 	t.Cleanup(func() { _ = env.Inbox.DB().Close() })
 
-	if err := env.Inbox.Migrate(context.Background()); err != nil {
+	if err := errors.Join(env.observePublishers(), env.Inbox.Migrate(context.Background())); err != nil {
 		t.Fatalf("inboxtest: %v", err)
 	}
 
@@ -135,7 +136,8 @@ func handlerFunc[H Handler](h H) message.HandlerFunc {
 }
 
 // Deliver delivers a copy of the message once, to the handler in a router behind the inbox. It returns the messages
-// that would be published, or the error that nacked the message; a panic is returned as an error.
+// that [inbox.Inbox.Publisher] published after the commit, followed by the messages that the handler returned, or the error
+// that nacked the message; a panic is returned as an error.
 func Deliver[H Handler](t testing.TB, env *Env, handler H, msg *message.Message) ([]*message.Message, error) {
 	t.Helper()
 
@@ -144,5 +146,5 @@ func Deliver[H Handler](t testing.TB, env *Env, handler H, msg *message.Message)
 
 	d := c.deliver(msg)
 
-	return d.outputs, d.err
+	return append(d.kept, d.outputs...), d.err
 }

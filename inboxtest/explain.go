@@ -62,6 +62,10 @@ func (r *requirement) checkFirstRun() {
 			"transaction, and each attempt repeats it. db.Exec, db.Query and db.Begin have no context: pass msg.Context() to ExecContext, "+
 			"QueryContext, BeginTx or GORM's WithContext. To write outside the transaction on purpose, pass inbox.WithoutTx(msg.Context()). "+
 			"The statement: %s", run.withoutContext)
+	case run.publishedWithoutContext:
+		r.t.Fatalf("inboxtest: the handler published a message without its context through Inbox.Publisher, so the message does not " +
+			"wait for the commit, and each attempt publishes it again. Pass msg.Context() to the bus, or to the new message's SetContext. " +
+			"To publish at once on purpose, pass inbox.WithoutTx(msg.Context()).")
 	case run.inTx.completed > 1 && !run.inTx.wroteOutside:
 		r.t.Fatalf("inboxtest: the handler writes in %d separate calls of inbox.InTx. For a stored message without the middleware, the "+
 			"first call completes the event and a second InTx is an error. Put all writes into one InTx; calls may be nested.", run.inTx.completed)

@@ -53,6 +53,8 @@ type handlerRun struct {
 
 	withoutContext string // a write that lacked the message's context
 	inTx           inTxUsage
+
+	publishedWithoutContext bool
 }
 
 // inTxUsage follows a handler's calls of inbox.InTx by their savepoints.

@@ -33,8 +33,8 @@ const (
 // sequentially. The effect must now exist once, and every delivery must return messages with the same UUIDs. The first
 // violation ends the test with an explanation.
 //
-// The test also fails if the handler writes through [inbox.Inbox.DB] without the message's context, or if it writes only in
-// [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
+// The test also fails if the handler uses [inbox.Inbox.DB] or [inbox.Inbox.Publisher] without the message's context, or if it
+// writes only in [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
 func RequireOnce[H Handler](t testing.TB, env *Env, handler H, msg *message.Message, effect func(db *sql.DB) int) {
 	t.Helper()
 
@@ -218,6 +218,7 @@ func (r *requirement) deliverAtOnce() {
 	for _, d := range deliveries {
 		if d.err == nil {
 			r.checkOutputs(d.outputs)
+			r.checkKept(d.kept)
 		}
 	}
 }

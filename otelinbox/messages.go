@@ -15,8 +15,8 @@ import (
 )
 
 // Middleware traces each attempt at a message as a span in the producer's trace. Add it before the inbox's middleware,
-// and after middlewares that retry or modify a message. Messages that the handler returns continue the trace, unless
-// they have a trace context of their own.
+// and after middlewares that retry or modify a message. Messages that the handler returns, or gives to
+// [inbox.Inbox.Publisher], continue the trace, unless they have a trace context of their own.
 func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
 		original := msg.Context()
@@ -28,7 +28,7 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 				semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))...))
 		err = errPanicked
 
-		msg.SetContext(ctx)
+		msg.SetContext(bridge.WithKeptDecorator(ctx, func(kept *message.Message) { t.inject(kept.Context(), kept) }))
 		bridge.SetHandlerContext(original, ctx)
 
 		defer func() {

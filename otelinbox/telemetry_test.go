@@ -315,6 +315,30 @@ func (r recorder) Publish(_ string, messages ...*message.Message) error {
 
 func (recorder) Close() error { return nil }
 
+func TestKeptMessagesStayInTheTraceOfTheirHandler(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	published := make(recorder, 1)
+
+	publisher, err := s.ib.Publisher("events", published)
+	requireOK(t, err)
+
+	handler := s.Middleware(s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, publisher.Publish("receipts", message.NewMessageWithContext(msg.Context(), "o1", nil))
+	}))
+
+	for range 2 { // the duplicate has a trace of its own
+		_, err := handler(newMessage("e1"))
+		requireOK(t, err)
+
+		first := named(s.spans.GetSpans(), "process ")[0].SpanContext
+		if got := (<-published).Metadata["traceparent"]; !strings.Contains(got, first.TraceID().String()+"-"+first.SpanID().String()) {
+			t.Errorf("the message has traceparent %q", got)
+		}
+	}
+}
+
 func TestOutputsInAnOutboxCarryTheTraceOn(t *testing.T) {
 	t.Parallel()
 

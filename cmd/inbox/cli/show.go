@@ -259,7 +259,12 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 	field("steps done", strings.Join(e.Steps, ", "))
 
 	for _, output := range e.Outputs {
-		field("output", fmt.Sprintf("message %s, %d bytes", output.UUID, len(output.Payload)))
+		description := fmt.Sprintf("message %s, %d bytes", output.UUID, len(output.Payload))
+		if destination := bridge.DescribeDestination(output); destination != "" {
+			description += ", to " + destination
+		}
+
+		field("output", description)
 	}
 
 	if e.Message != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -94,13 +95,18 @@ func TestShow(t *testing.T) {
 		out, _ = s.run(t, done, "show", early)
 		requireHas(t, out, "created       2074-07-", " UTC, in ")
 
-		_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
-			return []*message.Message{message.NewMessage("receipt", []byte("12345"))}, nil
+		events, err := s.ib.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+		require.OK(t, err)
+
+		_, err = s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			return []*message.Message{message.NewMessage("receipt", []byte("12345"))},
+				events.Publish("paid", message.NewMessageWithContext(msg.Context(), "notice", nil))
 		})(message.NewMessage("e3", nil))
 		require.OK(t, err)
 
 		out, _ = s.run(t, done, "show", keyOf("e3"))
-		requireHas(t, out, "state         processed", "output        message receipt, 5 bytes")
+		requireHas(t, out, "state         processed", "output        message receipt, 5 bytes\n",
+			"output        message notice, 0 bytes, to topic paid of publisher events")
 
 		_, complaint := s.run(t, negative, "show", "e2", "--consumer=billing", "--source=orders")
 		requireLine(t, complaint, `"e2"`, "not on record", "--scan")
