@@ -56,6 +56,8 @@ require (
 	github.com/spf13/pflag v1.0.10 // indirect
 	github.com/watermill-inbox/inbox/archive v0.0.0-20261225194254-f6db799fba39 // indirect
 	go.opentelemetry.io/otel/sdk/metric v1.47.0 // indirect
+	go.uber.org/dig v1.19.0 // indirect
+	go.uber.org/fx v1.24.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 	go.uber.org/zap v1.28.0 // indirect
 	golang.org/x/term v0.47.0 // indirect

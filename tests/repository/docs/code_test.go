@@ -51,6 +51,8 @@ func settingsOf(path string) settings {
 	switch path {
 	case "docs/data-layers.md":
 		return settings{"_examples/datalayers", []string{"service.go", "datalayers.go"}}
+	case "docs/getting-started.md":
+		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
 		return settings{"tests", []string{"service.go", "replies.go"}}
 	case "docs/monitoring.md":

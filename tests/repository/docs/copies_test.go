@@ -13,6 +13,10 @@ import (
 var copies = map[string]string{
 	"tests/brokers/foreign/googleid_test.go":  "docs/brokers.md",
 	"tests/once/identities/signature_test.go": "docs/webhooks.md",
+
+	"tests/watermill/adoption/recipe_loop_test.go": "docs/getting-started.md",
+	"tests/watermill/adoption/recipe_fx_test.go":   "docs/getting-started.md",
+	"tests/watermill/adoption/recipe_pgx_test.go":  "docs/getting-started.md",
 }
 
 func TestCodeForCopyingIsTheTestedOne(t *testing.T) {

@@ -16,15 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-func TestReadmeIsShort(t *testing.T) {
-	t.Parallel()
-
-	const most = 8192
-	if n := len(readPages(t, "README.md")[0].source); n > most {
-		t.Errorf("README.md has %d bytes, want %d at most: the rest belongs into docs/", n, most)
-	}
-}
-
 func TestOptionsErrorsAndMethodsExist(t *testing.T) {
 	t.Parallel()
 

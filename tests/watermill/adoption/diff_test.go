@@ -1,5 +1,5 @@
-// Package adoption_test checks the diff that opens the README. The program in shop/ has the diff applied, and survives
-// SIGKILL and redelivery on three brokers. With the diff reverted, it has no inbox and doubles its writes.
+// Package adoption_test checks the diff that opens the README, and the recipes of the guide for existing services. The
+// program in shop/ has the diff applied. The tests compare it with the same program without the diff, on three brokers.
 package adoption_test
 
 import (
@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -41,6 +42,9 @@ func sideOf(hunk, without string) string {
 	return code.String()
 }
 
+// layout is the part of the shop's source that the README leaves out.
+var layout = regexp.MustCompile(`\t| +//nolint.*`)
+
 // revertDiff returns a flag with which the go command sees the shop as it was before the README's diff.
 func revertDiff(t *testing.T) (flag string) {
 	t.Helper()
@@ -48,7 +52,7 @@ func revertDiff(t *testing.T) (flag string) {
 	source, err := os.ReadFile("shop/main.go")
 	require.OK(t, err)
 
-	code := strings.ReplaceAll(string(source), "\t", "")
+	code := layout.ReplaceAllString(string(source), "")
 
 	for hunk := range strings.SplitSeq(readmeDiff(t), "@@\n") {
 		before, after := sideOf(hunk, "+"), sideOf(hunk, "-")

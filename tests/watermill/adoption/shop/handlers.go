@@ -9,18 +9,36 @@ import (
 )
 
 type payment struct {
+	Account   string
 	Reference string
 	Cents     int
 }
 
-type handlers struct{ repo *Repository }
+type (
+	booked       payment
+	issueReceipt payment
+)
 
+type handlers struct {
+	repo  *Repository
+	buses Buses
+}
+
+// charge publishes between its writes. Its receivers expect to find the entry, because Book has committed.
 func (h handlers) charge(ctx context.Context, p *payment) error {
-	if err := h.repo.Book(ctx, p.Reference, p.Cents); err != nil {
+	if err := h.repo.Book(ctx, p); err != nil {
 		return err
 	}
 
-	return h.repo.AddReceipt(ctx, p.Reference)
+	if err := h.buses.commands.Send(ctx, issueReceipt(*p)); err != nil {
+		return err
+	}
+
+	if err := h.buses.events.Publish(ctx, booked(*p)); err != nil {
+		return err
+	}
+
+	return h.repo.Audit(ctx, p)
 }
 
 func (h handlers) refund(msg *message.Message) error {
@@ -29,7 +47,13 @@ func (h handlers) refund(msg *message.Message) error {
 		return err
 	}
 
-	return h.charge(msg.Context(), &payment{p.Reference, -p.Cents})
+	p.Cents = -p.Cents
+
+	return h.charge(msg.Context(), &p)
+}
+
+func (h handlers) issueReceipt(ctx context.Context, c *issueReceipt) error {
+	return h.repo.AddReceipt(ctx, c.Account, c.Reference)
 }
 
 // ServeHTTP books a manual correction.
@@ -37,7 +61,7 @@ func (h handlers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var p payment
 	if err := json.NewDecoder(r.Body).Decode(&p); err != nil {
 		http.Error(w, "invalid payment", http.StatusBadRequest)
-	} else if err := h.repo.Book(r.Context(), p.Reference, p.Cents); err != nil {
+	} else if err := h.charge(r.Context(), &p); err != nil {
 		http.Error(w, "booking failed", http.StatusInternalServerError)
 	}
 }

@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"fmt"
 	"log"
 	"net"
@@ -17,36 +18,30 @@ import (
 	_ "github.com/lib/pq"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/cqrsinbox"
 	"github.com/watermill-inbox/inbox/tests/watermill/adoption/shop/broker"
 )
 
 func main() {
+	var b broker.Broker
+
+	check(json.Unmarshal([]byte(os.Getenv("BROKER")), &b))
+
 	ctx := context.Background()
-	b := broker.Broker{Kind: os.Getenv("BROKER"), Address: os.Getenv("BROKER_ADDRESS"), Prefix: os.Getenv("TOPIC_PREFIX")}
-	topic, sub := b.Topic("refunds"), must(b.Subscriber("refunds"))
-	poisonQueue := must(middleware.PoisonQueue(must(b.Publisher()), b.Topic("poison")))
-	retry := middleware.Retry{MaxRetries: 5, InitialInterval: time.Millisecond}
+	publisher := must(b.Publisher())
+	poisonQueue := must(middleware.PoisonQueue(publisher, "poison"))
+	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}
 	router := message.NewDefaultRouter(nil)
-	config := cqrs.EventProcessorConfig{
-		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) {
-			return b.Topic("orders"), nil
-		},
-		SubscriberConstructor: func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
-			return b.Subscriber("orders")
-		},
-		Marshaler: cqrs.JSONMarshaler{GenerateName: cqrs.StructName},
-	}
 
 	db := must(sql.Open("postgres", os.Getenv("DATABASE_URL")))
-	ib := must(inbox.New(db, inbox.Postgres))
+	ib := must(inbox.New(db, inbox.Postgres, inbox.WithRetention(14*24*time.Hour)))
 	check(ib.Migrate(ctx))
-	h := handlers{NewRepository(ib.DB())}
+	repo := NewRepository(ib.DB())
+	buses := NewBuses(must(ib.Publisher("events", publisher)))
+	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware) // last
+	go ib.Run(ctx)                                                     //nolint:errcheck // Run logs its error
 
-	router.AddMiddleware(poisonQueue, retry.Middleware)
-	must(ib.AddConsumerHandler(router, "refunds", topic, sub, h.refund))
-	events := must(cqrsinbox.NewEventProcessor(ib, router, config))
-	check(events.AddHandlers(cqrs.NewEventHandler("billing", h.charge)))
+	h := handlers{repo, buses}
+	addHandlers(router, b, h)
 
 	go func() { check(router.Run(ctx)) }()
 
@@ -57,6 +52,32 @@ func main() {
 
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	check(server.Serve(listener))
+}
+
+func addHandlers(router *message.Router, b broker.Broker, h handlers) {
+	router.AddConsumerHandler("refunds", b.Topic("refunds"), must(b.Subscriber("refunds")), h.refund)
+
+	events := must(cqrs.NewEventProcessorWithConfig(router, cqrs.EventProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) {
+			return b.Topic("orders"), nil
+		},
+		SubscriberConstructor: func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return b.Subscriber("orders")
+		},
+		Marshaler: marshaler,
+	}))
+	check(events.AddHandlers(cqrs.NewEventHandler("billing", h.charge)))
+
+	commands := must(cqrs.NewCommandProcessorWithConfig(router, cqrs.CommandProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) {
+			return b.Topic("commands"), nil
+		},
+		SubscriberConstructor: func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return b.Subscriber("commands")
+		},
+		Marshaler: marshaler,
+	}))
+	check(commands.AddHandlers(cqrs.NewCommandHandler("receipts", h.issueReceipt)))
 }
 
 func check(err error) {
