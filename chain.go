@@ -74,6 +74,10 @@ var insideWarnings = map[chain.Parts]warning{
 		"Inbox found IgnoreErrors inside its transaction, which commits the partial writes of a failed handler",
 		"add IgnoreErrors before ib.Middleware, or use ib.AddHandler",
 	},
+	chain.Unknown: {
+		"Inbox does not know a middleware of this Watermill version that runs inside its transaction",
+		"if the middleware retries or hides errors, add it before ib.Middleware, or use ib.AddHandler",
+	},
 	chain.Deduplicator: deduplicatorWarning,
 	chain.PoolWrite: {
 		"Inbox saw a handler write to a sql.DB outside its transaction, so a retry repeats the write",
@@ -109,6 +113,13 @@ func (g *chainGuard) callHandler(msg *message.Message) ([]*message.Message, erro
 func (g *chainGuard) inspectOutside(msg *message.Message) {
 	if chain.Callers().Has(chain.Deduplicator) {
 		g.warn(msg, deduplicatorWarning)
+	}
+
+	if !call.IdentifiesGoroutines() {
+		g.warn(msg, warning{
+			"Inbox cannot tell goroutines apart with this version of Go, so concurrent calls of InTx or BeginTx in a handler may overlap",
+			"upgrade the inbox, or use a version of Go from docs/supported.md",
+		})
 	}
 
 	const requeuer = "requeuer" // the handler of Watermill's component

@@ -7,7 +7,8 @@
 //   - PoisonQueue reads the subscriber's name just before it publishes.
 //   - Every middleware is on the stack when the handler looks up its transaction.
 //
-// These are implementation details of Watermill, pinned by tests/watermill/wiring. They only mitigate a wrong
+// The first two are implementation details of Watermill, pinned by tests/watermill/wiring. If another version changes them, the
+// third still finds the middleware, or reports it as [Unknown], so the user gets a warning. They only mitigate a wrong
 // middleware order: no guarantee of a correctly wired handler depends on them.
 package chain
 
