@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/routed"
 )
 
 // keepOutputs checks the messages that a handler has returned, and with WithOutbox publishes them in the transaction. It
@@ -81,9 +82,7 @@ func (ib *Inbox) publishInTx(ctx context.Context, tx *process.Tx, outputs []*mes
 // router, where that is unknown, and with WithOutbox, since outputs may have been stored before that option was set. It also
 // does so for requests, whose answer a middleware may publish: see docs/request-reply.md.
 func mayHaveOutputs(msg *message.Message) bool {
-	const noPublisher = "message.disabledPublisher" // of handlers added with Router.AddConsumerHandler
-
-	return message.PublisherNameFromCtx(msg.Context()) != noPublisher || identity.IsRequest(msg.Metadata)
+	return !routed.LacksPublisher(msg.Context()) || identity.IsRequest(msg.Metadata)
 }
 
 // detachAll prepares returned messages for being published after the commit. By then the handler's context has ended,

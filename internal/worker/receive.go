@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/routed"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -31,7 +32,7 @@ func (s *subscription) receiveFromBroker(broker message.Subscriber) (err error) 
 	r := &s.receiver
 	r.arrivals = make(chan *message.Message, maxBatch)
 
-	if r.routed, err = routedContext(s.consumer, s.topic); err != nil {
+	if r.routed, err = routed.Context(s.consumer, s.topic); err != nil {
 		return err
 	}
 

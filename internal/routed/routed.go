@@ -1,18 +1,20 @@
-package worker
+// Package routed learns from the linked version of Watermill which values its router puts into a message's context.
+package routed
 
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// routedContext returns a context with the values that a router sets for its handlers, such as the subscribed topic.
+// Context returns a context with the values that a router sets for its handlers, such as the subscribed topic.
 // Messages are stored before they reach a router, but functions like those of WithEventID and WithSource must find the
 // same values as in the middleware, or the event would have another identity. Only Watermill's router can set these
 // values, so a router handles one message to get them.
-func routedContext(handler, topic string) (context.Context, error) {
+func Context(handler, topic string) (context.Context, error) {
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
 	if err != nil {
 		return nil, err
@@ -37,6 +39,23 @@ func routedContext(handler, topic string) (context.Context, error) {
 		return nil, errors.New("router did not run")
 	}
 }
+
+// LacksPublisher reports whether a message's context belongs to a handler from Router.AddConsumerHandler.
+func LacksPublisher(ctx context.Context) bool {
+	name := message.PublisherNameFromCtx(ctx)
+
+	return name != "" && name == absentPublisher()
+}
+
+// absentPublisher returns the name of the router's unexported stand-in for a publisher, or "" if that cannot be found out.
+var absentPublisher = sync.OnceValue(func() string {
+	ctx, err := Context("probe", "probe")
+	if err != nil {
+		return ""
+	}
+
+	return message.PublisherNameFromCtx(ctx)
+})
 
 // oneMessage is a subscriber that delivers a single, empty message.
 type oneMessage struct{}
