@@ -17,6 +17,7 @@ package ordering
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -129,3 +130,7 @@ func (t *Ticket) NackAfterPredecessor() {
 
 // WasRefused reports whether NackAfterPredecessor has nacked the message.
 func (t *Ticket) WasRefused() bool { return t.refused.Load() }
+
+// ErrTakenBack is in the cause of a message's context when a subscriber of brokers/ has taken the message back, for example after a
+// rebalance. The broker delivers it again, in order.
+var ErrTakenBack = errors.New("the subscriber has taken the message back")

@@ -134,12 +134,10 @@ func (s *subscription) awaitUnstored(d *delivery) {
 	}
 }
 
-// takenBack reports whether a subscriber of brokers/ has taken a message back. Only these say why, and have no ack deadline. If it
-// was stored, it would lose its place to those behind it.
+// takenBack reports whether a subscriber of brokers/ has taken a message back. Storing the message would cost it its place before
+// the following messages. Any other end of its context may be an ack deadline, which the next delivery would miss again.
 func takenBack(msg *message.Message) bool {
-	why := context.Cause(msg.Context())
-
-	return why != nil && !errors.Is(why, context.Canceled) && !errors.Is(why, context.DeadlineExceeded)
+	return errors.Is(context.Cause(msg.Context()), ordering.ErrTakenBack)
 }
 
 // answer acks a message to the broker or, if it could not be stored, nacks it.

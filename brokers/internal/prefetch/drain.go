@@ -2,8 +2,11 @@ package prefetch
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // Stop makes the source accept and dispatch no more messages.
@@ -90,7 +93,7 @@ func (src *Source) endContexts(why error) {
 	for e := range src.entries {
 		if e.state == running {
 			e.interrupted = true
-			e.cancel(why)
+			e.cancel(takenBack(why))
 		}
 	}
 }
@@ -120,7 +123,7 @@ func (src *Source) end(why error) (rest []*Entry, abandoned int) {
 		if e.state == running {
 			abandoned++
 
-			e.cancel(why)
+			e.cancel(takenBack(why))
 		}
 	}
 
@@ -165,3 +168,6 @@ func returnAll(entries []*Entry) {
 		}
 	}
 }
+
+// takenBack marks the cause, so that the inbox leaves the message to the broker instead of storing it.
+func takenBack(why error) error { return fmt.Errorf("%w: %w", why, ordering.ErrTakenBack) }

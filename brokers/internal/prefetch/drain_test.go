@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 const timeout = 30 * time.Second
@@ -133,7 +134,7 @@ func TestDrain(t *testing.T) {
 			go src.Drain(errRevoked, 0, timeout)
 			synctest.Wait()
 
-			if !errors.Is(context.Cause(ctx), errRevoked) {
+			if !errors.Is(context.Cause(ctx), errRevoked) || !errors.Is(context.Cause(ctx), ordering.ErrTakenBack) {
 				t.Errorf("the context's cause is %v", context.Cause(ctx))
 			}
 

@@ -19,6 +19,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -319,7 +320,7 @@ func TestMessagesThatFail(t *testing.T) {
 				return nil, nil
 			}
 
-			revoke(errors.New("the partition was revoked"))
+			revoke(ordering.ErrTakenBack)
 			<-msg.Context().Done()
 
 			return nil, msg.Context().Err()
