@@ -47,14 +47,14 @@ func (s *subscription) complete(c completion) {
 	if c.err == nil {
 		c.err = errNacked
 	} else {
-		c.Err = identity.LastError(c.err)
+		c.Err = lastErrorOf(c.err)
 	}
 
 	again := c.Outcome == store.Retry || c.Outcome == store.Postponed
 	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected
 
 	if failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
-		c.Err = identity.LastError(c.err)
+		c.Err = lastErrorOf(c.err)
 	}
 
 	c.History = c.historyWrite()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -36,6 +37,16 @@ func parseCrashRecord(lastError string) (r crashRecord) {
 	r.marked = lastError == errSuspect.Error()
 
 	return r
+}
+
+// lastErrorOf returns the text to store for an error. A handler's error must not read as a crash record, whatever its text.
+func lastErrorOf(err error) string {
+	text := identity.LastError(err)
+	if !errors.Is(err, errSuspect) && parseCrashRecord(text) != (crashRecord{}) {
+		return identity.LastError(fmt.Errorf("error: %w", err))
+	}
+
+	return text
 }
 
 // judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message whose last

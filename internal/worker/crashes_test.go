@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -31,5 +33,19 @@ func TestJudgeAttempt(t *testing.T) {
 		if suspect, err := judgeAttempt(c.leased, maxAttempts); suspect != c.suspect || (err != nil) != c.exhausted {
 			t.Errorf("%s: suspect %t, error %v", name, suspect, err)
 		}
+	}
+}
+
+func TestLastErrorOf_keeps_handlers_errors_out_of_the_crash_record(t *testing.T) {
+	t.Parallel()
+
+	for _, text := range []string{store.LeaseExpired + store.LeaseExpired + "at the car rental", errSuspect.Error()} {
+		if stored := lastErrorOf(errors.New(text)); parseCrashRecord(stored) != (crashRecord{}) || !strings.HasSuffix(stored, text) {
+			t.Errorf("%q is stored as %q", text, stored)
+		}
+	}
+
+	if !parseCrashRecord(lastErrorOf(errSuspect)).marked {
+		t.Error("a suspect has lost its mark")
 	}
 }
