@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -66,6 +67,10 @@ func TestImport(t *testing.T) {
 // The steps are those of docs/identity.md.
 func TestImport_cut_over_without_downtime(t *testing.T) {
 	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
 
 	db := openDB(t)
 	s, processed, ids := newService(t, db), db.Table("processed"), numbers(20)
