@@ -281,7 +281,7 @@ func TestMessagesThatFail(t *testing.T) {
 
 	// As with Watermill's subscribers for NATS (AckWaitTimeout) and SQL (AckDeadline).
 	forEachEngine(t, "come again without an ack deadline if they have overrun the broker's, which costs no attempt", func(t *testing.T, s *station) {
-		ctx, deadline := context.WithCancel(t.Context())
+		ctx, deadline := context.WithCancelCause(t.Context())
 		s.broker = gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
 		s.plain, s.opts = true, []inbox.SubscriberOption{inbox.WithMaxAttempts(2)}
 		s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
@@ -289,7 +289,7 @@ func TestMessagesThatFail(t *testing.T) {
 				return nil, errors.Join(errNoCustomer, msg.Context().Err())
 			}
 
-			deadline()
+			deadline(errors.New("the ack deadline has passed"))
 			<-msg.Context().Done()
 
 			return nil, msg.Context().Err()
