@@ -25,7 +25,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		load.stopAndCheck(t)
 	})
 
-	forEachDriver(t, "and forgets no event", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "and forgets no event", func(t *testing.T, db *testdb.DB) {
 		flat := db.New(t, consumer)
 		events := []string{"untimed", eventAt(today().Add(-40 * day)), eventAt(today()), eventAt(today().Add(day))}
 		deliverAll(t, flat, db, events...)
@@ -54,7 +54,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		require.Equal(t, "the largest share that was read", slices.Max(shares), 0.0)
 	})
 
-	forEachDriver(t, "keeps the privileges of roles, and stays in its publications", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "keeps the privileges of roles, and stays in its publications", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 		db.Exec(t, "GRANT SELECT ON "+db.Table("inbox")+" TO PUBLIC")
 		db.Exec(t, "CREATE PUBLICATION "+db.Schema+" FOR TABLE "+db.Table("inbox"))
@@ -74,7 +74,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		require.Equal(t, "published tables", db.Int(t, "SELECT count(DISTINCT tablename) FROM pg_publication_tables WHERE pubname = $1 AND tablename = 'inbox_p_default'", db.Schema), 1)
 	})
 
-	forEachDriver(t, "keeps the owner, and privileges on columns, beside policies in a closed schema", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "keeps the owner, and privileges on columns, beside policies in a closed schema", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 
 		owner, closed := db.Schema+"_owner", db.Schema+"_closed"
@@ -96,7 +96,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 	})
 
 	// tern 130
-	forEachDriver(t, "works beside a publication of all tables", func(t *testing.T, shared *testdb.DB) {
+	forOneDriver(t, "works beside a publication of all tables", func(t *testing.T, shared *testdb.DB) {
 		shared.Exec(t, "CREATE DATABASE "+shared.Schema) // since tables of other tests have no key
 		t.Cleanup(func() { shared.Exec(t, "DROP DATABASE "+shared.Schema) })
 
@@ -116,7 +116,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		"the trigger audit": `CREATE FUNCTION %[1]s.audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 			CREATE TRIGGER audit AFTER INSERT ON %[1]s.inbox FOR EACH ROW EXECUTE FUNCTION %[1]s.audit()`,
 	} {
-		forEachDriver(t, "is refused because of "+name+", which would not know new events", func(t *testing.T, db *testdb.DB) {
+		forOneDriver(t, "is refused because of "+name+", which would not know new events", func(t *testing.T, db *testdb.DB) {
 			db.New(t)
 			db.Exec(t, fmt.Sprintf(statement, db.Schema))
 
@@ -144,7 +144,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 		"waits for a VACUUM of the table while events are handled":                  "inbox",
 		"waits for a VACUUM of the default partition while events are handled, too": "inbox_p_default",
 	} {
-		forEachDriver(t, sentence, func(t *testing.T, db *testdb.DB) {
+		forOneDriver(t, sentence, func(t *testing.T, db *testdb.DB) {
 			ib := db.New(t, consumer)
 
 			if table == "inbox_p_default" {

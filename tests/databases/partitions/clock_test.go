@@ -25,7 +25,7 @@ func (a ahead) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 
 func TestADatabaseWhoseClockIsFarAhead(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "forgets no event and discards no dead letter", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "forgets no event and discards no dead letter", func(t *testing.T, db *testdb.DB) {
 		withOld(t, db)
 
 		ib := open(t, db, consumer)

@@ -45,7 +45,7 @@ func TestDrop(t *testing.T) {
 		return !slices.Contains(names(t, db.New(t)), "inbox_p_"+end)
 	}
 
-	forEachDriver(t, "waits until the retention of the last processed event is over", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "waits until the retention of the last processed event is over", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		require.Equal(t, "dropped at once", drop(t, db, end), false)
 		age(t, db, end, retention-time.Minute)
@@ -55,7 +55,7 @@ func TestDrop(t *testing.T) {
 		age(t, db, end, retention+time.Minute)
 		require.Equal(t, "dropped", drop(t, db, end), true)
 	})
-	forEachDriver(t, "waits for unprocessed events and stored messages", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "waits for unprocessed events and stored messages", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		age(t, db, end, 30*day)
 		db.Exec(t, "UPDATE "+db.Table("inbox")+" SET processed_at = NULL WHERE event_id = '"+events[0]+"'")
@@ -69,7 +69,7 @@ func TestDrop(t *testing.T) {
 		require.Equal(t, "dropped", drop(t, db, end), true)
 	})
 	// Report 35: logos-delivery 4106
-	forEachDriver(t, "removes the outputs of the partition's events, and no others", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "removes the outputs of the partition's events, and no others", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		event := eventAt(time.Now())
 		deliverAll(t, db.New(t, consumer), db, event, "untimed")
@@ -78,14 +78,14 @@ func TestDrop(t *testing.T) {
 		require.Equal(t, "dropped", drop(t, db, end), true)
 		require.Equal(t, "outputs left", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 2)
 	})
-	forEachDriver(t, "continues after a process was killed that had emptied the partition", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "continues after a process was killed that had emptied the partition", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_outputs")+" (key, messages) SELECT key, '' FROM "+db.Table("inbox"))
 		db.Exec(t, "TRUNCATE ONLY "+db.Table("inbox_p_"+end))
 		require.Equal(t, "dropped", drop(t, db, end), true)
 		require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
 	})
-	forEachDriver(t, "keeps an event, and its outputs, that is delivered again after the partition was emptied", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "keeps an event, and its outputs, that is delivered again after the partition was emptied", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		outputs := "INSERT INTO " + db.Table("inbox_outputs") + " (key, messages) SELECT key, '' FROM " + db.Table("inbox")
 		db.Exec(t, outputs)
@@ -100,7 +100,7 @@ func TestDrop(t *testing.T) {
 		require.Equal(t, "events", in(t, db, end), 1)
 		require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 1)
 	})
-	forEachDriver(t, "notices an event that is processed between the check and the lock", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "notices an event that is processed between the check and the lock", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		age(t, db, end, 30*day)
 
@@ -110,7 +110,7 @@ func TestDrop(t *testing.T) {
 		deliverAll(t, db.New(t, consumer), db, append(events, late)...)
 		db.RequireOnce(t, append(events, late)...)
 	})
-	forEachDriver(t, "leaves rows to purging if there is an archive", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "leaves rows to purging if there is an archive", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		age(t, db, end, 30*day)
 
@@ -136,7 +136,7 @@ func TestDrop(t *testing.T) {
 		require.Equal(t, "is there", slices.Contains(names(t, db.New(t)), "inbox_p_"+end), false)
 	})
 	// Only VACUUM adds new pages to such an index, and the look under the lock may not read all of them.
-	forEachDriver(t, "has an index that knows the newest rows before it locks", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "has an index that knows the newest rows before it locks", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_p_"+end)+` (key, processed_at, consumer, source, event_id, event_type)
 			SELECT (left(max(key::text), 18) || lpad(to_hex(n), 18, '-0000-000000000000'))::uuid, now(), '', '', '', ''
@@ -181,7 +181,7 @@ func betweenTransactions(t *testing.T, db *testdb.DB, end string, after int, fn 
 
 func TestPartitionsList(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "works while some are dropped", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "works while some are dropped", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned)
 		for n := range 8 {
 			withExpired(t, db, n)
@@ -215,7 +215,7 @@ func TestPartitionsList(t *testing.T) {
 		require.OK(t, duty(t, db.DB, db, 30*day).KeepPartitions(t.Context())) // which drops those whose locks the list has kept
 		require.Equal(t, "partitions left", len(names(t, ib)), 6)
 	})
-	forEachDriver(t, "says what keeps a partition from being dropped", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "says what keeps a partition from being dropped", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		deliverAll(t, ib, db, eventAt(time.Now()), "untimed")
 		db.Exec(t, "UPDATE "+db.Table("inbox_p_default")+" SET processed_at = NULL")

@@ -49,6 +49,10 @@ func startLoad(t *testing.T, db *testdb.DB, consumers ...*inbox.Inbox) *load {
 	}
 
 	l.group.Go(func() {
+		// Without a pace, the load takes the processor from the upkeep, and every further event makes the test longer.
+		pace := time.NewTicker(10 * time.Millisecond)
+		defer pace.Stop()
+
 		for {
 			event := l.next()
 			for _, queue := range queues {
@@ -64,7 +68,7 @@ func startLoad(t *testing.T, db *testdb.DB, consumers ...*inbox.Inbox) *load {
 				}
 
 				return
-			default:
+			case <-pace.C:
 			}
 		}
 	})

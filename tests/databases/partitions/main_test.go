@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -23,6 +24,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -33,10 +35,28 @@ func TestMain(m *testing.M) {
 
 const day = 24 * time.Hour
 
-// forEachDriver runs fn with both PostgreSQL drivers, each time on a new database.
+// forOneDriver runs fn on a new database. Both PostgreSQL drivers send the same SQL, so some tests use lib/pq and some pgx.
+// With make test_all each uses both.
+func forOneDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
+	t.Helper()
+
+	drivers := []testdb.Engine{testdb.PQ, testdb.PGX}
+	if len(sentence)%2 == 1 {
+		slices.Reverse(drivers)
+	}
+
+	forDrivers(t, running.Some(drivers...), sentence, fn)
+}
+
+// forEachDriver runs fn with both drivers. It is for tests of errors and arguments, which each driver passes in its own way.
 func forEachDriver(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
 	t.Helper()
-	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, sentence, func(t *testing.T, db *testdb.DB) {
+	forDrivers(t, []testdb.Engine{testdb.PQ, testdb.PGX}, sentence, fn)
+}
+
+func forDrivers(t *testing.T, drivers []testdb.Engine, sentence string, fn func(t *testing.T, db *testdb.DB)) {
+	t.Helper()
+	testdb.ForEach(t, drivers, sentence, func(t *testing.T, db *testdb.DB) {
 		db.SetMaxOpenConns(8)
 		fn(t, db)
 	})

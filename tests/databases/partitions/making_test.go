@@ -21,7 +21,7 @@ import (
 
 func TestMigrate(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "creates partitions for the previous period, the current one, and some in advance", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "creates partitions for the previous period, the current one, and some in advance", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned)
 
 		var want []string
@@ -54,7 +54,7 @@ func TestMigrate(t *testing.T) {
 		require.OK(t, err)
 		require.Equal(t, "end of the oldest", stats.OldestPartition, today())
 	})
-	forEachDriver(t, "has nothing to do after the SQL of Schema was applied, even twice", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "has nothing to do after the SQL of Schema was applied, even twice", func(t *testing.T, db *testdb.DB) {
 		ddl, err := inbox.Schema(inbox.Postgres, inbox.WithTable(db.Inbox()), partitioned)
 		require.OK(t, err)
 
@@ -68,7 +68,7 @@ func TestMigrate(t *testing.T) {
 		require.Equal(t, "partitions", names(t, db.New(t, partitioned)), before)
 		require.Equal(t, "number of partitions", len(before), 6)
 	})
-	forEachDriver(t, "makes missing tables again, whether the ledger is in partitions or not", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "makes missing tables again, whether the ledger is in partitions or not", func(t *testing.T, db *testdb.DB) {
 		db.New(t)
 		db.Exec(t, "DROP TABLE "+db.Table("inbox_steps"))
 
@@ -84,7 +84,7 @@ func TestMigrate(t *testing.T) {
 		db.Exec(t, "DROP TABLE "+db.Table("inbox")+", "+db.Table("inbox_upkeep"))
 		require.Equal(t, "number of partitions", len(names(t, db.New(t, partitioned))), 6)
 	})
-	forEachDriver(t, "does not change partitions if the inbox has no WithPartitioning", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "does not change partitions if the inbox has no WithPartitioning", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned)
 		require.Equal(t, "partitions", names(t, db.New(t)), names(t, ib))
 	})
@@ -93,7 +93,7 @@ func TestMigrate(t *testing.T) {
 func TestPartitions(t *testing.T) {
 	t.Parallel()
 	// Report: Wolverine 4209.
-	forEachDriver(t, "have each event once, on both sides of each bound and far away from all", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "have each event once, on both sides of each bound and far away from all", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		events := []string{
 			"untimed", eventAt(time.UnixMilli(0)), eventAt(time.UnixMilli(1)), eventAt(time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)),
@@ -114,7 +114,7 @@ func TestPartitions(t *testing.T) {
 		require.Equal(t, "events of today", in(t, db, hour(today())), 2)
 		require.Equal(t, "events without a partition", in(t, db, "default"), 5+3+3+2)
 	})
-	forEachDriver(t, "that were never made leave their events to the default one, also if making them was interrupted", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "that were never made leave their events to the default one, also if making them was interrupted", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		name := "inbox_p_" + hour(today())
 		r := storeOf(t, db.DB, db).Tables.RangeOf(today(), today().Add(day))
@@ -172,7 +172,7 @@ func TestPartitions(t *testing.T) {
 		deliverAll(t, open(t, db, consumer), db, event)
 		db.RequireOnce(t, event)
 	})
-	forEachDriver(t, "are made after reading the default one once, except for those of which it has an event", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "are made after reading the default one once, except for those of which it has an event", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		before := names(t, ib)
 		s := storeOf(t, db.DB, db)
@@ -203,7 +203,7 @@ func TestPartitions(t *testing.T) {
 		require.Equal(t, "partitions", names(t, ib), slices.Delete(before, 3, 4))
 		require.Equal(t, "constraints left", db.Int(t, "SELECT count(*) FROM pg_constraint WHERE conname = 'partitions_being_made' AND connamespace = $1::regnamespace", db.Schema), 0)
 	})
-	forEachDriver(t, "are made although that takes longer than the role may wait", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "are made although that takes longer than the role may wait", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned)
 		before := names(t, ib)
 		dropFrom(t, db, today().Add(2*day))
@@ -226,7 +226,7 @@ func TestPartitions(t *testing.T) {
 		require.OK(t, require.Await(t, "the partitions", made))
 		require.Equal(t, "partitions", names(t, ib), before)
 	})
-	forEachDriver(t, "can be created by several processes at once", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "can be created by several processes at once", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		before := names(t, ib)
 
@@ -253,7 +253,7 @@ func TestPartitions(t *testing.T) {
 		deliverAll(t, ib, db, event)
 		db.RequireOnce(t, event)
 	})
-	forEachDriver(t, "stay if the period changes, and new ones begin after them", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "stay if the period changes, and new ones begin after them", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		event := eventAt(today().Add(day))
 		deliverAll(t, ib, db, event)

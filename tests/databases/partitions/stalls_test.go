@@ -9,6 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -18,9 +19,11 @@ import (
 // long deliveries take in another inbox, which the upkeep does not affect.
 func TestStalls(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "are not longer than an attempt of the upkeep, even if it never gets its lock", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "are not longer than an attempt of the upkeep, even if it never gets its lock", func(t *testing.T, db *testdb.DB) {
 		// Half of them take 100 ms or more on an idle machine. With the usual limit of the upkeep, each would take a second.
 		const attempts, longest = 20, 500 * time.Millisecond
+
+		db.SetTiming(t, func(d *timing.Durations) { d.LockPause = 60 * time.Millisecond })
 
 		ib := db.New(t, partitioned, consumer)
 		unaffected := db.New(t, consumer, inbox.WithTable(db.Schema+".unaffected"))
@@ -97,7 +100,7 @@ func (d dropping) DropPartition(ctx context.Context, _ store.Run, p store.Partit
 
 func TestOnlyOneEmptyPartitionIsTriedIfTheLedgerIsInUse(t *testing.T) {
 	t.Parallel()
-	forEachDriver(t, "and others are emptied all the same", func(t *testing.T, db *testdb.DB) {
+	forOneDriver(t, "and others are emptied all the same", func(t *testing.T, db *testdb.DB) {
 		db.New(t, partitioned)
 
 		old := []string{withExpired(t, db, 0), withExpired(t, db, 1), withExpired(t, db, 2)}
