@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestNoMoreAreDispatchedThanPrefetched(t *testing.T) {
@@ -172,7 +173,7 @@ func TestCloseLetsHandlersFinishAndReturnsTheRest(t *testing.T) {
 	onEach(t, func(t *testing.T, r *route) {
 		r.publish(ids("m", 20)...)
 
-		sub, messages := r.subscribe(t, prefetchOf(10))
+		sub, messages := r.subscribe(t, options{prefetch: 10, unhurried: true})
 		held := map[string]*message.Message{}
 
 		for range 4 {
@@ -181,16 +182,13 @@ func TestCloseLetsHandlersFinishAndReturnsTheRest(t *testing.T) {
 		}
 
 		closed := make(chan error, 1)
-		begin := time.Now()
 
 		go func() { closed <- sub.Close() }()
 
 		for id, msg := range held {
 			select {
 			case <-msg.Context().Done():
-				if lasted := time.Since(begin); lasted < time.Second { // when the first contexts may end
-					t.Errorf("the context of %s ended after %s", id, lasted)
-				}
+				t.Errorf("the context of %s has ended", id)
 			case <-time.After(100 * time.Millisecond):
 			}
 
@@ -219,19 +217,22 @@ func TestCloseLetsHandlersFinishAndReturnsTheRest(t *testing.T) {
 // Reports: watermill 568, 669.
 func TestHandlersThatDoNotFinishAreGivenUpInTime(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, r *route) {
+
+	brokers := []string{"kafka", "nats"} // whose subscribers wait for 3 s here
+	if running.All() {                   // RabbitMQ's always waits for 30 s, which brokers/amqp tests with a fake clock
+		brokers = append(brokers, "rabbitmq")
+	}
+
+	on(t, brokers, func(t *testing.T, r *route) {
 		r.publish("never")
 
 		sub, messages := r.subscribe(t, prefetchOf(10))
 		msg := require.Await(t, "a message", messages)
-		begin := time.Now()
+		closed := make(chan error, 1)
 
-		require.OK(t, sub.Close())
+		go func() { closed <- sub.Close() }()
 
-		if took := time.Since(begin); took > 40*time.Second { // 30 s on an idle machine
-			t.Errorf("it took %s", took)
-		}
-
+		require.OK(t, require.Await(t, "the end of Close, although the handler never finishes", closed))
 		require.Await(t, "the end of the context", msg.Context().Done())
 
 		_, again := r.subscribe(t, prefetchOf(10))

@@ -27,8 +27,13 @@ type route struct {
 // onEach runs a test with each broker, each time with a new queue.
 func onEach(t *testing.T, test func(t *testing.T, r *route)) {
 	t.Helper()
+	on(t, []string{"kafka", "rabbitmq", "nats"}, test)
+}
 
-	for _, broker := range []string{"kafka", "rabbitmq", "nats"} {
+func on(t *testing.T, brokers []string, test func(t *testing.T, r *route)) {
+	t.Helper()
+
+	for _, broker := range brokers {
 		t.Run(broker, func(t *testing.T) {
 			t.Parallel()
 			test(t, newRoute(t, broker, address(t, broker)))
@@ -103,9 +108,10 @@ func natsConfig(addr string, opts ...natsgo.SubOpt) wmnats.SubscriberConfig {
 
 // options are those that subscribers of all brokers have.
 type options struct {
-	prefetch int
-	ordered  bool // by the part of the id before "-"
-	mortal   bool // its process is killed, and the next one need not wait for long
+	prefetch  int
+	ordered   bool // by the part of the id before "-"
+	mortal    bool // its process is killed, and the next one need not wait for long
+	unhurried bool // Close leaves the contexts of handlers alone for 10 s, and waits for 30 s
 }
 
 func prefetchOf(n int) options { return options{prefetch: n} }
@@ -126,7 +132,13 @@ func (r *route) subscriber(o options) (message.Subscriber, error) {
 
 		tp := &topic{name: r.topic, group: "billing-" + r.topic, brokers: []string{r.addr}}
 
-		return kafka.NewSubscriber(tp.config(), nil, opts...)
+		config := tp.config()
+		if o.unhurried {
+			config.OverwriteSaramaConfig.Net.ReadTimeout = time.Minute
+			config.OverwriteSaramaConfig.Consumer.Group.Rebalance.Timeout = time.Minute
+		}
+
+		return kafka.NewSubscriber(config, nil, opts...)
 	case "rabbitmq":
 		opts := []amqp.SubscriberOption{amqp.WithPrefetch(o.prefetch)}
 		if o.ordered {
@@ -145,7 +157,12 @@ func (r *route) subscriber(o options) (message.Subscriber, error) {
 			ackWait = 5 * time.Second
 		}
 
-		return nats.NewSubscriber(natsConfig(r.addr, natsgo.AckWait(ackWait)), nil, opts...)
+		config := natsConfig(r.addr, natsgo.AckWait(ackWait))
+		if o.unhurried {
+			config.CloseTimeout = 30 * time.Second
+		}
+
+		return nats.NewSubscriber(config, nil, opts...)
 	}
 }
 

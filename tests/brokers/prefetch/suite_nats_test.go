@@ -2,6 +2,7 @@ package prefetch_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
@@ -38,6 +39,7 @@ func suiteOnNATS(t *testing.T, ordered bool, opts ...nats.SubscriberOption) {
 		sub, err := nats.NewSubscriber(wmnats.SubscriberConfig{
 			URL:              url,
 			QueueGroupPrefix: group,
+			CloseTimeout:     3 * time.Second, // TestMessageCtx closes the subscriber with an unacked message
 			JetStream:        config,
 		}, watermill.NopLogger{}, opts...)
 		require.OK(t, err)
