@@ -13,6 +13,9 @@ import (
 // patience is how long alerts may take to fire, and how long they may take to stop.
 const patience = 3 * time.Minute
 
+// step is the least real time between two scrapes.
+const step = scrapeInterval / 4
+
 // demonstrate causes all problems, waits until their alerts fire, resolves the problems, and waits until no alert
 // fires.
 func demonstrate(ctx context.Context, dsn string, stdout io.Writer) (asExpected bool, err error) {
@@ -34,15 +37,20 @@ func demonstrate(ctx context.Context, dsn string, stdout io.Writer) (asExpected 
 	}
 	defer os.RemoveAll(dir)
 
-	server, err := startPrometheus(dir, env.address())
+	server, err := startPrometheus(dir, env.targets())
 	if err != nil {
 		return false, err
 	}
 	defer func() { err = errors.Join(err, server.stop()) }()
 
-	w := &watch{server: server, out: stdout, began: time.Now(), fired: make(map[string]bool)}
+	w := &watch{server: server, out: stdout, began: server.now, fired: make(map[string]bool)}
 
-	for _, name := range w.until(ctx, func() []string { return w.missing() }) {
+	missing, err := w.until(ctx, w.missing)
+	if err != nil {
+		return false, err
+	}
+
+	for _, name := range missing {
 		w.wrong("%s did not fire", name)
 	}
 
@@ -54,7 +62,12 @@ func demonstrate(ctx context.Context, dsn string, stdout io.Writer) (asExpected 
 		}
 	}
 
-	for _, name := range w.until(ctx, func() []string { return w.look() }) {
+	firing, err := w.until(ctx, w.look)
+	if err != nil {
+		return false, err
+	}
+
+	for _, name := range firing {
 		w.wrong("%s still fires", name)
 	}
 
@@ -105,30 +118,33 @@ func (w *watch) missing() (names []string) {
 	return names
 }
 
-// until calls look until it returns no names. When patience is over, it returns the remaining names.
-func (w *watch) until(ctx context.Context, look func() []string) (rest []string) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-
-	tick := time.NewTicker(evaluation / 2)
+// until calls look after each scrape until it returns no names. When patience is over, it returns the remaining names.
+func (w *watch) until(ctx context.Context, look func() []string) (rest []string, err error) {
+	tick := time.NewTicker(step)
 	defer tick.Stop()
 
-	for {
-		if rest = look(); len(rest) == 0 {
-			return nil
-		}
-
+	for end := w.server.now.Add(patience); w.server.now.Before(end); {
 		select {
 		case <-ctx.Done():
-			slices.Sort(rest)
-
-			return slices.Compact(rest)
+			return nil, ctx.Err()
 		case <-tick.C:
 		}
+
+		if err := w.server.advance(ctx); err != nil {
+			return nil, err
+		}
+
+		if rest = look(); len(rest) == 0 {
+			return nil, nil
+		}
 	}
+
+	slices.Sort(rest)
+
+	return slices.Compact(rest), nil
 }
 
-func (w *watch) clock() string { return fmt.Sprintf("%4.0f s", time.Since(w.began).Seconds()) }
+func (w *watch) clock() string { return fmt.Sprintf("%4.0f s", w.server.now.Sub(w.began).Seconds()) }
 
 func (w *watch) wrong(format string, args ...any) {
 	w.failed = true

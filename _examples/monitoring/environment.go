@@ -3,28 +3,18 @@ package main
 import (
 	"context"
 	"errors"
-	"net"
-	"net/http"
-	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// environment is all services and what they share: a database, and a server with their metrics. There are two processes, each
+// environment is all services and what they share: a database and the registries of their metrics. There are two processes, each
 // with a registry. The first one does the work, and the second one is only there to be without a database.
 type environment struct {
 	db       *database
 	registry *prometheus.Registry
 	second   *prometheus.Registry
-	listener net.Listener
-	server   *http.Server
-	serving  sync.WaitGroup
 	services map[string]*service
 }
-
-// secondPath is where the second process has its metrics.
-const secondPath = "/second/metrics"
 
 func newEnvironment(ctx context.Context, dsn string) (*environment, error) {
 	db, err := newDatabase(ctx, dsn)
@@ -32,19 +22,7 @@ func newEnvironment(ctx context.Context, dsn string) (*environment, error) {
 		return nil, err
 	}
 
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return nil, errors.Join(err, db.close())
-	}
-
-	env := &environment{
-		db: db, registry: prometheus.NewRegistry(), second: prometheus.NewRegistry(), listener: listener, services: make(map[string]*service),
-	}
-	pages := http.NewServeMux()
-	pages.Handle("/metrics", promhttp.HandlerFor(env.registry, promhttp.HandlerOpts{}))
-	pages.Handle(secondPath, promhttp.HandlerFor(env.second, promhttp.HandlerOpts{}))
-	env.server = &http.Server{Handler: pages}
-	env.serving.Go(func() { _ = env.server.Serve(listener) }) // always returns http.ErrServerClosed
+	env := &environment{db: db, registry: prometheus.NewRegistry(), second: prometheus.NewRegistry(), services: make(map[string]*service)}
 
 	_, err = newService(ctx, env, problem{alert: healthy, cause: publishSteadily(func() event { return newEvent(0) })})
 	if err != nil {
@@ -54,8 +32,10 @@ func newEnvironment(ctx context.Context, dsn string) (*environment, error) {
 	return env, nil
 }
 
-// address is where Prometheus finds the metrics.
-func (env *environment) address() string { return env.listener.Addr().String() }
+// targets returns the metrics of both processes, by instance.
+func (env *environment) targets() map[string]prometheus.Gatherer {
+	return map[string]prometheus.Gatherer{"first": env.registry, "second": env.second}
+}
 
 func (env *environment) cause(ctx context.Context, p problem) error {
 	s, err := newService(ctx, env, p)
@@ -67,8 +47,7 @@ func (env *environment) cause(ctx context.Context, p problem) error {
 }
 
 func (env *environment) close() error {
-	errs := []error{env.server.Close()}
-	env.serving.Wait()
+	var errs []error
 
 	for _, s := range env.services {
 		errs = append(errs, s.close())

@@ -11,11 +11,7 @@ require (
 	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225194254-f6db799fba39
 )
 
-require (
-	github.com/gogo/protobuf v1.3.2 // indirect
-	github.com/sony/gobreaker v1.0.0 // indirect
-	go.opentelemetry.io/contrib/instrumentation/net/http/httptrace/otelhttptrace v0.72.0 // indirect
-)
+require github.com/sony/gobreaker v1.0.0 // indirect
 
 require (
 	cloud.google.com/go/auth v0.24.1-0.20261001053825-dbc26066f70a // indirect

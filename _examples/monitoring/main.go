@@ -2,9 +2,9 @@
 //
 //	go run . [-db DSN]
 //
-// It runs one service per alert, which has the problem that the alert is for, and a healthy service. Prometheus, built
-// from the packages of its Go module, scrapes them and evaluates the rules. The rules wait for minutes or hours. So
-// here, one second counts as two minutes, and the program changes times in the tables to make rows older.
+// It runs one service per alert, which has the problem that the alert is for, and a healthy service. The storage and the
+// rule engine of Prometheus, from its Go module, get their metrics and evaluate the rules. The rules wait for minutes or
+// hours. So here, one scrape counts as two minutes, and the program changes times in the tables to make rows older.
 //
 // The exit code is 0 on success, 1 if an alert did not fire, did not stop, or fired for the healthy service, or 2 if
 // the program could not run.

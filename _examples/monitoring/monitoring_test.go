@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 )
 
-// TestEveryAlertFires runs the program. It needs PostgreSQL at the address in INBOX_TEST_POSTGRES, which `make test`
+// TestEveryAlertFires runs the program. It needs PostgreSQL at the address in INBOX_TEST_POSTGRES, which `make test_full`
 // starts and sets.
 func TestEveryAlertFires(t *testing.T) {
 	t.Parallel()

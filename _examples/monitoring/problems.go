@@ -214,7 +214,7 @@ var problems = []problem{
 func publishSteadily(next func() event) func(ctx context.Context, s *service) error {
 	return func(_ context.Context, s *service) error {
 		s.sending.Go(func() {
-			tick := time.NewTicker(100 * time.Millisecond)
+			tick := time.NewTicker(step / 10)
 			defer tick.Stop()
 
 			for range tick.C {

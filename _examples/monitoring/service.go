@@ -54,11 +54,13 @@ func newService(ctx context.Context, env *environment, p problem) (s *service, e
 		return nil, err
 	}
 
-	if s.metrics, err = metrics.New(env.registry, metrics.WithName(p.alert)); err != nil {
+	patient := metrics.WithScrapeTimeout(patience) // on a busy machine, a slow query is no outage
+
+	if s.metrics, err = metrics.New(env.registry, metrics.WithName(p.alert), patient); err != nil {
 		return nil, err
 	}
 
-	if s.second, err = metrics.New(env.second, metrics.WithName(p.alert)); err != nil {
+	if s.second, err = metrics.New(env.second, metrics.WithName(p.alert), patient); err != nil {
 		return nil, err
 	}
 
