@@ -20,6 +20,8 @@ type Durations struct {
 	IsolationWait time.Duration
 	// SlowCompletion is how long a completion may keep the slots of its handlers.
 	SlowCompletion time.Duration
+	// Statement limits a subscription's own transactions, in case the database does not answer.
+	Statement time.Duration
 	// CloseGrace is how long running handlers' contexts remain valid, and messages can be stored, when a subscription ends.
 	CloseGrace time.Duration
 	// CloseTimeout is how long an ending subscription waits for handlers. Afterwards their leases expire.
@@ -63,6 +65,7 @@ func Default() Durations {
 		RedeliveryQuiet: 500 * time.Millisecond,
 		IsolationWait:   30 * time.Second,
 		SlowCompletion:  2 * time.Second,
+		Statement:       30 * time.Second,
 		CloseGrace:      10 * time.Second,
 		CloseTimeout:    30 * time.Second, // the default of Watermill's router
 		Slot:            5 * time.Second,

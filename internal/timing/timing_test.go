@@ -32,3 +32,22 @@ func TestSet_changes_the_durations_of_one_pool_until_reset(t *testing.T) {
 		t.Errorf("after reset: %+v", got)
 	}
 }
+
+// Other tests shorten these durations, and so would not notice a changed default.
+func TestDefault_has_the_documented_durations(t *testing.T) {
+	t.Parallel()
+
+	d := timing.Default()
+
+	for name, test := range map[string]struct{ got, want time.Duration }{
+		"Poll":          {d.Poll, time.Second},
+		"CloseGrace":    {d.CloseGrace, 10 * time.Second},
+		"CloseTimeout":  {d.CloseTimeout, 30 * time.Second},
+		"Idle":          {d.Idle, time.Minute},
+		"UpkeepWarning": {d.UpkeepWarning, time.Minute},
+	} {
+		if test.got != test.want {
+			t.Errorf("%s is %s, want %s", name, test.got, test.want)
+		}
+	}
+}

@@ -64,7 +64,7 @@ func (l *lanes[T]) submit(ctx context.Context, items []T) {
 // locate returns the shard of each item. If that fails, the items share a queue, and work meets and reports the cause.
 func (l *lanes[T]) locate(ctx context.Context, items []T) (shards []*store.DB) {
 	err := l.db.Outages.Hold(ctx, func() (err error) {
-		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		ctx, cancel := context.WithTimeout(ctx, l.db.Timing.Statement)
 		defer cancel()
 
 		shards, err = l.db.Locate(ctx, shardKeysOf(items, l.eventOf))

@@ -9,9 +9,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/timing"
 )
 
-// statementTimeout limits the inbox's own transactions, in case the database does not answer.
-const statementTimeout = 30 * time.Second
-
 // lifetime ends a subscription in three steps. Each is the end of a context.
 type lifetime struct {
 	receiving context.Context // ends first: messages are no longer received, fetched and dispatched
@@ -51,7 +48,7 @@ func (l *lifetime) windDown(d timing.Durations) (done func()) {
 
 func (l *lifetime) isEnding() bool { return l.receiving.Err() != nil }
 
-// hold does work that needs the database, which may take up to statementTimeout. While the database is away it waits, until
+// hold does work that needs the database, which may take up to Timing.Statement. While the database is away it waits, until
 // waiting ends. Work that runs at that time may finish, until working ends.
 //
 // work gets the shard of the keys. If resharding has separated the keys, the error is [store.ErrResharded].
@@ -63,7 +60,7 @@ func hold(waiting, working context.Context, db *store.DB, keys []store.ShardKey,
 
 	for {
 		err := outages.Hold(waiting, func() error {
-			ctx, cancel := context.WithTimeout(working, statementTimeout)
+			ctx, cancel := context.WithTimeout(working, db.Timing.Statement)
 			defer cancel()
 
 			shard, err := db.ShardOf(ctx, keys...)

@@ -80,7 +80,7 @@ func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (
 	)
 
 	err := db.Outages.Hold(ctx, func() (err error) {
-		ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+		ctx, cancel := context.WithTimeout(ctx, db.Timing.Statement)
 		defer cancel()
 
 		start := time.Now()

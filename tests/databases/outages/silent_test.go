@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -158,6 +159,7 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 
 				db, direct, line := silentDB(t, driver)
 				db.SetMaxOpenConns(10)
+				db.SetTiming(t, func(d *timing.Durations) { d.Statement, d.ProbeTimeout = 5*time.Second, 5*time.Second })
 
 				s := &service{db: db, direct: direct, log: &log{}, topic: "orders"}
 				s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
@@ -199,7 +201,11 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 		t.Run(driver.Name, func(t *testing.T) {
 			t.Parallel()
 
+			const closeTimeout = 3 * time.Second
+
 			db, _, line := silentDB(t, driver)
+			db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = closeTimeout/3, closeTimeout })
+
 			s := &service{db: db, log: &log{}, topic: "orders"}
 			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
 
@@ -214,7 +220,6 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			line.Hush()
 			publish(t, broker, s.topic, events(10)...)
 
-			const closeTimeout = 30 * time.Second // of subscribers
 			require.OK(t, within(t, "closing", closeTimeout, func() error {
 				s.stop()
 

@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/postgres"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -295,7 +296,11 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 		t.Run(driver.Name, func(t *testing.T) {
 			t.Parallel()
 
+			const idleLimit = 5 * time.Second
+
 			db, _, line := silentDB(t, driver)
+			db.SetTiming(t, func(d *timing.Durations) { d.Idle = idleLimit })
+
 			consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
 			entered, leave := make(chan struct{}), make(chan struct{})
 
@@ -328,7 +333,7 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 				return nil, err
 			})
 
-			require.OK(t, within(t, "another process", 65*time.Second, func() error {
+			require.OK(t, within(t, "another process", idleLimit+5*time.Second, func() error {
 				_, err := handle(message.NewMessage("e1", nil))
 
 				return err
