@@ -36,6 +36,7 @@ require (
 	github.com/watermill-inbox/inbox/otelinbox v0.0.0-20261225194254-f6db799fba39
 	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261225194254-f6db799fba39
 	github.com/yuin/goldmark v1.8.7
+	go.uber.org/fx v1.24.0
 	go.uber.org/goleak v1.3.0
 	gocloud.dev v0.49.0
 	golang.org/x/exp v0.0.0-20261014143641-f0251eb4aa3e
@@ -57,7 +58,6 @@ require (
 	github.com/watermill-inbox/inbox/archive v0.0.0-20261225194254-f6db799fba39 // indirect
 	go.opentelemetry.io/otel/sdk/metric v1.47.0 // indirect
 	go.uber.org/dig v1.19.0 // indirect
-	go.uber.org/fx v1.24.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
 	go.uber.org/zap v1.28.0 // indirect
 	golang.org/x/term v0.47.0 // indirect
