@@ -203,7 +203,8 @@ func (s *service) consume(t *testing.T, m mode, fn message.NoPublishHandlerFunc,
 	if m.stored {
 		var err error
 
-		subscriber, err = s.inbox.Subscriber("billing", source, append(m.options, inbox.WithBackoff(time.Millisecond, 5*time.Millisecond))...)
+		hasty := []inbox.SubscriberOption{inbox.WithMaxAttempts(2), inbox.WithBackoff(time.Millisecond, 5*time.Millisecond)}
+		subscriber, err = s.inbox.Subscriber("billing", source, append(hasty, m.options...)...)
 		require.OK(t, err)
 	}
 

@@ -31,7 +31,6 @@ func TestRecovery(t *testing.T) {
 
 			var runs atomic.Int32
 
-			m.options = append(m.options[:len(m.options):len(m.options)], inbox.WithMaxAttempts(2))
 			source := s.consume(t, m, func(msg *message.Message) error {
 				ctx := msg.Context()
 
