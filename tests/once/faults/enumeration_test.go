@@ -38,7 +38,7 @@ func (s scenario) engines(number int) []testdb.Engine {
 	}
 
 	postgres := []testdb.Engine{testdb.PGX, testdb.PQ}[number%2]
-	if s.anyEngine && !testing.Short() {
+	if s.anyEngine {
 		return []testdb.Engine{postgres, []testdb.Engine{testdb.MySQL, testdb.SQLite}[number%2]}
 	}
 
@@ -61,6 +61,10 @@ func TestFaultsWhileAnEventIsDelivered(t *testing.T) {
 	values := routerValues(t)
 
 	for i, s := range scenarios {
+		if !s.warm && !running.Slow(t) { // each delivery connects and prepares again
+			continue
+		}
+
 		for _, engine := range testdb.Sample(t, s.name, s.engines(i)...) {
 			t.Run(engine.Name+"/"+s.name, func(t *testing.T) {
 				t.Parallel()
