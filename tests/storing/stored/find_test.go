@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -70,6 +71,10 @@ func TestFind(t *testing.T) {
 
 func TestAllDeadLetters(t *testing.T) {
 	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
 
 	forEachEngine(t, "returns all dead letters, from the oldest to the newest, if there is more than a page", func(t *testing.T, db *testdb.DB) {
 		const letters = 450 // more than two pages
