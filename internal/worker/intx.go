@@ -13,6 +13,12 @@ import (
 
 // RunInTx implements [attempt.Source].
 func (d *delivery) RunInTx(ctx context.Context, fn func(tx attempt.Tx) error) error {
+	if d.sub.mistakes.preempted.Load() {
+		d.Refused(attempt.ErrNotHandler)
+
+		return fmt.Errorf("inbox: event %s: %w", d.Event.Event, attempt.ErrNotHandler)
+	}
+
 	before, err := d.Begin(attempt.InTx)
 	if err != nil {
 		return fmt.Errorf("inbox: event %s: %w", d.Event.Event, err)

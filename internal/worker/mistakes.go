@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -9,13 +10,15 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // mistakes tracks wiring mistakes that a subscription can notice but not correct. Each is logged once.
 type mistakes struct {
 	transactional atomic.Bool // the handler has used the middleware or InTx
+	preempted     atomic.Bool // InTx has run in front of the middleware, so it is refused from now on
 
-	noTransaction, secondInTx, unkeptOutputs sync.Once
+	noTransaction, secondInTx, outsideInTx, unkeptOutputs sync.Once
 }
 
 // NoteTransactional implements [attempt.Source].
@@ -41,11 +44,47 @@ func (d *delivery) warnOfNoTransaction() {
 
 // Refused implements [attempt.Source]. It logs in addition to the returned error, which may cause no further attempt.
 func (d *delivery) Refused(err error) {
-	if errors.Is(err, attempt.ErrSecondInTx) {
+	switch {
+	case errors.Is(err, attempt.ErrSecondInTx):
 		d.sub.mistakes.secondInTx.Do(func() {
 			d.sub.host.Logger.Error("Inbox refused a second InTx in one call of a handler; put all writes into one InTx", err, d.Event.LogFields())
 		})
+	case errors.Is(err, attempt.ErrNotHandler):
+		d.Record(attempt.ErrorNoted{Err: cmp.Or(d.State().Err, err)}) // the caller is outside RecordErrors
+		d.sub.mistakes.outsideInTx.Do(func() {
+			d.sub.host.Logger.Error("Inbox refused an InTx outside the handler; move it into the handler", err, d.Event.LogFields())
+		})
+	case errors.Is(err, attempt.ErrPreempted):
+		d.sub.mistakes.preempted.Store(true)
+
+		if failed := d.reopenAsDead(err); failed != nil {
+			d.sub.host.Logger.Error("Inbox lost an event that InTx had completed before its handler ran; "+
+				"fix the middleware, then forget the event and publish it again", errors.Join(err, failed), d.Event.LogFields())
+		}
 	}
+}
+
+// reopenAsDead replaces the record of an event whose handler has not run by a dead letter.
+func (d *delivery) reopenAsDead(cause error) error {
+	s := d.sub
+
+	err := hold(s.life.working, s.life.messages, s.host.DB, []store.ShardKey{d.Event.ShardKey}, func(ctx context.Context, shard *store.DB) error {
+		_, err := shard.Queue.Forget(ctx, d.Event.Key)
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	a := store.Arrival{Event: d.Event, Message: cmp.Or(d.arrived, d.Message), Refused: cause}
+
+	isNew, err := s.storeDead(a)
+	if isNew {
+		s.tellDead(a)
+	}
+
+	return err
 }
 
 // warnOfUnkeptOutputs is called by InTx, which completes the event before the handler returns its outputs.
