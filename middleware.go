@@ -98,6 +98,7 @@ func (ib *Inbox) identifyWork(msg *message.Message) (w *process.Work, err error)
 
 	if own && origin.Source.HasMessage(msg) {
 		w.Event = origin.Event
+		origin.Source.CheckIdentity(msg)
 	} else if w.Event, err = ib.identifyEvent(msg); err != nil {
 		return nil, err
 	}

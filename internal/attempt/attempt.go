@@ -39,8 +39,6 @@ type Setup struct {
 	Policy   Policy
 	Received time.Time // when the event arrived from the broker
 	DelayEnd time.Time // zero unless the publisher asked for a delay
-	// Snapshot is a copy of the message as it was dispatched, for a sample of attempts; otherwise nil.
-	Snapshot *message.Message
 }
 
 // Tx is a handler's access to a transaction.
@@ -55,6 +53,8 @@ type Tx interface {
 type Source interface {
 	// HasMessage reports whether msg is the dispatched message or a copy of it, and not a part with an id of its own.
 	HasMessage(msg *message.Message) bool
+	// CheckIdentity warns if msg, which HasMessage accepts, no longer identifies the event that was dispatched.
+	CheckIdentity(msg *message.Message)
 	// NoteTransactional records that the handler uses the middleware or InTx.
 	NoteTransactional()
 	// Refused is called with the reason why no transaction was opened.
@@ -78,6 +78,9 @@ type Broker struct{}
 
 // HasMessage implements [Source].
 func (Broker) HasMessage(*message.Message) bool { return false }
+
+// CheckIdentity implements [Source].
+func (Broker) CheckIdentity(*message.Message) {}
 
 // NoteTransactional implements [Source].
 func (Broker) NoteTransactional() {}

@@ -20,11 +20,12 @@ import (
 type delivery struct {
 	*attempt.Attempt
 
-	sub     *subscription
-	ctx     context.Context // the message's context when it is dispatched
-	cancel  context.CancelCauseFunc
-	arrived *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
-	row     fetchedRow
+	sub      *subscription
+	ctx      context.Context // the message's context when it is dispatched
+	cancel   context.CancelCauseFunc
+	arrived  *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
+	row      fetchedRow
+	snapshot *message.Message // as it was dispatched, for a sample of messages; otherwise nil
 
 	leaseEnd atomic.Pointer[time.Time] // on the clock of this process, and not later than on the database's
 	recorded atomic.Bool               // the outcome is in the database, or was given up
@@ -73,7 +74,7 @@ func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *mes
 	}
 
 	if s.snapshots.Next() {
-		setup.Snapshot = copyOf(msg)
+		d.snapshot = copyOf(msg)
 	}
 
 	d.Attempt = attempt.New(setup, attempt.State{Claim: claim, Wrapped: s.wrapped})

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -18,7 +22,7 @@ type mistakes struct {
 	transactional atomic.Bool // the handler has used the middleware or InTx
 	preempted     atomic.Bool // InTx has run in front of the middleware, so it is refused from now on
 
-	noTransaction, secondInTx, outsideInTx, unkeptOutputs sync.Once
+	noTransaction, secondInTx, outsideInTx, unkeptOutputs, changedIdentity sync.Once
 }
 
 // NoteTransactional implements [attempt.Source].
@@ -85,6 +89,44 @@ func (d *delivery) reopenAsDead(cause error) error {
 	}
 
 	return err
+}
+
+// CheckIdentity implements [attempt.Source]. The subscriber identifies a message before any middleware or decorator sees it.
+func (d *delivery) CheckIdentity(msg *message.Message) {
+	if d.snapshot == nil {
+		return
+	}
+
+	dispatched := d.Event.Event
+	if d.hasSlot() { // a stored event may have got its identity from the broker's context, or under other options
+		dispatched = d.identifyQuietly(process.Values{Context: d.ctx, Of: d.sub.receiver.routed}, d.snapshot)
+	}
+
+	now := d.identifyQuietly(msg.Context(), msg)
+	sameSource := now.Source == dispatched.Source || now.Source == message.SubscribeTopicFromCtx(msg.Context())
+
+	if dispatched.ID == "" || now.ID == "" || now.ID == dispatched.ID && sameSource {
+		return
+	}
+
+	d.sub.mistakes.changedIdentity.Do(func() {
+		d.sub.host.Logger.Error("Inbox ignores the event id or source that a middleware sets, because its subscriber identifies messages first; "+
+			"compute them from the message in WithEventID and WithSource", fmt.Errorf("the handler gets the message as event %s", now), d.Event.LogFields())
+	})
+}
+
+// identifyQuietly returns the event of a message in a context, or an event without an id. The user's functions may panic there.
+func (d *delivery) identifyQuietly(ctx context.Context, msg *message.Message) (ev identity.Event) {
+	copied := copyOf(msg)
+	copied.SetContext(ctx)
+
+	_ = call.Recover(func() (err error) {
+		ev, err = d.sub.host.Identify(copied, d.sub.consumer)
+
+		return err
+	})
+
+	return ev
 }
 
 // warnOfUnkeptOutputs is called by InTx, which completes the event before the handler returns its outputs.
