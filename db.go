@@ -112,9 +112,15 @@ func (r *statementRouter) owns(db *store.DB) bool {
 
 // routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
 func (r *statementRouter) routeAt(p, innermost *attempt.Position) (join.Route, error) {
-	switch tx := process.TxAt(p); {
+	switch tx, nesting := process.TxAt(p), p.Attempt.Nesting(); {
 	case tx != nil && !tx.Open():
 		return join.Route{}, session.ErrEnded
+	case tx != nil && nesting != nil:
+		return join.Route{Scope: tx.Scope(), Warn: func(query string) {
+			if !sqltext.IsPlainRead(query) {
+				nesting.NoteOuterWrite()
+			}
+		}}, nil
 	case tx != nil && p == innermost && p.InOnce:
 		return join.Route{Scope: tx.Scope(), Warn: onFirstWrite(&r.warnedOfOnce, func() {
 			r.logger.Error("Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips; write after Once has returned",

@@ -187,13 +187,20 @@ func (ib *Inbox) bindHandler(w *process.Work, h message.HandlerFunc) func(contex
 
 // callHandler calls the handler, with the transaction in the message's context.
 func (ib *Inbox) callHandler(ctx context.Context, tx *process.Tx, h message.HandlerFunc) (outputs []*message.Message, err error) {
+	nesting := attempt.From(tx.Work.Context).BeginNesting(tx.Work.Attempt, tx.Work.Message)
+	if nesting != nil {
+		defer nesting.End()
+	}
+
 	takeBack := lend(ctx, tx)
 	defer takeBack()
 
 	start := tx.Now()
 
 	err = call.Observe(func() (err error) {
-		outputs, err = h(tx.Work.Message)
+		if outputs, err = h(tx.Work.Message); err == nil && nesting != nil && nesting.HasOuterWrite() {
+			return tx.Work.Wrap(ctx, "handling", attempt.ErrOuterWrite)
+		}
 
 		return err
 	}, func(_ call.Ending, err error) { tx.StepEnded(process.StepHandler, start, err) })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -17,6 +18,7 @@ type Attempt struct {
 	Setup
 
 	storing sync.Mutex
+	nesting atomic.Pointer[Nesting]
 
 	mu         sync.Mutex
 	state      State

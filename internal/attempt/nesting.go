@@ -1,0 +1,56 @@
+package attempt
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// ErrOuterWrite is returned for a handler that runs in two inboxes and writes to the transaction of the outer inbox. The inner
+// transaction commits first. If the outer transaction then failed, the next attempt would skip the handler as a duplicate.
+var ErrOuterWrite = errors.New("the handler wrote to the transaction of another inbox around it, where a failure would lose the write: " +
+	"use one inbox per handler; for retries with Pick, use Inbox.Subscriber instead of AddHandler")
+
+// Nesting is a call of a handler inside the transactions that other attempts have open for the same message.
+type Nesting struct {
+	hosts []*Attempt
+	wrote atomic.Bool
+}
+
+// BeginNesting is called before attempt a calls its handler with msg, from position p. It returns nil if the call is not nested.
+func (p *Position) BeginNesting(a *Attempt, msg *message.Message) (n *Nesting) {
+	for outer := range p.Outward() {
+		if outer.call == nil || outer.Attempt == a || !isSameMessage(outer.given, msg) {
+			continue
+		}
+
+		if n == nil {
+			n = new(Nesting)
+		}
+
+		if outer.Attempt.nesting.CompareAndSwap(nil, n) { // otherwise a call in between watches that transaction
+			n.hosts = append(n.hosts, outer.Attempt)
+		}
+	}
+
+	return n
+}
+
+func isSameMessage(a, b *message.Message) bool { return a == b || a.UUID != "" && a.UUID == b.UUID }
+
+// Nesting returns the call that is running inside the attempt's transaction, or nil.
+func (a *Attempt) Nesting() *Nesting { return a.nesting.Load() }
+
+// NoteOuterWrite records a write to one of the outer transactions.
+func (n *Nesting) NoteOuterWrite() { n.wrote.Store(true) }
+
+// HasOuterWrite reports whether the call must fail with [ErrOuterWrite].
+func (n *Nesting) HasOuterWrite() bool { return n.wrote.Load() }
+
+// End is called when the handler has returned.
+func (n *Nesting) End() {
+	for _, host := range n.hosts {
+		host.nesting.Store(nil)
+	}
+}
