@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // slowAfter returns after how long a running handler is logged: 5 minutes with the default lease.
@@ -70,6 +72,7 @@ func (s *subscription) logSlowHandler(d *delivery, took time.Duration) {
 // up before the handler's transaction is rolled back.
 func (s *subscription) abandon(d *delivery, cause error) (c completion, ok bool) {
 	d.cancel(cause)
+	ordering.FromContext(d.ctx).RecordOutcome(cause) // the handler may never return to do so
 	s.host.Logger.Error("Inbox abandoned a handler that timed out; find out where it hangs, or raise WithHandlerTimeout", cause, d.Event.LogFields())
 
 	if s.slots.addAbandoned(1) == s.settings.maxAbandoned() {
