@@ -22,7 +22,8 @@ type collection struct {
 }
 
 // Collect has fn called once for all messages that are collected for it in this transaction, or at once if there can be no
-// others. What fn changes in a message does not reach its next attempt.
+// others. What fn changes in a message does not reach its next attempt. Inside a savepoint fn is called at once too, so that
+// a rollback undoes its writes.
 //
 // Messages of one ordering key would get out of order. So fn is also called at once if there are several, and after the
 // first Collect the handler gets only one of each key at a time.
@@ -36,7 +37,7 @@ func (t *Tx) Collect(ctx context.Context, fn *BatchFunc, msg *message.Message) e
 		msg.Payload = bytes.Clone(msg.Payload)
 	}
 
-	if !t.transaction.tx.Batch || t.transaction.ordered {
+	if !t.transaction.tx.Batch || t.transaction.ordered || t.transaction.session.IsInSavepoint() {
 		return (*fn)(ctx, t.SQL(), []*message.Message{msg.CopyWithContext()})
 	}
 

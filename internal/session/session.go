@@ -122,6 +122,14 @@ func (s *Session) SavepointCount() int {
 	return s.savepointCount
 }
 
+// IsInSavepoint reports whether a savepoint is open, whose rollback would undo the next statement.
+func (s *Session) IsInSavepoint() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return len(s.savepoints) > 0
+}
+
 // NoteError records the result of statements that ran directly on the transaction.
 func (s *Session) NoteError(err error) {
 	s.mu.Lock()
