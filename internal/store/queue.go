@@ -403,12 +403,37 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 			}
 
 			maps.Copy(owned, released)
+
+			if err := q.yieldToRequeued(ctx, tx, others, released); err != nil {
+				return err
+			}
 		}
 
 		return q.makeNextDue(ctx, tx, order, active)
 	})
 
 	return owned, err
+}
+
+// yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued while they
+// were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
+func (q *Queue) yieldToRequeued(ctx context.Context, tx *Tx, completions []Completion, released Keys) error {
+	var (
+		order  []OrderingKey
+		bounds []int64
+	)
+
+	for _, c := range completions {
+		if c.OrderingKey != 0 && released[c.Key] && (c.Outcome == Retry || c.Outcome == Postponed) {
+			order, bounds = append(order, c.OrderingKey), append(bounds, c.Seq)
+		}
+	}
+
+	if len(order) == 0 {
+		return nil
+	}
+
+	return q.db.queueStatements.MakeNotDue(ctx, tx, order, bounds)
 }
 
 // release ends the leases of messages that stay in the table, and returns the keys of those that the owner still had.

@@ -117,6 +117,13 @@ func (m model) fail(s state, at place, d delivery, st step, do emit) {
 		}
 
 		s.mark(d.event, lost)
+
+		if m.ordered && !m.stayAtFailure {
+			r.due = never
+
+			m.raise(&s, at.worker, d)
+			m.makeDue(&s, at.worker, notYet, false)
+		}
 	}
 
 	m.raise(&s, at.worker, d)

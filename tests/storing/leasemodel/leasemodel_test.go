@@ -83,6 +83,7 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		{"discarding leaves the ledger row as it is", rules{discardOpen: true}, plainHandlers, goneForGood},
 		{"nobody is made due at a completion", rules{stayAtComplete: true}, ordered, noneActive},
 		{"nobody is made due at a death", rules{stayAtDeath: true}, ordered, noneActive},
+		{"a failed row stays active", rules{stayAtFailure: true}, orderedRefusals, "it stays in front of the requeued e1"},
 		{"nobody is made due at a discard", rules{stayAtDiscard: true}, strictOrder, noneActive},
 		{"nobody is made due at a cancellation", rules{stayAtCancel: true}, strictOrder, noneActive},
 		{"a dead letter does not block its key", rules{blockIgnored: true}, strictOrder, "it was processed before e1"},

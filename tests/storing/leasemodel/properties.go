@@ -8,7 +8,7 @@ func (m model) check(from state, st step, to state) string {
 		a, b := from.events[e], to.events[e]
 
 		for _, wrong := range [...]string{
-			once(b), counted(a, st, e == st.event, b), kept(a, b), m.firstOfOrder(from, a, b),
+			once(b), counted(a, st, e == st.event, b), kept(a, b), m.firstOfOrder(from, a, b), yielded(st, e == st.event, b, to),
 		} {
 			if wrong != "" {
 				return fmt.Sprintf("e%d: %s", e+1, wrong)
@@ -110,6 +110,21 @@ func (m model) firstOfOrder(from state, a, b event) string {
 	for e, other := range from.events {
 		if other.ledger == unprocessed && other.row.seq < a.row.seq && (m.strict || !other.died) {
 			return fmt.Sprintf("it was processed before e%d", e+1)
+		}
+	}
+
+	return ""
+}
+
+// yielded checks that a message whose attempt has failed does not stay in front of a requeued message.
+func yielded(st step, mine bool, b event, to state) string {
+	if st.verb != fails || !mine || st.claim != current || !b.row.exists || b.row.due == never || b.row.requeued {
+		return ""
+	}
+
+	for e, other := range to.events {
+		if other.row.exists && other.row.requeued && !other.row.dead {
+			return fmt.Sprintf("it stays in front of the requeued e%d", e+1)
 		}
 	}
 

@@ -26,6 +26,7 @@ type rules struct {
 	discardOpen       bool // discarding does not mark the event as processed
 	stayAtComplete    bool // nobody is made due when the active row completes
 	stayAtDeath       bool // or dies
+	stayAtFailure     bool // or fails while a requeued row waits
 	stayAtDiscard     bool // or a blocking dead letter is discarded
 	stayAtCancel      bool // or the active row is cancelled
 	blockIgnored      bool // a row is made due beside a blocking dead letter
