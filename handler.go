@@ -71,6 +71,8 @@ func (ib *Inbox) addToRouter(r *message.Router, name string, sub message.Subscri
 		switch p := recover().(type) {
 		case nil:
 		case message.DuplicateHandlerNameError:
+			ib.workers.Discard(sub)
+
 			err = handlerError(name, p)
 		default:
 			panic(p)

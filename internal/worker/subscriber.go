@@ -86,14 +86,22 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, failed(err)
 	}
 
+	if err := s.workers.register(s, 1); err != nil {
+		return nil, failed(err)
+	}
+
 	sub := newSubscription(ctx, s, topic, slices.Contains(paused, s.consumer), limit)
 	if err := sub.receiveFromBroker(s.broker); err != nil {
+		s.workers.release(s)
+
 		return nil, failed(err)
 	}
 
 	s.workers.start(sub)
 	s.subscriptions.Go(func() {
 		sub.run()
+		s.workers.release(s)
+		close(sub.out) // only now may the reader add the consumer again
 		s.workers.stop(sub)
 	})
 

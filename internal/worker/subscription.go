@@ -117,7 +117,6 @@ func (s *subscription) run() {
 	s.backlogs.stopTimers()
 
 	end()
-	close(s.out)
 }
 
 // newLease returns a new lease, which several messages may share.

@@ -9,13 +9,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Workers are the open subscribers of one inbox. It is safe for concurrent use.
+// Workers are the subscribers of one inbox. It is safe for concurrent use.
 type Workers struct {
 	host      Host
 	isolation isolation
 
 	mu            sync.Mutex
-	subscribers   map[*subscriber]struct{}
+	subscribers   map[*subscriber]int // with the number of running subscriptions
 	subscriptions map[*subscription]struct{}
 	endWatch      func() // returns when it has ended; nil without subscriptions
 }
@@ -24,7 +24,7 @@ type Workers struct {
 func New(host Host) *Workers {
 	return &Workers{
 		host:          host,
-		subscribers:   make(map[*subscriber]struct{}),
+		subscribers:   make(map[*subscriber]int),
 		subscriptions: make(map[*subscription]struct{}),
 	}
 }
@@ -32,20 +32,48 @@ func New(host Host) *Workers {
 // Subscriber adds a subscriber. All subscribers of a consumer must have the same settings. wrapped says that the
 // handler opens its own transaction, behind the router's middlewares.
 func (w *Workers) Subscriber(consumer string, broker message.Subscriber, settings Settings, wrapped bool) (message.Subscriber, error) {
+	s := &subscriber{host: w.host, workers: w, consumer: consumer, broker: broker, settings: settings, wrapped: wrapped}
+	s.open, s.close = context.WithCancel(context.Background())
+
+	if err := w.register(s, 0); err != nil {
+		return nil, err
+	}
+
+	return s, nil
+}
+
+// register makes a subscriber's settings binding for its consumer, and adds to the number of its subscriptions.
+func (w *Workers) register(s *subscriber, subscriptions int) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	for other := range w.subscribers {
-		if other.consumer == consumer && !other.settings.same(settings) {
-			return nil, fmt.Errorf("consumer %q has a subscriber with other settings: all subscribers of a consumer need the same options", consumer)
+		if other.consumer == s.consumer && !other.settings.same(s.settings) {
+			return fmt.Errorf("consumer %q has a subscriber with other settings: all subscribers of a consumer need the same options", s.consumer)
 		}
 	}
 
-	s := &subscriber{host: w.host, workers: w, consumer: consumer, broker: broker, settings: settings, wrapped: wrapped}
-	s.open, s.close = context.WithCancel(context.Background())
-	w.subscribers[s] = struct{}{}
+	w.subscribers[s] += subscriptions
 
-	return s, nil
+	return nil
+}
+
+// release counts the end of a subscription, and forgets the subscriber with its last subscription: a router does not close the
+// subscriber of a handler that is stopped.
+func (w *Workers) release(s *subscriber) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	if w.subscribers[s]--; w.subscribers[s] <= 0 {
+		delete(w.subscribers, s)
+	}
+}
+
+// Discard forgets a result of Subscriber that will never subscribe, without closing the broker's subscriber.
+func (w *Workers) Discard(sub message.Subscriber) {
+	if s, ok := sub.(*subscriber); ok {
+		w.remove(s)
+	}
 }
 
 // Wake makes all subscriptions look for messages that have become due.
