@@ -62,7 +62,8 @@ func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspec
 
 	o.returned = true
 
-	if found = o.found; o.usedTx.Load() {
+	// With a context that has ended, database/sql returns before Inbox.DB can look up the transaction.
+	if found = o.found; o.usedTx.Load() || o.Err() != nil {
 		found &^= PoolWrite
 	}
 
