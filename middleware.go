@@ -78,6 +78,10 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 			return nil, result.Err
 		}
 
+		if result.State == process.Stored && w.Nested {
+			attempt.From(w.Context).DeferHosts(w.Attempt, msg)
+		}
+
 		return result.Outputs, nil
 	})
 }
@@ -177,6 +181,10 @@ func (ib *Inbox) bindHandler(w *process.Work, h message.HandlerFunc) func(contex
 		outputs, err := ib.callHandler(ctx, tx, h)
 		if err != nil {
 			return nil, err
+		}
+
+		if w.Attempt.State().Call.Deferred {
+			return nil, ErrSkip
 		}
 
 		ib.warnOfEarlyAck(w.Message, Event(w.Event.Event))

@@ -94,6 +94,10 @@ func (ib *Inbox) routeInTx(msg *message.Message, p *attempt.Position, tx *proces
 
 		return nil
 	default:
+		if nesting := p.Attempt.Nesting(); nesting != nil {
+			nesting.NoteOuterWrite()
+		}
+
 		return tx
 	}
 }

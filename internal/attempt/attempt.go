@@ -142,6 +142,7 @@ func (Called) isAlwaysLegal()     {}
 func (Failed) isAlwaysLegal()     {}
 func (ErrorNoted) isAlwaysLegal() {}
 func (Judged) isAlwaysLegal()     {}
+func (Deferred) isAlwaysLegal()   {}
 func (Skip) isAlwaysLegal()       {}
 func (Published) isAlwaysLegal()  {}
 

@@ -186,6 +186,16 @@ func (c Judged) apply(s State) (State, error) {
 	return ErrorNoted{c.Err}.apply(s)
 }
 
+// Deferred records that an inner inbox will call the handler in a later attempt. This attempt must leave no record, which
+// would make that attempt a duplicate.
+type Deferred struct{}
+
+func (Deferred) apply(s State) (State, error) {
+	s.Call.Deferred = true
+
+	return s, nil
+}
+
 // Skip finishes the message without an effect, unless a transaction has completed it or its lease is lost.
 type Skip struct{}
 

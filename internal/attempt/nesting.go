@@ -2,6 +2,7 @@ package attempt
 
 import (
 	"errors"
+	"iter"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -20,21 +21,35 @@ type Nesting struct {
 
 // BeginNesting is called before attempt a calls its handler with msg, from position p. It returns nil if the call is not nested.
 func (p *Position) BeginNesting(a *Attempt, msg *message.Message) (n *Nesting) {
-	for outer := range p.Outward() {
-		if outer.call == nil || outer.Attempt == a || !isSameMessage(outer.given, msg) {
-			continue
-		}
-
+	for host := range p.hosts(a, msg) {
 		if n == nil {
 			n = new(Nesting)
 		}
 
-		if outer.Attempt.nesting.CompareAndSwap(nil, n) { // otherwise a call in between watches that transaction
-			n.hosts = append(n.hosts, outer.Attempt)
+		if host.nesting.CompareAndSwap(nil, n) { // otherwise a call in between watches that transaction
+			n.hosts = append(n.hosts, host)
 		}
 	}
 
 	return n
+}
+
+// DeferHosts tells the attempts around a that their handler has not run, because a's inbox has the event in its queue.
+func (p *Position) DeferHosts(a *Attempt, msg *message.Message) {
+	for host := range p.hosts(a, msg) {
+		host.Record(Deferred{})
+	}
+}
+
+// hosts iterates over the attempts besides a whose handlers have got msg and lead to p.
+func (p *Position) hosts(a *Attempt, msg *message.Message) iter.Seq[*Attempt] {
+	return func(yield func(*Attempt) bool) {
+		for outer := range p.Outward() {
+			if outer.call != nil && outer.Attempt != a && isSameMessage(outer.given, msg) && !yield(outer.Attempt) {
+				return
+			}
+		}
+	}
 }
 
 func isSameMessage(a, b *message.Message) bool { return a == b || a.UUID != "" && a.UUID == b.UUID }

@@ -30,6 +30,7 @@ type State struct {
 type Call struct {
 	Failed    bool // the handler has returned an error
 	Completed bool // a transaction has completed the event, or has found it complete
+	Deferred  bool // an inbox inside the call has left the event to its queue
 	Verdict   Verdict
 }
 

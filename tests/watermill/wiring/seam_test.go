@@ -218,16 +218,35 @@ func TestHandler_inside_two_inboxes(t *testing.T) {
 		})
 	}
 
-	t.Run("can read there, and write to its own transaction", func(t *testing.T) {
+	t.Run("cannot publish in the outer transaction", func(t *testing.T) {
+		t.Parallel()
+
+		s, tenant := newServices(t)
+		publisher, err := tenant.ib.Publisher("events", newPubSub(t))
+		require.OK(t, err)
+
+		s.start(t, func(msg *message.Message) error {
+			return publisher.Publish("invoices", message.NewMessageWithContext(msg.Context(), "i1", nil))
+		}, inbox.WithMaxAttempts(1))
+		s.deliver(t, "e1")
+		s.awaitDeadLetter(t, "transaction of another inbox")
+	})
+
+	t.Run("can read there, and is retried although a duplicate has passed the outer inbox", func(t *testing.T) {
 		t.Parallel()
 
 		s, tenant := newServices(t)
 		s.start(t, func(msg *message.Message) error {
 			return errors.Join(tenant.ib.DB().QueryRowContext(msg.Context(), "SELECT 1").Scan(new(int)), s.failing(1)(msg))
-		})
-		s.deliver(t, "e1", "e1")
+		}, inbox.WithMaxAttempts(1))
+		s.deliver(t, "e1")
+
+		letter := s.awaitDeadLetter(t, errBusiness.Error())
+		s.deliver(t, "e1")
+
+		_, err := s.ib.Requeue(t.Context(), letter.Key)
+		require.OK(t, err)
 		s.awaitOnce(t, "e1")
-		s.requireQuiet(t)
 	})
 }
 
