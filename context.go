@@ -175,8 +175,9 @@ func openTx(ctx context.Context) *process.Tx {
 
 // lend puts the transaction into the message's context while a handler runs, and returns a function that restores the
 // message. Handlers may change a message, and that must not reach the next attempt, the middlewares outside, or a
-// broker that delivers the same message value again, as watermill-kafka and watermill-sql do.
-func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
+// broker that delivers the same message value again, as watermill-kafka and watermill-sql do. takeBack returns the
+// context that the handler has set, or nil.
+func lend(ctx context.Context, tx *process.Tx) (takeBack func() (handlerSet context.Context)) {
 	msg := tx.Work.Message
 	original, uuid, metadata, payload := msg.Context(), msg.UUID, msg.Metadata, msg.Payload
 
@@ -194,9 +195,13 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 	msg.SetContext(handlerCtx)
 	msg.Metadata, msg.Payload = maps.Clone(metadata), bytes.Clone(payload)
 
-	return func() {
+	return func() (handlerSet context.Context) {
 		tx.Revoke()
 		cancel()
+
+		if msg.Context() != handlerCtx {
+			handlerSet = msg.Context()
+		}
 
 		msg.SetContext(original)
 		msg.Metadata, msg.Payload = metadata, payload
@@ -204,5 +209,7 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func()) {
 		if msg.UUID != uuid { // a subscriber may be reading it, to log its wait for the ack
 			msg.UUID = uuid
 		}
+
+		return handlerSet
 	}
 }

@@ -122,9 +122,14 @@ func deferAck(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		standIn := message.NewMessage(msg.UUID, msg.Payload)
 		standIn.Metadata = msg.Metadata
-		standIn.SetContext(attempt.WithStandIn(msg.Context(), standIn))
+		ctx := attempt.WithStandIn(msg.Context(), standIn)
+		standIn.SetContext(ctx)
 
 		outputs, err := h(standIn)
+		if standIn.Context() != ctx {
+			msg.SetContext(standIn.Context())
+		}
+
 		if err == nil && isClosed(standIn.Nacked()) {
 			return nil, errHandlerNacked
 		}

@@ -71,9 +71,14 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 			return nil, fmt.Errorf("inbox: event %s: %w", w.Event.Event, err)
 		}
 
-		w.Claim, w.Run = state.Claim, ib.bindHandler(w, h)
+		run := &handlerRun{ib: ib, handler: h}
+		w.Claim, w.Run = state.Claim, run.inTransaction
 
 		result := ib.processAndReport(w, batches)
+		if run.contextSet != nil {
+			msg.SetContext(attempt.KeepValues(w.Context, run.contextSet))
+		}
+
 		if result.State == process.Failed {
 			return nil, result.Err
 		}
@@ -167,46 +172,52 @@ func awaitTurn(w *process.Work, batches *process.Batches) bool {
 	}
 }
 
-// bindHandler returns the function that runs between the claim and the commit.
-func (ib *Inbox) bindHandler(w *process.Work, h message.HandlerFunc) func(context.Context, *process.Tx) ([]*message.Message, error) {
-	return func(ctx context.Context, tx *process.Tx) ([]*message.Message, error) {
-		w.Attempt.Record(attempt.Called{})
+// handlerRun is the work between the claim and the commit. The inbox repeats it after a conflict, or when its batch has failed.
+type handlerRun struct {
+	ib         *Inbox
+	handler    message.HandlerFunc
+	contextSet context.Context // by the handler in the last repetition, or nil
+}
 
-		if !w.Claim.IsLeased() && !w.OtherInboxClaim.IsLeased() { // a stored event is on record, and so never too old
-			if err := ib.tooOld(w.Event.Event); err != nil {
-				return nil, err
-			}
-		}
+// inTransaction calls the handler and keeps its outputs.
+func (r *handlerRun) inTransaction(ctx context.Context, tx *process.Tx) ([]*message.Message, error) {
+	ib, w := r.ib, tx.Work
+	w.Attempt.Record(attempt.Called{})
 
-		outputs, err := ib.callHandler(ctx, tx, h)
-		if err != nil {
+	if !w.Claim.IsLeased() && !w.OtherInboxClaim.IsLeased() { // a stored event is on record, and so never too old
+		if err := ib.tooOld(w.Event.Event); err != nil {
 			return nil, err
 		}
-
-		if w.Attempt.State().Call.Deferred {
-			return nil, ErrSkip
-		}
-
-		ib.warnOfEarlyAck(w.Message, Event(w.Event.Event))
-
-		return ib.keepOutputs(ctx, tx, outputs)
 	}
+
+	outputs, err := r.callHandler(ctx, tx)
+	if err != nil {
+		return nil, err
+	}
+
+	if w.Attempt.State().Call.Deferred {
+		return nil, ErrSkip
+	}
+
+	ib.warnOfEarlyAck(w.Message, Event(w.Event.Event))
+
+	return ib.keepOutputs(ctx, tx, outputs)
 }
 
 // callHandler calls the handler, with the transaction in the message's context.
-func (ib *Inbox) callHandler(ctx context.Context, tx *process.Tx, h message.HandlerFunc) (outputs []*message.Message, err error) {
+func (r *handlerRun) callHandler(ctx context.Context, tx *process.Tx) (outputs []*message.Message, err error) {
 	nesting := attempt.From(tx.Work.Context).BeginNesting(tx.Work.Attempt, tx.Work.Message)
 	if nesting != nil {
 		defer nesting.End()
 	}
 
 	takeBack := lend(ctx, tx)
-	defer takeBack()
+	defer func() { r.contextSet = takeBack() }()
 
 	start := tx.Now()
 
 	err = call.Observe(func() (err error) {
-		if outputs, err = h(tx.Work.Message); err == nil && nesting != nil && nesting.HasOuterWrite() {
+		if outputs, err = r.handler(tx.Work.Message); err == nil && nesting != nil && nesting.HasOuterWrite() {
 			return tx.Work.Wrap(ctx, "handling", attempt.ErrOuterWrite)
 		}
 

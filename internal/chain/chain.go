@@ -56,6 +56,10 @@ func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspec
 
 	outputs, err = h(msg)
 
+	if msg.Context() == context.Context(o) { // so that the middleware sees whether the handler has set a context
+		msg.SetContext(o.Context)
+	}
+
 	o.inspections.Store(0)
 	o.mu.Lock()
 	defer o.mu.Unlock()
