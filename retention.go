@@ -79,24 +79,20 @@ func (c *config) checkUpkeep() error {
 // 15 s. Failures are logged once and retried with backoff. The only error is [ErrNotMigrated], if the tables are
 // missing at the start; it is logged as well.
 //
-// In every process, Run also records each consumer's settings after its first message, and warns of changes that repeat
-// or skip events, such as a renamed handler. See docs/identity.md. With [WithOutbox], it checks once that the outbox
-// tables belong to this PostgreSQL cluster.
+// With [WithOutbox], Run also checks once that the outbox tables belong to this PostgreSQL cluster.
 func (ib *Inbox) Run(ctx context.Context) error {
 	if ib.upkeepWarning != nil {
 		ib.upkeepWarning.Stop()
 	}
 
-	var recording sync.WaitGroup
-	defer recording.Wait()
+	var checking sync.WaitGroup
+	defer checking.Wait()
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	recording.Go(func() { ib.registry.Run(ctx) })
-
 	if ib.outbox != nil {
-		recording.Go(func() { ib.warnOfStalledOutbox(ctx) })
+		checking.Go(func() { ib.warnOfStalledOutbox(ctx) })
 	}
 
 	if err := ib.upkeep.Run(ctx); err != nil {

@@ -1,5 +1,5 @@
 // Package registry records the settings behind each consumer's event keys, and reports changes that repeat or skip events.
-// Handlers only note their consumer in memory; the goroutine of Run talks to the database.
+// Handlers only note their consumer in memory; a timer talks to the database shortly afterwards.
 package registry
 
 import (
@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -21,9 +22,10 @@ import (
 )
 
 const (
-	maxPending  = 256 // consumers that wait for Run
-	retryDelay  = time.Minute
-	reportedFor = 24 * time.Hour
+	maxPending   = 256 // consumers that wait for their registration
+	writeTimeout = 30 * time.Second
+	retryDelay   = time.Minute
+	reportedFor  = 24 * time.Hour
 )
 
 // Settings are the options of an inbox that are compared.
@@ -39,19 +41,19 @@ type Registry struct {
 	statements store.ConsumerStatements
 	settings   Settings
 	seen       sync.Map // by printable name
-	pending    chan sighting
+	pending    atomic.Int32
+	writing    sync.Mutex // so that registrations take one connection
 }
 
 // sighting is the first message of a consumer in this process.
 type sighting struct {
 	consumer, topic string
 	topicIsSource   bool
-	at              time.Time
 }
 
 // New returns a registry without connecting.
 func New(db *store.DB, statements store.ConsumerStatements, s Settings) *Registry {
-	return &Registry{db: db, statements: statements, settings: s, pending: make(chan sighting, maxPending)}
+	return &Registry{db: db, statements: statements, settings: s}
 }
 
 // Note notes the consumer of an event, without blocking. ctx is the message's context.
@@ -65,56 +67,43 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 		return
 	}
 
-	s := sighting{consumer: name, at: time.Now()}
+	s := sighting{consumer: name}
 
 	if message.HandlerNameFromCtx(ctx) == ev.Consumer { // a name from WithConsumer may span topics
 		topic := message.SubscribeTopicFromCtx(ctx)
 		s.topic, s.topicIsSource = identity.Printable(topic), topic == ev.Source
 	}
 
-	select {
-	case r.pending <- s:
-	default: // a later message tries again
+	if r.pending.Add(1) > maxPending { // a later message tries again
+		r.pending.Add(-1)
 		r.seen.Delete(name)
-	}
-}
 
-// Run records each noted consumer once, until ctx ends.
-func (r *Registry) Run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case s := <-r.pending:
-			r.registerEventually(ctx, s)
-		}
+		return
 	}
+
+	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(s) })
 }
 
 var errConflict = errors.New("the consumer's settings conflict with those of an earlier process")
 
-func (r *Registry) registerEventually(ctx context.Context, s sighting) {
+// registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay has passed.
+func (r *Registry) registerAndReport(s sighting) {
+	defer r.pending.Add(-1)
+
+	r.writing.Lock()
+	defer r.writing.Unlock()
+
+	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
+	defer cancel()
+
 	logger, fields := r.db.Settings.Logger, watermill.LogFields{"consumer": s.consumer}
 
-	for delay := r.db.Timing.Settle - time.Since(s.at); ; delay = retryDelay {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(delay):
-		}
-
-		c, err := r.register(ctx, s)
-		if err != nil { // the upkeep uses the same table, and reports the cause
-			logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
-
-			continue
-		}
-
-		if c.Problem != "" {
-			logger.Error("Inbox consumer "+c.Problem+"; "+c.Fix, errConflict, fields)
-		}
-
-		return
+	switch c, err := r.register(ctx, s); {
+	case err != nil: // Check and the upkeep use the same table, and report the cause
+		logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
+		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
+	case c.Problem != "":
+		logger.Error("Inbox consumer "+c.Problem+"; "+c.Fix, errConflict, fields)
 	}
 }
 

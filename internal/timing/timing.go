@@ -92,10 +92,15 @@ func For(pool *sql.DB) Durations {
 		return d.(Durations)
 	}
 
+	if d, ok := changed.Load((*sql.DB)(nil)); ok {
+		return d.(Durations)
+	}
+
 	return Default()
 }
 
-// Set changes the durations of the inboxes that are created on a pool until reset is called. Only tests call it.
+// Set changes the durations of the inboxes that are created on a pool until reset is called. A nil pool stands for
+// all other pools. Only tests call it.
 func Set(pool *sql.DB, change func(d *Durations)) (reset func()) {
 	d := For(pool)
 	change(&d)

@@ -13,13 +13,13 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// deploy starts a service, and waits until it has recorded its consumer.
+// deploy starts a service without Run, and waits until it has recorded its consumer.
 func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Option) *service {
 	t.Helper()
 
 	db.SetTiming(t, func(d *timing.Durations) { d.Settle = 50 * time.Millisecond })
 
-	s, stopped := newService(t, db, opts...), make(chan error, 1)
+	s := newService(t, db, opts...)
 	recorded := func() (settings string) {
 		query := db.Bind("SELECT COALESCE(max(last_error), '') FROM " + db.Table("inbox_upkeep") + " WHERE duty = $1")
 		require.OK(t, s.ib.DB().QueryRowContext(t.Context(), query, "consumer "+name).Scan(&settings))
@@ -28,9 +28,6 @@ func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Optio
 	}
 	before := recorded()
 
-	go func() { stopped <- s.ib.Run(t.Context()) }()
-
-	t.Cleanup(func() { require.OK(t, <-stopped) })
 	s.start(t, name, topic, s.write).DeliverIDs(t, "e1")
 	require.Eventually(t, "the consumer's record", func() bool { return recorded() != before })
 
