@@ -83,7 +83,8 @@ func (ib *Inbox) addToRouter(r *message.Router, name string, sub message.Subscri
 }
 
 // WrapHandler returns the subscriber and the function that [Inbox.AddHandler] would add to a router. It is for frameworks
-// that register handlers themselves, as the package cqrsinbox does. Register both together, under name.
+// that register handlers themselves, as the package cqrsinbox does. Register both together, under name. For a name in
+// [WithoutHandlers], it returns sub and h.
 func (ib *Inbox) WrapHandler(name string, sub message.Subscriber, h message.HandlerFunc, opts ...SubscriberOption,
 ) (message.Subscriber, message.HandlerFunc, error) {
 	if h == nil {
@@ -93,6 +94,10 @@ func (ib *Inbox) WrapHandler(name string, sub message.Subscriber, h message.Hand
 	settings, err := ib.subscriberSettings(opts)
 	if err != nil {
 		return nil, nil, handlerError(name, err)
+	}
+
+	if slices.Contains(ib.excluded, name) && sub != nil {
+		return sub, h, nil
 	}
 
 	if settings.OrderingKey == nil {

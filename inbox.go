@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/broadcast"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
@@ -37,6 +38,7 @@ type Inbox struct {
 	workers   *worker.Workers
 	upkeep    *upkeep.Upkeep
 	registry  *registry.Registry
+	skips     *broadcast.Detector
 	joined    joinedDB
 
 	publishers *publish.Publishers
@@ -90,6 +92,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	}
 
 	ib.publishers = ib.newPublishers()
+	ib.skips = ib.newBroadcastDetector()
 	ib.workers = worker.New(ib.workerHost())
 
 	ib.upkeep = ib.newUpkeep()
@@ -108,6 +111,7 @@ type config struct {
 	source     func(*message.Message) string
 	eventType  func(*message.Message) string
 	consumer   func(*message.Message) string
+	excluded   []string // names of handlers, see WithoutHandlers
 	eventTime  func(*message.Message) (time.Time, bool)
 	txOptions  *sql.TxOptions
 	txTimeout  time.Duration

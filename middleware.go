@@ -3,6 +3,7 @@ package inbox
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -44,12 +45,17 @@ func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	inTransaction := ib.guarded(h, ib.transactional)
 
 	return func(msg *message.Message) ([]*message.Message, error) {
-		if attempt.From(msg.Context()).PrecedesWrappedHandler(ib.db) {
+		if ib.isExcluded(msg) || attempt.From(msg.Context()).PrecedesWrappedHandler(ib.db) {
 			return h(msg)
 		}
 
 		return inTransaction(msg)
 	}
+}
+
+// isExcluded reports whether [WithoutHandlers] names the message's handler.
+func (c *config) isExcluded(msg *message.Message) bool {
+	return len(c.excluded) > 0 && slices.Contains(c.excluded, message.HandlerNameFromCtx(msg.Context()))
 }
 
 // transactional returns a handler that calls h in the transaction that claims the event.

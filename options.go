@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -102,6 +103,18 @@ func WithEventType(fn func(*message.Message) string) Option {
 // to a consumer that was renamed.
 func WithConsumer(fn func(*message.Message) string) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.consumer = fn }, "WithConsumer: function is nil"))
+}
+
+// WithoutHandlers leaves the router's handlers with these names as they would be without the inbox. Use it for broadcast
+// handlers, such as a cache invalidation that every instance of a service receives on a queue of its own. The instances share the
+// handler's name, so the inbox would let only one of them handle each event.
+//
+// [Inbox.Middleware], [Inbox.AddHandler] and the package cqrsinbox call these handlers for every delivery and without a
+// transaction, so [Inbox.DB] and [Inbox.Publisher] act at once. [Inbox.Subscriber] refuses the names. A name must not be empty.
+// If the option is given several times, all names count.
+func WithoutHandlers(names ...string) Option {
+	return optionFunc(checked(!slices.Contains(names, ""), func(c *config) { c.excluded = append(c.excluded, names...) },
+		"WithoutHandlers(%q): a name is empty", names))
 }
 
 // WithEventTime sets a function that finds the time of events whose id does not contain one, as a UUIDv7 or ULID does.

@@ -1,10 +1,15 @@
 package inbox
 
 import (
+	"context"
+	"time"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/broadcast"
 	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 )
 
@@ -71,7 +76,53 @@ func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublish
 		ib.reportIfLost(w.Message, w.Event.Event, result.Err)
 	}
 
+	ib.watchForBroadcast(w, result.State)
+
 	return ib.publishKept(w, result)
+}
+
+// watchForBroadcast counts a delivery from the broker. A nested handler must not wait for the detector's query.
+func (ib *Inbox) watchForBroadcast(w *process.Work, state process.State) {
+	switch {
+	case w.Claim.IsLeased(), w.Nested:
+	case state == process.Duplicate:
+		ib.skips.NoteDuplicate(w.Context, w.Event)
+	case state == process.Processed, state == process.Failed:
+		ib.skips.NoteAttempt(w.Event)
+	}
+}
+
+func (ib *Inbox) newBroadcastDetector() *broadcast.Detector {
+	return broadcast.New(broadcast.Host{
+		ProcessedAt: ib.findProcessedAt,
+		Warn: func(consumer string) {
+			ib.warnOnce(consumer, warning{
+				"Inbox skips most events of a consumer, because another process has just handled them",
+				"if every instance must handle every event, name the handler in WithoutHandlers",
+			})
+		},
+	})
+}
+
+// findProcessedAt implements [broadcast.Host].ProcessedAt. It gives up soon, because a message waits for it.
+func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) map[identity.Key]time.Time {
+	ctx, cancel := context.WithTimeout(ctx, ib.db.Timing.Reserve)
+	defer cancel()
+
+	filter := Filter{Brief: true}
+	for _, key := range keys {
+		filter.Keys = append(filter.Keys, Key(key))
+	}
+
+	found := make(map[identity.Key]time.Time, len(keys))
+
+	for entry, err := range ib.Entries(ctx, filter) {
+		if err == nil { // otherwise the detector asks again later
+			found[identity.Key(entry.Key)] = entry.ProcessedAt
+		}
+	}
+
+	return found
 }
 
 // nackIfExited nacks a message whose goroutine has exited. The router does not notice that, and the broker would wait for

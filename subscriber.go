@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -51,6 +52,8 @@ func (ib *Inbox) newSubscriber(consumer string, sub message.Subscriber, opts []S
 		return nil, fmt.Errorf("inbox: subscriber of consumer %q is nil", identity.Printable(consumer))
 	case consumer == "":
 		return nil, fmt.Errorf("inbox: %w: the consumer of a subscriber is empty", ErrNoConsumer)
+	case slices.Contains(ib.excluded, consumer):
+		return nil, fmt.Errorf("inbox: consumer %q of a subscriber is excluded by WithoutHandlers", identity.Printable(consumer))
 	case identity.Printable(consumer) != consumer:
 		return nil, fmt.Errorf("inbox: consumer %q of a subscriber must be printable and at most %d bytes long",
 			identity.Printable(consumer), identity.MaxPrintable)

@@ -5,7 +5,7 @@
 //
 // Each handler, or each group of handlers, then works like a handler of [inbox.Inbox.AddConsumerHandler] with the same
 // name and options. Unmarshaling and OnHandle run inside the transaction. A message of a type that the handler does not
-// accept opens no transaction.
+// accept opens no transaction. Handlers and groups that [inbox.WithoutHandlers] names work as they do without the inbox.
 //
 // For commands whose senders wait for a result, see [NewRequestProcessor].
 package cqrsinbox
@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // NewEventProcessor replaces [cqrs.NewEventProcessorWithConfig]. Invalid options are reported when a handler is added.
@@ -135,12 +136,12 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 
 	// Watermill would hide the handler's error from the transaction, and would also ack after a failed commit.
 	if config.AckCommandHandlingErrors {
-		config.AckCommandHandlingErrors = false
 		routes.inside = append(routes.inside, rejectFailures)
 		routes.outside = append(routes.outside, nackRejected)
 	}
 
 	front := config
+	front.AckCommandHandlingErrors = false
 	front.Marshaler = frontMarshaler{config.Marshaler, routes}
 	front.OnHandle = func(p cqrs.CommandProcessorOnHandleParams) error {
 		return routes.forward(p.Handler.HandlerName(), p.Message)
@@ -151,22 +152,42 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 			return nil, err
 		}
 
-		back, scratch := config, message.NewDefaultRouter(nil)
-		back.SubscriberConstructor = func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
+		back := config
+		back.AckCommandHandlingErrors = false
 
-		processor, err := cqrs.NewCommandProcessorWithConfig(scratch, back)
+		scratch, err := registerCommandHandler(back, sub, p.Handler)
 		if err != nil {
 			return nil, err
 		}
 
-		if err := processor.AddHandlers(p.Handler); err != nil {
+		if sub, err = routes.add(p.HandlerName, sub, scratch, p.CommandName); err != nil || worker.IsWrapped(sub) {
+			return sub, err
+		}
+
+		// An excluded handler acks its failures and sends its replies as it does without the inbox.
+		if scratch, err = registerCommandHandler(config, sub, p.Handler); err != nil {
 			return nil, err
 		}
 
-		return routes.add(p.HandlerName, sub, scratch, p.CommandName)
+		routes.addExcluded(p.HandlerName, replies.sendAtOnce(scratch.Handlers()[p.HandlerName]), p.CommandName)
+
+		return sub, nil
 	}
 
 	return cqrs.NewCommandProcessorWithConfig(router, front)
+}
+
+// registerCommandHandler returns a scratch router on which a back processor has registered a handler.
+func registerCommandHandler(config cqrs.CommandProcessorConfig, sub message.Subscriber, h cqrs.CommandHandler) (*message.Router, error) {
+	scratch := message.NewDefaultRouter(nil)
+	config.SubscriberConstructor = func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
+
+	processor, err := cqrs.NewCommandProcessorWithConfig(scratch, config)
+	if err != nil {
+		return nil, err
+	}
+
+	return scratch, processor.AddHandlers(h)
 }
 
 // rejectedError is a handler's error under AckCommandHandlingErrors.

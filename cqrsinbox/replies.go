@@ -40,11 +40,28 @@ func (r *Replies) Publish(topic string, replies ...*message.Message) error {
 			return errors.New("cqrsinbox: cannot store the reply: add its handler to a NewRequestProcessor with these Replies")
 		}
 
+		if collected == nil { // see sendAtOnce
+			if err := r.Publisher.Publish(topic, reply); err != nil {
+				return err
+			}
+
+			continue
+		}
+
 		reply.Metadata.Set(topicKey, topic)
 		*collected = append(*collected, reply)
 	}
 
 	return nil
+}
+
+// sendAtOnce makes Publish pass on the replies of a handler that has no transaction.
+func (r *Replies) sendAtOnce(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		msg.SetContext(context.WithValue(msg.Context(), collectedKey{r}, (*[]*message.Message)(nil)))
+
+		return h(msg)
+	}
 }
 
 // Close closes the Publisher.

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // routes puts the inbox between two of Watermill's processors, because a processor offers no hook around its whole handler
@@ -61,12 +62,25 @@ func (r *routes) add(name string, sub message.Subscriber, scratch *message.Route
 		return nil, err
 	}
 
+	if worker.IsWrapped(sub) {
+		r.set(name, route{types: types, known: apply(r.outside, wrapped), unknown: inbox.RecordErrors(skipIfIgnored(back))})
+	} else {
+		r.addExcluded(name, back, types...)
+	}
+
+	return sub, nil
+}
+
+// addExcluded adds a handler that [inbox.WithoutHandlers] names.
+func (r *routes) addExcluded(name string, back message.HandlerFunc, types ...string) {
+	r.set(name, route{types: types, known: back, unknown: back})
+}
+
+func (r *routes) set(name string, to route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.byName[name] = route{types: types, known: apply(r.outside, wrapped), unknown: inbox.RecordErrors(skipIfIgnored(back))}
-
-	return sub, nil
+	r.byName[name] = to
 }
 
 func apply(middlewares []message.HandlerMiddleware, h message.HandlerFunc) message.HandlerFunc {

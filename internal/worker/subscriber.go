@@ -34,6 +34,13 @@ var _ message.SubscribeInitializer = (*subscriber)(nil)
 
 var errClosed = errors.New("inbox: subscriber is closed")
 
+// IsWrapped reports whether sub is a subscriber of the inbox for a handler that opens its own transaction.
+func IsWrapped(sub message.Subscriber) bool {
+	s, ok := sub.(*subscriber)
+
+	return ok && s.wrapped
+}
+
 // String returns the name that a router puts into contexts, metrics and poisoned messages.
 func (s *subscriber) String() string {
 	if s.wrapped {

@@ -22,7 +22,7 @@ var floors = [][]string{
 	{""},
 	{"internal/store/postgres", "internal/store/sqlite", "internal/store/mysql"}, // only imported by the root
 	{"internal/bridge"},
-	{"internal/worker", "internal/upkeep", "internal/registry", "internal/doctor", "internal/chain"},
+	{"internal/worker", "internal/upkeep", "internal/registry", "internal/doctor", "internal/chain", "internal/broadcast"},
 	{"internal/process"},
 	{"internal/attempt"},
 	{"internal/join", "internal/operator"},

@@ -1,0 +1,171 @@
+// Package broadcast detects handlers that every instance of a service should run for every event. The instances share the
+// consumer's name, so each instance skips the events that another instance has just handled.
+//
+// A consumer is suspected if it has skipped more of its first deliveries than it has handled. The suspicion is confirmed if the
+// latest of these events were processed just before they were skipped, which rules out a replay of old events.
+//
+// Detector.mu guards the table of known events, and consumer.mu a consumer's skipped events.
+package broadcast
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	minDeliveries = 20              // before a consumer is suspected
+	minHandled    = 3               // a consumer that handles nothing is replaying, or is a standby
+	sampleSize    = 8               // skipped events that are looked up
+	recently      = 5 * time.Second // shorter than the time in which a broker notices a dead consumer
+	knownEvents   = 1 << 14
+)
+
+// Host is the part of the inbox that a detector uses.
+type Host struct {
+	// ProcessedAt returns when events were processed. It omits those that it cannot find.
+	ProcessedAt func(ctx context.Context, keys []identity.Key) map[identity.Key]time.Time
+	// Warn is called once for a consumer.
+	Warn func(consumer string)
+}
+
+// Detector watches the deliveries of one inbox. It is safe for concurrent use.
+type Detector struct {
+	host      Host
+	consumers sync.Map // *consumer by name
+
+	watching atomic.Bool // since the first duplicate, so an inbox without duplicates pays for no table
+	mu       sync.Mutex
+	since    time.Time
+	known    []uint32 // parts of the keys that this process has seen; a newer key replaces an older key
+}
+
+type consumer struct {
+	handled atomic.Int64
+
+	mu        sync.Mutex
+	skipped   int64
+	latest    []skip
+	nextCheck int64 // the number of skipped events at which the database is asked again
+	warned    bool
+}
+
+type skip struct {
+	key identity.Key
+	at  time.Time
+}
+
+// New returns a detector that has seen nothing.
+func New(host Host) *Detector { return &Detector{host: host} }
+
+// NoteAttempt records a delivery for which the handler was called.
+func (d *Detector) NoteAttempt(ev store.Event) {
+	c := d.consumerOf(ev)
+	c.handled.Add(1)
+
+	if d.watching.Load() && !d.addKnown(ev.Key) {
+		c.dropSkip(ev.Key) // a concurrent duplicate of this delivery may have been noted first
+	}
+}
+
+// NoteDuplicate records a delivery of an event that was already processed. It may ask the database.
+func (d *Detector) NoteDuplicate(ctx context.Context, ev store.Event) {
+	if first := d.addKnown(ev.Key); !first {
+		return
+	}
+
+	c := d.consumerOf(ev)
+	if sample := c.addSkip(ev.Key); sample != nil && d.wereJustProcessed(ctx, sample) && c.markWarned() {
+		d.host.Warn(ev.Consumer)
+	}
+}
+
+func (d *Detector) consumerOf(ev store.Event) *consumer {
+	c, ok := d.consumers.Load(ev.Consumer)
+	if !ok {
+		c, _ = d.consumers.LoadOrStore(ev.Consumer, new(consumer))
+	}
+
+	return c.(*consumer)
+}
+
+// addKnown reports whether a key is new to this process.
+func (d *Detector) addKnown(key identity.Key) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.known == nil {
+		d.known, d.since = make([]uint32, knownEvents), time.Now()
+		d.watching.Store(true)
+	}
+
+	slot, mark := &d.known[binary.BigEndian.Uint32(key[8:])%knownEvents], binary.BigEndian.Uint32(key[12:])|1
+	isNew := *slot != mark
+	*slot = mark
+
+	return isNew
+}
+
+// wereJustProcessed reports whether another process has handled most of the events shortly before they were skipped here. This
+// process may have handled any event that is older than its table.
+func (d *Detector) wereJustProcessed(ctx context.Context, sample []skip) bool {
+	keys := make([]identity.Key, len(sample))
+	for i, s := range sample {
+		keys[i] = s.key
+	}
+
+	processed, matches := d.host.ProcessedAt(ctx, keys), 0
+
+	for _, s := range sample {
+		if at := processed[s.key]; at.After(d.since) && s.at.Sub(at).Abs() < recently {
+			matches++
+		}
+	}
+
+	return 2*matches > len(sample)
+}
+
+// addSkip returns the latest skipped events if the consumer is suspected. Each check waits for a quarter more events.
+func (c *consumer) addSkip(key identity.Key) (sample []skip) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.skipped++
+	c.latest = append(c.latest[max(0, len(c.latest)+1-sampleSize):], skip{key, time.Now()})
+
+	handled := c.handled.Load()
+	if c.warned || handled < minHandled || c.skipped <= handled || c.skipped+handled < minDeliveries || c.skipped < c.nextCheck {
+		return nil
+	}
+
+	c.nextCheck = c.skipped + c.skipped/4
+
+	return slices.Clone(c.latest)
+}
+
+func (c *consumer) dropSkip(key identity.Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if i := slices.IndexFunc(c.latest, func(s skip) bool { return s.key == key }); i >= 0 {
+		c.latest = slices.Delete(c.latest, i, i+1)
+		c.skipped--
+	}
+}
+
+// markWarned reports whether this is the first warning.
+func (c *consumer) markWarned() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	first := !c.warned
+	c.warned = true
+
+	return first
+}

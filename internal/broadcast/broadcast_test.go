@@ -1,0 +1,86 @@
+package broadcast
+
+import (
+	"context"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// instance is a detector, and the records that all processes have written.
+type instance struct {
+	*Detector
+	processed map[identity.Key]time.Time
+	warnings  int
+}
+
+func event(n int) store.Event {
+	ev := identity.Event{Consumer: "cache", ID: strconv.Itoa(n)}
+
+	return store.Event{Event: ev, Key: identity.KeyOf(ev)}
+}
+
+func (in *instance) handle(n int) {
+	in.processed[event(n).Key] = time.Now()
+	in.NoteAttempt(event(n))
+}
+
+// skip delivers an event that another process handled some time ago.
+func (in *instance) skip(n int, age time.Duration) {
+	in.processed[event(n).Key] = time.Now().Add(-age)
+	in.NoteDuplicate(context.Background(), event(n))
+}
+
+// handleIf handles an event, or skips it as in a broadcast.
+func (in *instance) handleIf(handles bool, n int) {
+	if handles {
+		in.handle(n)
+	} else {
+		in.skip(n, 0)
+	}
+}
+
+func TestDetector(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		deliver  func(in *instance, n int)
+		warnings int
+	}{
+		"one of three instances":                   {func(in *instance, n int) { in.handleIf(n%3 == 0, n) }, 1},
+		"a few duplicates from the producer":       {func(in *instance, n int) { in.handleIf(n%10 != 0, n) }, 0},
+		"a burst of duplicates after normal work":  {func(in *instance, n int) { in.handleIf(n < 200 || n%5 == 0, n) }, 0},
+		"an instance that handles nothing":         {func(in *instance, n int) { in.skip(n, 0) }, 0},
+		"a replay beside partitions with new work": {func(in *instance, n int) { in.handle(n); in.skip(-2*n-1, time.Minute); in.skip(-2*n-2, time.Minute) }, 0},
+		"each event three times to one process": {func(in *instance, n int) {
+			in.handle(n)
+			in.NoteDuplicate(context.Background(), event(n))
+			in.NoteDuplicate(context.Background(), event(n))
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			synctest.Test(t, func(t *testing.T) {
+				in := &instance{processed: make(map[identity.Key]time.Time)}
+				in.Detector = New(Host{
+					ProcessedAt: func(context.Context, []identity.Key) map[identity.Key]time.Time { return in.processed },
+					Warn:        func(string) { in.warnings++ },
+				})
+
+				for n := range 300 {
+					time.Sleep(time.Second)
+					c.deliver(in, n)
+				}
+
+				if in.warnings != c.warnings {
+					t.Errorf("%d warnings, want %d", in.warnings, c.warnings)
+				}
+			})
+		})
+	}
+}
