@@ -2,7 +2,13 @@ package inbox
 
 import (
 	"context"
+	"errors"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/identity"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
 )
@@ -32,4 +38,90 @@ func AttemptFromContext(ctx context.Context) (a Attempt, ok bool) {
 	}
 
 	return Attempt{Number: current.State().Claim.Number(), Limit: current.Policy.MaxAttempts, ReceivedAt: current.Received}, true
+}
+
+// RetryAfter sets the delay before a message's next attempt, for example after an HTTP 429 or 503 response with a
+// Retry-After header:
+//
+//	return inbox.RetryAfter(msg.Context(), 30*time.Second, err)
+//
+// The attempt does not count towards [WithMaxAttempts], so enforce your own time limit if the cause may be permanent.
+// If d is not positive, the delay follows [WithBackoff] and grows for as long as the failures continue. Messages with
+// the same ordering key also wait.
+//
+// It returns err unchanged, and has an effect only if the handler then fails. ctx is the context of a message from
+// [Inbox.Subscriber], with or without [WithStoreOnFailure]; behind another subscriber, RetryAfter only returns err.
+func RetryAfter(ctx context.Context, d time.Duration, err error) error {
+	recordVerdict(ctx, attempt.Verdict{Postpone: true, Delay: roundUp(max(0, d))}, err)
+
+	return err
+}
+
+// Reject makes a message a dead letter when its handler fails, regardless of its remaining attempts, for example
+// because its payload cannot be decoded:
+//
+//	return inbox.Reject(msg.Context(), err)
+//
+// It returns err unchanged, and works behind the same subscribers as [RetryAfter]. The dead letter has err as its last
+// error, and its [Entry].Rejected is true.
+func Reject(ctx context.Context, err error) error {
+	recordVerdict(ctx, attempt.Verdict{Reject: true}, err)
+
+	return err
+}
+
+// recordVerdict does nothing in a shared transaction, where ctx may belong to an innocent message: after a failure each message
+// runs again alone.
+func recordVerdict(ctx context.Context, verdict attempt.Verdict, err error) {
+	if tx := openTx(ctx); tx != nil && tx.StoreTx().Batch {
+		return
+	}
+
+	if a, ok := attempt.From(ctx).Dispatched(); ok {
+		a.Record(attempt.Judged{Verdict: verdict, Err: err})
+	}
+}
+
+// RecordErrors is a middleware that records the errors of handlers of stored messages: in [Entry].LastError, and for
+// the hooks Failed and Dead. [InTx] and [Inbox.Middleware] record the errors that they see. A handler that can fail
+// outside them, such as in a call to another service, needs this middleware as well. It opens no transaction, does
+// nothing for messages that are not stored, and can be added to the whole router:
+//
+//	router.AddMiddleware(inbox.RecordErrors)
+//
+// It acks a message whose handler returns [ErrSkip]. If a handler no longer has a publisher, RecordErrors also acks
+// events that are already processed and only await the publication of their outputs.
+func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) (outputs []*message.Message, err error) {
+		a, ok := attempt.From(msg.Context()).Dispatched()
+		if !ok {
+			return h(msg)
+		}
+
+		if a.State().Claim.Unpublished && !mayHaveOutputs(msg) { // an earlier version of the handler returned messages, which this one cannot publish
+			return nil, a.Apply(attempt.OutputsDropped{})
+		}
+
+		a.Record(attempt.Called{})
+
+		err = call.Observe(func() (err error) {
+			if outputs, err = h(msg); errors.Is(identity.Usable(err), ErrSkip) {
+				if a.Source.HasMessage(msg) { // and not just a part of it, whose siblings may have failed
+					a.Record(attempt.Skip{})
+				}
+
+				outputs, err = nil, nil
+			}
+
+			return err
+		}, func(how call.Ending, err error) {
+			if err != nil { // otherwise the inbox's error stands: a middleware in between may have swallowed it
+				a.Record(attempt.Failed{Err: err})
+			}
+
+			nackIfExited(how, msg)
+		})
+
+		return outputs, err
+	}
 }

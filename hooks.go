@@ -2,14 +2,11 @@ package inbox
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
-	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
@@ -254,28 +251,6 @@ func (ib *Inbox) guard(ev Event, what string, fn func()) {
 
 func fieldsOf(ev Event) watermill.LogFields { return identity.Event(ev).LogFields() }
 
-// warnings are about mistakes in a handler that the inbox notices and cannot correct. Each is logged once.
-type warnings struct {
-	earlyAck, sharedIDs sync.Once
-}
-
-// warnOfEarlyAck warns, once, that a handler acks messages before the commit: if that fails, they are lost.
-func (ib *Inbox) warnOfEarlyAck(msg *message.Message, ev Event) {
-	if isClosed(msg.Acked()) {
-		ib.warned.earlyAck.Do(func() {
-			ib.logger.Error("Inbox saw a message acked before its commit; leave the ack to the router",
-				errors.New("a handler calls Ack, or InstantAck runs inside the inbox"), fieldsOf(ev))
-		})
-	}
-}
-
-// reportIfLost reports each event that is lost because its message was acked before the handler or its commit failed.
-func (ib *Inbox) reportIfLost(msg *message.Message, ev identity.Event, err error) {
-	if isClosed(msg.Acked()) {
-		ib.logger.Error("Inbox lost an event, because its handler acked the message and then failed; leave the ack to the router, and publish the event again", err, fieldsOf(Event(ev)))
-	}
-}
-
 func isClosed(ch <-chan struct{}) bool {
 	select {
 	case <-ch:
@@ -283,4 +258,19 @@ func isClosed(ch <-chan struct{}) bool {
 	default:
 		return false
 	}
+}
+
+// collisionLogInterval limits each consumer's warnings, because a producer may change the payload of every duplicate.
+const collisionLogInterval = time.Minute
+
+func (ib *Inbox) reportCollision(ctx context.Context, ev Event) {
+	now := time.Now()
+
+	last, logged := ib.collisionLogs.LoadOrStore(ev.Consumer, now)
+	if !logged || now.Sub(last.(time.Time)) >= collisionLogInterval && ib.collisionLogs.CompareAndSwap(ev.Consumer, last, now) {
+		ib.logger.Error("Inbox skipped a duplicate whose payload differs from the first delivery; check that the producer gives each event its own id",
+			worker.ErrCollision, fieldsOf(ev))
+	}
+
+	ib.callHook(ctx, ib.hooks.Collision, ev)
 }

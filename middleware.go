@@ -232,3 +232,79 @@ func (r *handlerRun) callHandler(ctx context.Context, tx *process.Tx) (outputs [
 
 	return detachAll(outputs, tx), err
 }
+
+// processAndReport processes an event for the middleware or for InTx, and reports the result, also after a panic or Goexit.
+// The caller has begun the transaction of the event's attempt.
+func (ib *Inbox) processAndReport(w *process.Work, batches *process.Batches) (result process.Result) {
+	_ = call.Observe(func() error {
+		result = ib.processor.Process(w, batches)
+
+		// The report is observed too, because a hook may end the goroutine. InTx has succeeded once it has committed, and its
+		// subscriber publishes again.
+		if err := ib.reportResult(w, result); err != nil && !w.InTx {
+			result = process.Result{State: process.Failed, Err: err}
+		}
+
+		return nil
+	}, func(how call.Ending, err error) {
+		if how != call.Returned && result.IsZero() {
+			_ = ib.reportResult(w, process.Result{State: process.Failed, Err: err}) // which publishes nothing
+		}
+
+		nackIfExited(how, w.Message)
+	})
+
+	return result
+}
+
+// reportResult tells the attempt, the hooks and the next message of the ordering key what has become of an event, and
+// publishes its kept messages. It returns an error if they could not be published.
+func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublished error) {
+	switch result.State {
+	case process.Refused:
+		w.Ticket.NackAfterPredecessor()
+	case process.Failed:
+		w.Ticket.RecordOutcome(result.Err)
+	default: // hooks, AfterCommit functions and kept messages are in order, too
+		<-w.Ticket.PredecessorDone()
+		defer func() { w.Ticket.RecordOutcome(unpublished) }()
+	}
+
+	defer w.Attempt.Release()
+
+	ev := Event(w.Event.Event)
+	if err := w.Attempt.End(w.Summarize(result)); err != nil {
+		ib.logger.Error("Inbox found an attempt in an impossible state; report this as a bug", err, fieldsOf(ev))
+	}
+
+	switch result.State {
+	case process.Processed:
+		ib.afterCommit(result.Tx)
+	case process.Duplicate, process.Stored:
+		if !w.Claim.IsLeased() { // otherwise the subscriber has dispatched it again, and not a broker
+			ib.reportDuplicate(w.Context, ev)
+		}
+
+		if w.Claim.Kind == attempt.Plain && w.Collides() { // a subscriber reports collisions when it answers the broker
+			ib.reportCollision(w.Context, ev)
+		}
+	case process.Failed:
+		if !w.InTx && w.TimeoutErr() == nil { // the subscriber reports timeouts, and nacks after InTx, from which a handler may recover
+			ib.callErrorHook(w.Context, ib.hooks.Failed, ev, result.Err)
+		}
+
+		ib.reportIfLost(w.Message, w.Event.Event, result.Err)
+	}
+
+	ib.watchForBroadcast(w, result.State)
+
+	return ib.publishKept(w, result)
+}
+
+// nackIfExited nacks a message whose goroutine has exited. The router does not notice that, and the broker would wait for
+// an answer for ever.
+func nackIfExited(how call.Ending, msg *message.Message) {
+	if how == call.Exited {
+		msg.Nack()
+	}
+}

@@ -242,6 +242,19 @@ func WithStrictOrder() SubscriberOption {
 	})
 }
 
+// WithCollisionDeadLetters keeps a duplicate whose payload differs from the first delivery's as a dead letter, so that an
+// event that reuses another event's id is not lost. By default, such a message is reported (see [Hooks].Collision) and skipped.
+//
+// The dead letter is a separate event without an ordering key. Its id is the shared id followed by "#" and a hash of the
+// payload. [Inbox.Requeue] therefore calls the handler for it: discard it if it is the same event after all.
+func WithCollisionDeadLetters() SubscriberOption {
+	return subscriberOptionFunc(func(s *worker.Settings) error {
+		s.KeepCollisions = true
+
+		return nil
+	})
+}
+
 // roundUp rounds up to milliseconds, the unit of durations in SQL statements.
 func roundUp(d time.Duration) time.Duration {
 	return (min(d, math.MaxInt64-time.Millisecond) + time.Millisecond - 1).Truncate(time.Millisecond)

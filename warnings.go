@@ -1,15 +1,51 @@
 package inbox
 
 import (
+	"context"
 	"errors"
+	"log/slog"
+	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/broadcast"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/chain"
 	"github.com/watermill-inbox/inbox/internal/process"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
+
+// defaultLogger sends warnings and errors to [slog.Default] and drops everything else, so a healthy service logs nothing.
+// Watermill has no warning level: the inbox logs both with Error.
+type defaultLogger struct {
+	watermill.NopLogger
+	fields watermill.LogFields
+}
+
+// Error looks up the default on each call, because a program may set it after [New].
+func (l defaultLogger) Error(msg string, err error, fields watermill.LogFields) {
+	watermill.NewSlogLogger(slog.Default()).Error(msg, err, l.fields.Add(fields))
+}
+
+func (l defaultLogger) With(fields watermill.LogFields) watermill.LoggerAdapter {
+	return defaultLogger{fields: l.fields.Add(fields)}
+}
+
+var errUnsafeSetup = errors.New("the setup can lose or repeat events")
+
+// warnOnce logs a mistake in the setup of a consumer, once for each consumer and problem.
+func (c *config) warnOnce(consumer string, w warning) {
+	if _, logged := c.loggedWarnings.LoadOrStore([2]string{consumer, w.problem}, true); !logged {
+		c.logger.Error(w.problem+"; "+w.fix, errUnsafeSetup, watermill.LogFields{"consumer": identity.Printable(consumer)})
+	}
+}
+
+type warning struct{ problem, fix string }
 
 // guarded returns h under the transactional middleware, protected from the other middlewares in its chain: a wrong order
 // is corrected where possible, and reported once.
@@ -133,4 +169,70 @@ func (g *chainGuard) inspectOutside(msg *message.Message) {
 
 func (g *chainGuard) warn(msg *message.Message, w warning) {
 	g.ib.warnOnce(message.HandlerNameFromCtx(msg.Context()), w)
+}
+
+// watchForBroadcast counts a delivery from the broker. A nested handler must not wait for the detector's query.
+func (ib *Inbox) watchForBroadcast(w *process.Work, state process.State) {
+	switch {
+	case w.Claim.IsLeased(), w.Nested:
+	case state == process.Duplicate:
+		ib.skips.NoteDuplicate(w.Context, w.Event)
+	case state == process.Processed, state == process.Failed:
+		ib.skips.NoteAttempt(w.Event)
+	}
+}
+
+func (ib *Inbox) newBroadcastDetector() *broadcast.Detector {
+	return broadcast.New(broadcast.Host{
+		ProcessedAt: ib.findProcessedAt,
+		Warn: func(consumer string) {
+			ib.warnOnce(consumer, warning{
+				"Inbox skips most events of a consumer, because another process has just handled them",
+				"if every instance must handle every event, name the handler in WithoutHandlers",
+			})
+		},
+	})
+}
+
+// findProcessedAt implements [broadcast.Host].ProcessedAt. It gives up soon, because a message waits for it.
+func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) map[identity.Key]time.Time {
+	ctx, cancel := context.WithTimeout(ctx, ib.db.Timing.Reserve)
+	defer cancel()
+
+	filter := Filter{Brief: true}
+	for _, key := range keys {
+		filter.Keys = append(filter.Keys, Key(key))
+	}
+
+	found := make(map[identity.Key]time.Time, len(keys))
+
+	for entry, err := range ib.Entries(ctx, filter) {
+		if err == nil { // otherwise the detector asks again later
+			found[identity.Key(entry.Key)] = entry.ProcessedAt
+		}
+	}
+
+	return found
+}
+
+// warnings are about mistakes in a handler that the inbox notices and cannot correct. Each is logged once.
+type warnings struct {
+	earlyAck, sharedIDs sync.Once
+}
+
+// warnOfEarlyAck warns, once, that a handler acks messages before the commit: if that fails, they are lost.
+func (ib *Inbox) warnOfEarlyAck(msg *message.Message, ev Event) {
+	if isClosed(msg.Acked()) {
+		ib.warned.earlyAck.Do(func() {
+			ib.logger.Error("Inbox saw a message acked before its commit; leave the ack to the router",
+				errors.New("a handler calls Ack, or InstantAck runs inside the inbox"), fieldsOf(ev))
+		})
+	}
+}
+
+// reportIfLost reports each event that is lost because its message was acked before the handler or its commit failed.
+func (ib *Inbox) reportIfLost(msg *message.Message, ev identity.Event, err error) {
+	if isClosed(msg.Acked()) {
+		ib.logger.Error("Inbox lost an event, because its handler acked the message and then failed; leave the ack to the router, and publish the event again", err, fieldsOf(Event(ev)))
+	}
 }
