@@ -17,7 +17,7 @@ REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/ou
 # The packages of `make test`, the slowest first. They need neither git, nor a cloud SDK, nor Prometheus. The lease model runs
 # no library code.
 QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/watermill/... \
-	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/once/... \
+	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/brokers/delivery ./tests/once/... \
 	./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which.
 COUNT ?= 1

@@ -33,11 +33,24 @@ func brokerByName(name string) *broker {
 	return brokers[slices.IndexFunc(brokers, func(b *broker) bool { return b.name == name })]
 }
 
-// onEveryBroker runs a scenario on each broker, in parallel subtests.
+// includedBrokers returns the brokers of this run. With -short, these are only the dedicated servers that the run has.
+func includedBrokers(t *testing.T) []*broker {
+	t.Helper()
+
+	return slices.DeleteFunc(slices.Clone(brokers), func(b *broker) bool {
+		if b == watermillSQL || b == goChannel {
+			return !running.Slow(t)
+		}
+
+		return !servers.Included(t, b.server)
+	})
+}
+
+// onEveryBroker runs a scenario on each included broker, in parallel subtests.
 func onEveryBroker(t *testing.T, scenario func(t *testing.T, b *broker)) {
 	t.Helper()
 
-	for _, b := range brokers {
+	for _, b := range includedBrokers(t) {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			scenario(t, b)
@@ -63,10 +76,7 @@ func newRoute(t *testing.T, b *broker, db *testdb.DB) route {
 	server := ""
 
 	if !b.inProcess() {
-		var err error
-		if server, err = servers.FromEnv(b.server); err != nil {
-			t.Fatal(err)
-		}
+		server = servers.Addr(t, b.server)
 	}
 
 	return newRouteOn(t, b, server, db)

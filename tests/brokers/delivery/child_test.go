@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // childVariable is set in processes that run a consumer instead of the tests. It contains the childSpec.
@@ -27,6 +28,7 @@ const childVariable = "INBOX_TEST_BROKERS_CHILD"
 // one per line, and ends when that is closed. It prints what happens on its standard output.
 type childSpec struct {
 	Route   route
+	Engine  testdb.Engine
 	DSN     string
 	Inbox   string // table
 	Effects string // table
@@ -71,7 +73,7 @@ type childProcess struct {
 }
 
 func (c *childProcess) run() error {
-	db, err := sql.Open("postgres", c.DSN)
+	db, err := sql.Open(c.Engine.Driver, c.DSN)
 	if err != nil {
 		return err
 	}
@@ -80,7 +82,7 @@ func (c *childProcess) run() error {
 	db.SetMaxOpenConns(poolSize)
 	db.SetMaxIdleConns(poolSize)
 
-	ib, err := inbox.New(db, inbox.Postgres, inbox.WithTable(c.Inbox), inbox.WithLogger(c.log), inbox.WithHooks(inbox.Hooks{
+	ib, err := inbox.New(db, c.Engine.Dialect, inbox.WithTable(c.Inbox), inbox.WithLogger(c.log), inbox.WithHooks(inbox.Hooks{
 		Processed: func(_ context.Context, ev inbox.Event) {
 			c.hangAt(afterCommit, ev.ID)
 			c.tell("processed", ev.ID)

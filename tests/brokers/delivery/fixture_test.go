@@ -29,7 +29,7 @@ type fixture struct {
 func newFixture(t *testing.T, b *broker) *fixture {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PQ)
+	db := testdb.Open(t, testdb.Default())
 
 	return newFixtureOn(t, newRoute(t, b, db), db)
 }

@@ -41,7 +41,7 @@ func (f *fixture) startProcess(t *testing.T, hang point, after int, out *outputs
 	t.Helper()
 
 	spec := childSpec{
-		Route: f.route, DSN: f.db.DSN, Inbox: f.db.Inbox(), Effects: f.db.Table("effects"),
+		Route: f.route, Engine: f.db.Engine, DSN: f.db.DSN, Inbox: f.db.Inbox(), Effects: f.db.Table("effects"),
 		Hang: hang, HangAfter: int64(after),
 	}
 	if out != nil {

@@ -12,6 +12,10 @@ import (
 func TestMovingToAnotherBrokerHalfWay(t *testing.T) {
 	t.Parallel()
 
+	if !running.Slow(t) {
+		return
+	}
+
 	for i, from := range brokers {
 		for _, to := range running.Some(slices.Concat(brokers[i+1:], brokers[:i])...) { // at least from each once, and to each once
 			t.Run(from.name+" to "+to.name, func(t *testing.T) {
