@@ -9,62 +9,19 @@ import (
 // maxAttempts is low, so that events soon become dead letters. Pauses and delays last an hour, so only Requeue ends them.
 const maxAttempts = 2
 
-// wiring is how a service uses the inbox.
-type wiring struct {
-	mode       mode
-	middleware bool // otherwise only InTx
-	batching   bool // WithBatching and a Batch handler
-}
-
-type mode string
-
-const (
-	storeFirst     mode = "store first"
-	storeOrdered   mode = "ordered"
-	storeOnFailure mode = "store on failure"
-)
-
-// action is how a handler ends.
-type action string
-
-const (
-	succeed    action = "succeed"
-	fail       action = "fail"
-	panics     action = "panic"
-	reject     action = "Reject"
-	retryAfter action = "RetryAfter"
-	skip       action = "ErrSkip"
-)
-
-// script is the behaviour of the handler for one event. It only changes while the service is idle.
-type script struct {
-	action action
-	early  bool // the action comes before the transactional part
-	once   bool // the handler first calls a provider through Once
-}
-
-// observation is everything that the test compares about an event.
-type observation struct {
-	State    inbox.State // "": not on record
-	Attempts int
-	Rejected bool
-	Payload  string // as stored
-
-	Effects, ProviderCalls, Duplicates int
-}
-
 // event is the model of one event.
 type event struct {
 	script
 	want observation
 
-	id, orderingKey string
-	seq             int  // in the order of storing
-	queued          bool // stored, and neither finished nor dead
-	paused          bool // by a backoff, RetryAfter or a delay
-	hasFailed       bool
-	requeued        bool // it was a dead letter, and goes first
-	stepKept        bool
+	id, customer string
+	predecessor  *event // the event that the old version has recorded under this event's former identity, or nil
+	seq          int    // in the order of storing
+	queued       bool   // stored, and neither finished nor dead
+	paused       bool   // by a backoff, RetryAfter or a delay
+	hasFailed    bool
+	requeued     bool // it was a dead letter, and goes first
+	stepKept     bool
 }
 
 // model predicts the state of each event once the service is idle.
@@ -79,18 +36,27 @@ type model struct {
 type delivery struct {
 	copies               int
 	delayed, redelivered bool
+	altered              bool // has another payload than the event on record
 }
 
-func (m *model) deliver(e *event, d delivery) {
-	direct := m.mode == storeOnFailure && !d.delayed && !d.redelivered
+func (e *event) isDuplicate() bool { return e.want.State != "" || e.predecessor != nil }
 
-	if e.want.State != "" {
+func (e *event) isDead() bool { return e.want.State == inbox.StateDead && !e.queued }
+
+func (m *model) deliver(e *event, d delivery) {
+	if e.isDuplicate() {
 		e.want.Duplicates += d.copies
+
+		if d.altered || e.predecessor != nil && e.predecessor != e {
+			e.want.Collisions += d.copies
+			e.want.KeptCollision = m.has(keptCollisions)
+		}
 
 		return
 	}
 
-	if leasedByOnce := e.once && !m.middleware; direct && e.action == skip && !leasedByOnce {
+	direct := m.mode == storeOnFailure && !d.delayed && !d.redelivered
+	if leasedByOnce := e.once && !m.wrapsHandler(); direct && e.action == skip && !leasedByOnce {
 		e.callProvider() // and nothing is recorded
 
 		return
@@ -101,10 +67,11 @@ func (m *model) deliver(e *event, d delivery) {
 	e.seq, e.queued, e.paused, e.want.Payload = m.seq, true, d.delayed, payloadOf(e.id)
 }
 
-// requeue reports whether Requeue finds the event.
+// The following methods are the operator's actions. Each reports whether it finds the event.
+
 func (m *model) requeue(e *event) bool {
 	switch {
-	case e.want.State == inbox.StateDead:
+	case e.isDead():
 		e.queued, e.requeued, e.want.Attempts, e.want.Rejected = true, true, 0, false
 	case e.queued && e.paused && (e.hasFailed || m.hasTurn(e)):
 		e.paused = false
@@ -115,26 +82,39 @@ func (m *model) requeue(e *event) bool {
 	return true
 }
 
-// discard reports whether Discard finds the event.
-func (e *event) discard() bool {
-	dead := e.want.State == inbox.StateDead
-	if dead {
-		e.finish(inbox.StateProcessed)
+func (m *model) edit(e *event) bool {
+	if !e.isDead() {
+		return false
 	}
 
-	return dead
+	e.want.Payload = editedOf(e.id)
+
+	return m.requeue(e)
 }
 
-func (e *event) forget() {
+func (e *event) discard() bool { return e.finishIf(e.isDead()) }
+
+func (e *event) cancel() bool { return e.finishIf(e.queued) }
+
+func (e *event) erase() bool {
+	e.stepKept = false
+
+	return e.finishIf(e.want.State != "")
+}
+
+func (e *event) forget() bool {
+	found := e.want.State != ""
 	e.finish("")
 	e.stepKept = false
+
+	return found
 }
 
 func (m *model) hasTurn(e *event) bool {
 	return m.mode != storeOrdered || !slices.ContainsFunc(m.events, func(other *event) bool {
 		before := other.requeued && !e.requeued || other.requeued == e.requeued && other.seq < e.seq
 
-		return other.queued && other.orderingKey == e.orderingKey && before
+		return other.customer == e.customer && (other.queued && before || m.has(strictOrder) && other.isDead())
 	})
 }
 
@@ -143,7 +123,7 @@ func (m *model) settle() {
 	isDue := func(e *event) bool { return e.queued && !e.paused && m.hasTurn(e) }
 
 	for i := slices.IndexFunc(m.events, isDue); i >= 0; i = slices.IndexFunc(m.events, isDue) {
-		m.events[i].attempt()
+		m.attempt(m.events[i])
 	}
 
 	for _, e := range m.events {
@@ -157,18 +137,24 @@ func (m *model) settle() {
 	}
 }
 
-func (e *event) attempt() {
+func (m *model) attempt(e *event) {
 	e.callProvider()
 
 	switch e.action {
 	case succeed:
-		e.want.Effects++
+		if e.want.Payload == editedOf(e.id) {
+			e.want.EditedEffects++
+		} else {
+			e.want.Effects++
+		}
+
+		e.want.Published = m.has(outputs)
 		e.finish(inbox.StateProcessed)
 	case skip:
 		e.finish(inbox.StateProcessed)
 	case retryAfter:
 		e.paused, e.hasFailed = true, true
-	case fail, panics, reject:
+	default:
 		e.want.Attempts++
 		e.paused, e.hasFailed = true, true
 
@@ -183,6 +169,14 @@ func (e *event) callProvider() {
 		e.stepKept = true
 		e.want.ProviderCalls++
 	}
+}
+
+func (e *event) finishIf(found bool) bool {
+	if found {
+		e.finish(inbox.StateProcessed)
+	}
+
+	return found
 }
 
 func (e *event) finish(state inbox.State) {

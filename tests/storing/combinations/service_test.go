@@ -4,9 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,148 +13,248 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-const consumer, topic = "billing", "orders"
-
-var errScripted = errors.New("scripted failure")
-
-func payloadOf(id string) string { return "order " + id }
+const consumer, formerConsumer, siblingConsumer, topic = "billing", "backoffice", "shipping", "orders"
 
 func eventOf(id string) inbox.Event { return inbox.Event{Consumer: consumer, Source: topic, ID: id} }
 
-// service is a real router and inbox whose handler follows scripts.
+// service is a real router and inbox with a wiring.
 type service struct {
-	db     *testdb.DB
-	inbox  *inbox.Inbox
-	broker running.Broker
+	wiring
 
-	mu            sync.Mutex
-	scripts       map[string]script
-	providerCalls map[string]int
-	duplicates    map[string]int
+	db      *testdb.DB
+	inbox   *inbox.Inbox
+	router  *message.Router
+	log     *watermill.CaptureLoggerAdapter
+	timeout time.Duration
+
+	// Each start replaces these.
+	broker      *broker
+	stopHandler func()
+	starts      int
+
+	tooSlow    atomic.Bool // a handler that does not hang has timed out
+	outlasting chan struct{}
+
+	mu      sync.Mutex
+	scripts map[string]script
+	noted   map[string]observation // the part that hooks and the handler count
+	gates   map[string]gate
+	unhang  chan struct{}
 }
 
-func startService(t *testing.T, db *testdb.DB, w wiring) *service {
+func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *service {
 	t.Helper()
 
 	s := &service{
-		db: db, broker: running.NewBroker(),
-		scripts: make(map[string]script), providerCalls: make(map[string]int), duplicates: make(map[string]int),
+		wiring: w, db: db, log: watermill.NewCaptureLogger(), timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
+		scripts: make(map[string]script), noted: make(map[string]observation), gates: make(map[string]gate),
+		unhang: make(chan struct{}), outlasting: make(chan struct{}, 1),
 	}
 
-	opts := []inbox.Option{inbox.WithLogger(watermill.NopLogger{}), inbox.WithHooks(inbox.Hooks{
-		Duplicate: func(_ context.Context, ev inbox.Event) { s.count(s.duplicates, ev.ID) },
-	})}
-	write := message.NoPublishHandlerFunc(func(msg *message.Message) error {
-		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return s.write(msg.Context(), tx, []*message.Message{msg}) })
-	})
+	db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace = time.Millisecond })
+	db.SetMaxOpenConns(0) // Once in a transaction needs a second connection
 
-	if w.batching {
-		opts, write = append(opts, inbox.WithBatching(8)), inbox.Batch(s.write)
+	if w.has(oneConnection) {
+		db.SetMaxOpenConns(1)
 	}
 
-	subOpts := []inbox.SubscriberOption{inbox.WithMaxAttempts(maxAttempts), inbox.WithBackoff(time.Hour, time.Hour)}
+	s.router.AddMiddleware(before(s.passGate))
 
-	switch w.mode {
-	case storeOnFailure:
-		subOpts = append(subOpts, inbox.WithStoreOnFailure())
-	case storeOrdered:
-		subOpts = append(subOpts, inbox.WithOrderingKey(func(msg *message.Message) string { return msg.Metadata["customer"] }))
-	case storeFirst:
+	opts := []inbox.Option{inbox.WithLogger(s.log), inbox.WithHooks(s.hooks())}
+
+	for _, f := range w.features {
+		switch {
+		case f.option != nil:
+			opts = append(opts, f.option)
+		case f.middleware != nil:
+			s.router.AddMiddleware(f.middleware)
+		case f.decorator != nil:
+			s.router.AddSubscriberDecorators(f.decorator)
+		}
 	}
 
 	s.inbox = db.New(t, opts...)
-	sub, err := s.inbox.Subscriber(consumer, s.broker, subOpts...)
-	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, s.inbox.DB().Close()) })
 
-	router := message.NewDefaultRouter(watermill.NopLogger{})
-	router.AddMiddleware(inbox.RecordErrors)
-
-	if w.middleware {
-		router.AddMiddleware(s.inbox.Middleware)
-	}
-
-	router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
-		if string(msg.Payload) != payloadOf(msg.UUID) {
-			t.Errorf("the handler of %s got the payload %q", msg.UUID, msg.Payload)
-		}
-
-		clear(msg.Payload) // as decrypting in place would
-
-		if err := s.prepare(msg); err != nil {
-			return err
-		}
-
-		return write(msg)
-	})
-	running.Run(t, router)
+	// A router closes with its last handler.
+	s.router.AddConsumerHandler("idle", topic, running.NewBroker(), func(*message.Message) error { return nil })
+	running.Run(t, s.router)
+	t.Cleanup(s.releaseHanging)
+	s.startHandler(t)
 
 	return s
 }
 
-// prepare is the part of the handler before its writes.
-func (s *service) prepare(msg *message.Message) error {
-	script := s.scriptOf(msg.UUID)
+func (s *service) hooks() inbox.Hooks {
+	return inbox.Hooks{
+		Duplicate: func(_ context.Context, ev inbox.Event) { s.note(ev.ID, func(o *observation) { o.Duplicates++ }) },
+		Collision: func(_ context.Context, ev inbox.Event) { s.note(ev.ID, func(o *observation) { o.Collisions++ }) },
+		Failed: func(_ context.Context, ev inbox.Event, err error) {
+			if errors.Is(err, context.DeadlineExceeded) && s.scriptOf(ev.ID).action != hang {
+				s.tooSlow.Store(true)
+			}
+		},
+	}
+}
 
-	if script.once {
-		_, err := inbox.Once(msg.Context(), "charge", func(context.Context) ([]byte, error) {
-			s.count(s.providerCalls, msg.UUID)
+// subscriberOptions differ for each start.
+func (s *service) subscriberOptions() []inbox.SubscriberOption {
+	opts := []inbox.SubscriberOption{
+		inbox.WithMaxAttempts(maxAttempts), inbox.WithBackoff(time.Hour, time.Hour), inbox.WithConcurrency(16 + s.starts),
+	}
 
-			return nil, nil
+	switch s.mode {
+	case storeOnFailure:
+		opts = append(opts, inbox.WithStoreOnFailure())
+	case storeOrdered:
+		opts = append(opts, inbox.WithOrderingKey(customerOf))
+	case storeFirst:
+	}
+
+	if s.has(timeout) {
+		opts = append(opts, inbox.WithHandlerTimeout(s.timeout))
+	}
+
+	for _, f := range s.features {
+		if f.subscriberOption != nil {
+			opts = append(opts, f.subscriberOption)
+		}
+	}
+
+	return opts
+}
+
+func (s *service) startHandler(t *testing.T) {
+	t.Helper()
+
+	s.broker, s.starts = &broker{keyed: s.has(keyedBroker)}, s.starts+1
+
+	sub, h, err := s.connect(s.newHandler())
+	require.OK(t, err)
+
+	var handler *message.Handler
+
+	if s.has(outputs) {
+		handler = s.router.AddHandler(consumer, topic, sub, "invoices", publisher{s}, h)
+	} else {
+		handler = s.router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
+			_, err := h(msg)
+
+			return err
 		})
-		if err != nil {
-			return err
-		}
 	}
 
-	if script.early {
-		return script.action.perform(msg.Context())
+	require.OK(t, s.router.RunHandlers(context.Background()))
+
+	s.stopHandler = func() {
+		handler.Stop()
+		require.Await(t, "the handler to stop", handler.Stopped())
+
+		if s.entry != viaAddHandler { // whose users have no subscriber to close
+			require.OK(t, sub.Close())
+		}
+	}
+}
+
+// connect puts the inbox between the broker and the handler.
+func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.HandlerFunc, error) {
+	switch s.entry {
+	case viaAddHandler:
+		return s.inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // which is all that AddHandler does
+	case viaMiddleware:
+		h = s.inbox.Middleware(h)
+	case viaInTx:
+	}
+
+	sub, err := s.inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
+
+	return sub, inbox.RecordErrors(h), err
+}
+
+// handleElsewhere lets another process handle a message, which then writes the effect.
+func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effect string, opts ...inbox.Option) {
+	t.Helper()
+
+	other, err := inbox.New(s.db.DB, s.db.Engine.Dialect, append(opts, inbox.WithTable(s.db.Inbox()), inbox.WithoutPreparedStatements(),
+		inbox.WithConsumer(func(*message.Message) string { return name }), inbox.WithSource(func(*message.Message) string { return topic }))...)
+	require.OK(t, err)
+
+	_, err = other.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return s.insert(msg.Context(), tx, effect) })
+	})(msg)
+	require.OK(t, err)
+}
+
+// publisher notes the events whose outputs it gets.
+type publisher struct{ service *service }
+
+func (p publisher) Publish(_ string, messages ...*message.Message) error {
+	for _, msg := range messages {
+		p.service.note(msg.UUID, func(o *observation) { o.Published = true })
 	}
 
 	return nil
 }
 
-// write performs actions with ctx, which in a batch belongs to the first message.
-func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
-	for _, msg := range slices.Backward(msgs) {
-		if _, err := tx.ExecContext(ctx, s.db.Bind("INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)"), msg.UUID); err != nil {
-			return err
-		}
+func (publisher) Close() error { return nil }
 
-		if err := s.scriptOf(msg.UUID).action.perform(ctx); err != nil {
-			return err
-		}
-	}
+// gate holds the next attempt at an event before its transaction.
+type gate struct{ reached, open chan struct{} }
 
-	return nil
-}
-
-func (a action) perform(ctx context.Context) error {
-	switch a {
-	case fail:
-		return errScripted
-	case panics:
-		panic(errScripted)
-	case reject:
-		return inbox.Reject(ctx, errScripted)
-	case retryAfter:
-		return inbox.RetryAfter(ctx, time.Hour, errScripted)
-	case skip:
-		return inbox.ErrSkip
-	default:
-		return nil
-	}
-}
-
-func (s *service) count(counts map[string]int, id string) {
+func (s *service) addGate(id string) gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	counts[id]++
+	s.gates[id] = gate{make(chan struct{}), make(chan struct{})}
+
+	return s.gates[id]
+}
+
+func (s *service) passGate(msg *message.Message) {
+	s.mu.Lock()
+	g, ok := s.gates[msg.UUID]
+	delete(s.gates, msg.UUID)
+	s.mu.Unlock()
+
+	if ok {
+		close(g.reached)
+
+		select {
+		case <-g.open:
+		case <-msg.Context().Done():
+		}
+	}
+}
+
+// hanging is closed by the next releaseHanging.
+func (s *service) hanging() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.unhang
+}
+
+func (s *service) releaseHanging() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	close(s.unhang)
+	s.unhang = make(chan struct{})
+}
+
+func (s *service) note(id string, change func(o *observation)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	o := s.noted[id]
+	change(&o)
+	s.noted[id] = o
 }
 
 func (s *service) scriptOf(id string) script {
@@ -170,41 +269,4 @@ func (s *service) setScript(id string, script script) {
 	defer s.mu.Unlock()
 
 	s.scripts[id] = script
-}
-
-// differences returns a line for each event that is not as the model predicts.
-func (s *service) differences(t *testing.T, m *model) (lines []string) {
-	t.Helper()
-
-	entries := make(map[string]inbox.Entry)
-	for _, entry := range testdb.Entries(t, s.inbox, inbox.Filter{}) {
-		entries[entry.Event.ID] = entry
-	}
-
-	effects := s.db.Effects(t)
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	for _, e := range m.events {
-		entry := entries[e.id]
-		got := observation{
-			State: entry.State, Attempts: entry.Attempts, Rejected: entry.Rejected,
-			Effects: effects[e.id], ProviderCalls: s.providerCalls[e.id], Duplicates: s.duplicates[e.id],
-		}
-
-		if entry.Message != nil {
-			got.Payload = string(entry.Message.Payload)
-		}
-
-		if got != e.want {
-			lines = append(lines, fmt.Sprintf("%s %+v:\n\tgot  %+v\n\twant %+v", e.id, e.script, got, e.want))
-		}
-
-		if e.queued && m.hasTurn(e) && time.Until(entry.NextAttemptAt) < time.Minute {
-			lines = append(lines, e.id+" does not pause")
-		}
-	}
-
-	return lines
 }

@@ -1,0 +1,174 @@
+package combinations_test
+
+import (
+	"context"
+	"database/sql"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// wiring is how a service uses the inbox. The service and the model both ask it for the features that concern them.
+type wiring struct {
+	entry    entry
+	mode     mode
+	features []*feature
+}
+
+// entry is the code that begins the transaction.
+type entry string
+
+const (
+	viaInTx       entry = "InTx"
+	viaMiddleware entry = "Middleware"
+	viaAddHandler entry = "AddHandler"
+)
+
+type mode string
+
+const (
+	storeFirst     mode = "store first"
+	storeOrdered   mode = "ordered"
+	storeOnFailure mode = "store on failure"
+)
+
+func wire(e entry, m mode, features ...*feature) wiring { return wiring{e, m, features} }
+
+func (w wiring) has(f *feature) bool { return slices.Contains(w.features, f) }
+
+// wrapsHandler reports whether the whole handler runs in the transaction.
+func (w wiring) wrapsHandler() bool { return w.entry != viaInTx }
+
+func (w wiring) String() string {
+	names := []string{string(w.entry), string(w.mode)}
+	for _, f := range w.features {
+		names = append(names, f.name)
+	}
+
+	return strings.Join(names, ",")
+}
+
+// randomWiring has each feature that fits with a probability of one third.
+func randomWiring(random *rand.Rand) wiring {
+	w := wire([]entry{viaInTx, viaMiddleware, viaAddHandler}[random.IntN(3)], []mode{storeOnFailure, storeOrdered, storeFirst}[random.IntN(3)])
+	if w.mode == storeFirst && w.entry == viaAddHandler {
+		w.mode = storeOnFailure
+	}
+
+	for _, f := range allFeatures {
+		if random.IntN(3) == 0 && (f.fits == nil || f.fits(w)) {
+			w.features = append(w.features, f)
+		}
+	}
+
+	return w
+}
+
+// feature is an optional part of a service. All fields but the name are optional.
+type feature struct {
+	name string
+	fits func(w wiring) bool // sees the features that come earlier in allFeatures
+
+	option           inbox.Option
+	subscriberOption inbox.SubscriberOption
+	middleware       message.HandlerMiddleware // of the router, outside the inbox
+	decorator        message.SubscriberDecorator
+	warning          string // a word of the warning that the feature must cause
+}
+
+var allFeatures = []*feature{
+	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
+	renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
+}
+
+func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
+
+// Options of the inbox, and traits of the handler and the broker.
+var (
+	batching = &feature{name: "batching", option: inbox.WithBatching(8)}
+	// batchHandler writes with Batch instead of InTx.
+	batchHandler = &feature{name: "Batch"}
+	// failingInTx lets the handler call Batch in an InTx that fails, and continue.
+	failingInTx = &feature{name: "failing InTx", fits: wiring.wrapsHandler}
+	// oneConnection makes events share transactions.
+	oneConnection = &feature{name: "one connection", fits: func(w wiring) bool { return w.has(batching) }}
+	strictOrder   = &feature{
+		name: "strict order", subscriberOption: inbox.WithStrictOrder(),
+		fits: func(w wiring) bool { return w.mode == storeOrdered },
+	}
+	// keyedBroker has several messages of an ordering key in flight, as the presets do.
+	keyedBroker = &feature{name: "keyed broker", fits: func(w wiring) bool { return w.mode == storeOnFailure }}
+	// timeout is WithHandlerTimeout, and lets handlers hang.
+	timeout        = &feature{name: "timeout"}
+	keptCollisions = &feature{name: "kept collisions", subscriberOption: inbox.WithCollisionDeadLetters()}
+	// outputs makes the handler return a message.
+	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
+)
+
+// Changes of identity. A process of the old version handles some events first.
+var (
+	// renamed splits the old handler into the service's handler and a sibling.
+	renamed = &feature{
+		name: "split handler",
+		option: inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+			ev.Consumer = formerConsumer
+
+			return ev, true
+		}),
+	}
+	// sharedFormerID replaces an id that all events of a customer had in common.
+	sharedFormerID = &feature{
+		name: "shared former id",
+		fits: func(w wiring) bool { return !w.has(renamed) },
+		option: inbox.WithFormerIdentity(func(msg *message.Message, ev inbox.Event) (inbox.Event, bool) {
+			ev.ID = customerOf(msg)
+
+			return ev, true
+		}),
+	}
+)
+
+type (
+	sessionKey struct{} // the context to which boundSession has bound the handler's statements
+	traceKey   struct{}
+)
+
+// The user's middlewares and decorators. They must not change any result.
+var (
+	// audit tries to write a row of its own, and continues if InTx refuses that.
+	audit = &feature{name: "audit", fits: isAddHandler, middleware: before(func(msg *message.Message) {
+		_ = inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
+	})}
+	// boundSession keeps its context for the handler's statements, as GORM's WithContext does.
+	boundSession = &feature{name: "bound session", fits: isAddHandler, middleware: before(func(msg *message.Message) {
+		msg.SetContext(context.WithValue(msg.Context(), sessionKey{}, msg.Context()))
+	})}
+	copiedMessage = &feature{name: "copied message", middleware: func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
+	}}
+	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
+	// lateEventID sets an id after the subscriber has identified the event.
+	lateEventID = &feature{name: "late event id", fits: isAddHandler, warning: "WithEventID", middleware: before(func(msg *message.Message) {
+		msg.Metadata.Set("event_id", "late "+msg.UUID)
+	})}
+	decorated = &feature{name: "decorated", decorator: message.MessageTransformSubscriberDecorator(func(msg *message.Message) {
+		msg.SetContext(context.WithValue(msg.Context(), traceKey{}, msg.UUID))
+	})}
+)
+
+// before returns a middleware that calls fn before the handler.
+func before(fn func(msg *message.Message)) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			fn(msg)
+
+			return h(msg)
+		}
+	}
+}

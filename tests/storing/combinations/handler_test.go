@@ -1,0 +1,163 @@
+package combinations_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// action is how a handler ends.
+type action string
+
+const (
+	succeed    action = "succeed"
+	fail       action = "fail"
+	panics     action = "panic"
+	reject     action = "Reject"
+	retryAfter action = "RetryAfter"
+	skip       action = "ErrSkip"
+	hang       action = "hang"    // ignores its context, and writes after its timeout
+	outlast    action = "outlast" // writes after the end of its context
+)
+
+// script is the behaviour of the handler for one event. It only changes while the service is idle.
+type script struct {
+	action action
+	early  bool // the action comes before the transactional part
+	once   bool // the handler first calls a provider through Once
+	undoes bool // the handler first writes in an InTx that fails
+}
+
+var errScripted = errors.New("scripted failure")
+
+// Each write of the handler is a row with the payload that it got, or with one of these prefixes and the event's id.
+const (
+	forbiddenEffect = "forbidden " // must never be committed
+	siblingEffect   = "shipped "
+)
+
+func payloadOf(id string) string { return "order " + id }
+func editedOf(id string) string  { return "edited order " + id }
+func alteredOf(id string) string { return "other order " + id }
+func outputOf(id string) string  { return "<invoice " + id + ">" }
+
+func customerOf(msg *message.Message) string { return msg.Metadata["customer"] }
+
+// newHandler returns a handler that follows the scripts.
+func (s *service) newHandler() message.HandlerFunc {
+	write := s.newWriter()
+	writeForbidden := inbox.Batch(func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
+		return s.insert(ctx, tx, forbiddenEffect+msgs[0].UUID)
+	})
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		ctx, script := msg.Context(), s.scriptOf(msg.UUID)
+
+		msg.Metadata.Set("effect", string(msg.Payload))
+		clear(msg.Payload) // as decrypting in place would
+
+		if script.once {
+			if _, err := inbox.Once(ctx, "charge", func(context.Context) ([]byte, error) {
+				s.note(msg.UUID, func(o *observation) { o.ProviderCalls++ })
+
+				return nil, nil
+			}); err != nil {
+				return nil, err
+			}
+		}
+
+		if script.undoes {
+			_ = inbox.InTx(ctx, func(*sql.Tx) error { return errors.Join(writeForbidden(msg), errScripted) })
+		}
+
+		switch {
+		case script.action == hang:
+			<-s.hanging()
+
+			return nil, inbox.InTx(ctx, func(tx *sql.Tx) error { return s.insert(ctx, tx, forbiddenEffect+msg.UUID) })
+		case script.action == outlast:
+			s.outlasting <- struct{}{}
+
+			<-ctx.Done()
+
+			return nil, s.insert(ctx, s.inbox.DB(), forbiddenEffect+msg.UUID)
+		case script.early && script.action != succeed:
+			return nil, script.action.perform(ctx)
+		}
+
+		if err := write(msg); err != nil || !s.has(outputs) {
+			return nil, err
+		}
+
+		return []*message.Message{message.NewMessage(msg.UUID, []byte(outputOf(msg.UUID)))}, nil
+	}
+}
+
+// newWriter returns the transactional part of the handler.
+func (s *service) newWriter() message.NoPublishHandlerFunc {
+	switch {
+	case s.has(boundSession):
+		return func(msg *message.Message) error {
+			bound := msg.Context().Value(sessionKey{}).(context.Context)
+			if err := s.insert(bound, s.inbox.DB(), msg.Metadata["effect"]); err != nil {
+				return err
+			}
+
+			return s.scriptOf(msg.UUID).action.perform(msg.Context())
+		}
+	case s.has(batchHandler):
+		return inbox.Batch(s.write)
+	default:
+		return func(msg *message.Message) error {
+			return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return s.write(msg.Context(), tx, []*message.Message{msg}) })
+		}
+	}
+}
+
+// write performs actions with ctx, which in a batch belongs to the first message.
+func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
+	for _, msg := range slices.Backward(msgs) {
+		if err := s.insert(ctx, tx, msg.Metadata["effect"]); err != nil {
+			return err
+		}
+
+		if err := s.scriptOf(msg.UUID).action.perform(ctx); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+type executor interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+func (s *service) insert(ctx context.Context, db executor, effect string) error {
+	_, err := db.ExecContext(ctx, s.db.Bind("INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)"), effect)
+
+	return err
+}
+
+func (a action) perform(ctx context.Context) error {
+	switch a {
+	case fail:
+		return errScripted
+	case panics:
+		panic(errScripted)
+	case reject:
+		return inbox.Reject(ctx, errScripted)
+	case retryAfter:
+		return inbox.RetryAfter(ctx, time.Hour, errScripted)
+	case skip:
+		return inbox.ErrSkip
+	default:
+		return nil
+	}
+}

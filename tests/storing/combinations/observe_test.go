@@ -1,0 +1,117 @@
+package combinations_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// observation is everything that the test compares about an event.
+type observation struct {
+	State    inbox.State // "": not on record
+	Attempts int
+	Rejected bool
+	Payload  string // as stored
+
+	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
+	ProviderCalls, Duplicates, Collisions                    int
+	Published, KeptCollision                                 bool
+}
+
+// differences returns a line for each event that is not as the model predicts.
+func (s *service) differences(t *testing.T, m *model) (lines []string) {
+	t.Helper()
+
+	entries, collisions := make(map[string]inbox.Entry), make(map[string]bool)
+
+	for _, entry := range testdb.Entries(t, s.inbox, inbox.Filter{Consumer: consumer}) {
+		entries[entry.Event.ID] = entry
+
+		if id, _, found := strings.Cut(entry.Event.ID, "#"); found {
+			collisions[id] = entry.State == inbox.StateDead
+		}
+	}
+
+	effects := s.db.Effects(t)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for _, e := range m.events {
+		entry, got := entries[e.id], s.noted[e.id]
+		got.State, got.Attempts, got.Rejected = entry.State, entry.Attempts, entry.Rejected
+		got.Effects, got.EditedEffects, got.SiblingEffects = effects[payloadOf(e.id)], effects[editedOf(e.id)], effects[siblingEffect+e.id]
+		got.ForbiddenEffects, got.KeptCollision = effects[forbiddenEffect+e.id]+effects[alteredOf(e.id)], collisions[e.id]
+
+		if entry.Message != nil {
+			got.Payload = string(entry.Message.Payload)
+		}
+
+		if got != e.want {
+			lines = append(lines, fmt.Sprintf("%s %+v:\n\tgot  %+v\n\twant %+v", e.id, e.script, got, e.want))
+		}
+
+		if e.queued && m.hasTurn(e) && time.Until(entry.NextAttemptAt) < time.Minute {
+			lines = append(lines, e.id+" does not pause")
+		}
+	}
+
+	return lines
+}
+
+// requireErased fails if the output of an event is stored under any key.
+func (s *service) requireErased(t *testing.T, id string) {
+	t.Helper()
+
+	rows, err := s.db.QueryContext(t.Context(), "SELECT messages FROM "+s.db.Table("inbox_outputs"))
+	require.OK(t, err)
+
+	defer rows.Close()
+
+	for rows.Next() {
+		var stored []byte
+
+		require.OK(t, rows.Scan(&stored))
+		require.Equal(t, "an output of "+id+" remains after Erase", strings.Contains(string(stored), outputOf(id)), false)
+	}
+
+	require.OK(t, rows.Err())
+}
+
+// expectedLogs are parts of the errors that scripts and deliveries cause.
+var expectedLogs = []string{"dead letter", "timed out", "payload differs"}
+
+// checkWarnings fails unless the log has the warnings of the features, and no others.
+func (s *service) checkWarnings(t *testing.T) {
+	t.Helper()
+
+	logs := slices.Clone(s.log.Captured()[watermill.ErrorLogLevel])
+	removeLogs := func(word string) (found bool) {
+		n := len(logs)
+		logs = slices.DeleteFunc(logs, func(log watermill.CapturedMessage) bool { return strings.Contains(log.Msg, word) })
+
+		return len(logs) < n
+	}
+
+	for _, f := range s.features {
+		if f.warning != "" && !removeLogs(f.warning) {
+			t.Errorf("no warning names %s", f.warning)
+		}
+	}
+
+	for _, word := range expectedLogs {
+		removeLogs(word)
+	}
+
+	if len(logs) > 0 {
+		t.Errorf("correct code caused %d errors in the log, such as %q: %v", len(logs), logs[0].Msg, logs[0].Err)
+	}
+}
