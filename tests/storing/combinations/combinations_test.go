@@ -30,13 +30,13 @@ func TestMain(m *testing.M) {
 // wirings has each entry with each mode, and each feature at least once.
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
-	wire(viaInTx, storeOrdered, sharedFormerID, decorated),
+	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated),
 	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, deadline),
 	wire(viaMiddleware, storeFirst, renamed, outputs, timeout),
-	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, strictOrder),
-	wire(viaMiddleware, storeOnFailure, batching, batchHandler, copiedMessage),
+	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
+	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage),
 	wire(viaAddHandler, storeOrdered, audit, outputs, deadline),
-	wire(viaAddHandler, storeOnFailure, boundSession, lateEventID, decorated),
+	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated),
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout),
 }

@@ -84,7 +84,7 @@ type feature struct {
 
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
-	renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
+	publishing, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -109,6 +109,8 @@ var (
 	keptCollisions = &feature{name: "kept collisions", subscriberOption: inbox.WithCollisionDeadLetters()}
 	// outputs makes the handler return a message.
 	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
+	// publishing makes the handler send a message through Inbox.Publisher with each write.
+	publishing = &feature{name: "Publisher"}
 )
 
 // Changes of identity. A process of the old version handles some events first.

@@ -73,7 +73,9 @@ func (s *service) newHandler() message.HandlerFunc {
 		}
 
 		if script.undoes {
-			_ = inbox.InTx(ctx, func(*sql.Tx) error { return errors.Join(writeForbidden(msg), errScripted) })
+			_ = inbox.InTx(ctx, func(*sql.Tx) error {
+				return errors.Join(writeForbidden(msg), s.send(ctx, forbiddenTopic, msg), errScripted)
+			})
 		}
 
 		switch {
@@ -105,7 +107,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 	case s.has(boundSession):
 		return func(msg *message.Message) error {
 			bound := msg.Context().Value(sessionKey{}).(context.Context)
-			if err := s.insert(bound, s.inbox.DB(), msg.Metadata["effect"]); err != nil {
+			if err := errors.Join(s.insert(bound, s.inbox.DB(), msg.Metadata["effect"]), s.send(bound, sentTopic, msg)); err != nil {
 				return err
 			}
 
@@ -123,7 +125,7 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 // write performs actions with ctx, which in a batch belongs to the first message.
 func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
 	for _, msg := range slices.Backward(msgs) {
-		if err := s.insert(ctx, tx, msg.Metadata["effect"]); err != nil {
+		if err := errors.Join(s.insert(ctx, tx, msg.Metadata["effect"]), s.send(msg.Context(), sentTopic, msg)); err != nil {
 			return err
 		}
 
@@ -133,6 +135,14 @@ func (s *service) write(ctx context.Context, tx *sql.Tx, msgs []*message.Message
 	}
 
 	return nil
+}
+
+func (s *service) send(ctx context.Context, topic string, cause *message.Message) error {
+	if !s.has(publishing) {
+		return nil
+	}
+
+	return s.events.Publish(topic, message.NewMessageWithContext(ctx, cause.UUID, []byte(outputOf(cause.UUID))))
 }
 
 type executor interface {

@@ -233,7 +233,7 @@ func (h history) deliver(events ...*event) {
 
 	for _, e := range events {
 		d := delivery{copies: 1 + h.random.IntN(2), delayed: h.oneIn(8), redelivered: h.oneIn(5), altered: h.oneIn(3) && e.isDuplicate()}
-		if h.model.has(outputs) && e.isDuplicate() { // the message would be stored, to repeat the outputs after its delay
+		if e.want.Returned || e.want.Sent { // the message would be stored, to repeat the outputs after its delay
 			d.delayed = false
 		}
 

@@ -148,7 +148,7 @@ func (m *model) attempt(e *event) {
 			e.want.Effects++
 		}
 
-		e.want.Published = m.has(outputs)
+		e.want.Returned, e.want.Sent = m.has(outputs), m.has(publishing)
 		e.finish(inbox.StateProcessed)
 	case skip:
 		e.finish(inbox.StateProcessed)

@@ -23,7 +23,7 @@ type observation struct {
 
 	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
 	ProviderCalls, Duplicates, Collisions                    int
-	Published, KeptCollision                                 bool
+	Returned, Sent, SentForbidden, KeptCollision             bool
 }
 
 // differences returns a line for each event that is not as the model predicts.

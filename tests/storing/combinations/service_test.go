@@ -29,6 +29,7 @@ type service struct {
 
 	db      *testdb.DB
 	inbox   *inbox.Inbox
+	events  message.Publisher // of the inbox
 	router  *message.Router
 	log     *watermill.CaptureLoggerAdapter
 	timeout time.Duration
@@ -81,6 +82,11 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 
 	s.inbox = db.New(t, opts...)
 	t.Cleanup(func() { require.OK(t, s.inbox.DB().Close()) })
+
+	var err error
+
+	s.events, err = s.inbox.Publisher("events", publisher{s})
+	require.OK(t, err)
 
 	// A router closes with its last handler.
 	s.router.AddConsumerHandler("idle", topic, running.NewBroker(), func(*message.Message) error { return nil })
@@ -141,7 +147,7 @@ func (s *service) startHandler(t *testing.T) {
 	var handler *message.Handler
 
 	if s.has(outputs) {
-		handler = s.router.AddHandler(consumer, topic, sub, "invoices", publisher{s}, h)
+		handler = s.router.AddHandler(consumer, topic, sub, returnedTopic, publisher{s}, h)
 	} else {
 		handler = s.router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
 			_, err := h(msg)
@@ -191,12 +197,19 @@ func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effe
 	require.OK(t, err)
 }
 
-// publisher notes the events whose outputs it gets.
+// The topics of the handler's messages.
+const returnedTopic, sentTopic, forbiddenTopic = "returned", "sent", "forbidden"
+
+// publisher notes the events whose messages it gets. A message may come more than once.
 type publisher struct{ service *service }
 
-func (p publisher) Publish(_ string, messages ...*message.Message) error {
+func (p publisher) Publish(topic string, messages ...*message.Message) error {
 	for _, msg := range messages {
-		p.service.note(msg.UUID, func(o *observation) { o.Published = true })
+		p.service.note(msg.UUID, func(o *observation) {
+			o.Returned = o.Returned || topic == returnedTopic
+			o.Sent = o.Sent || topic == sentTopic
+			o.SentForbidden = o.SentForbidden || topic == forbiddenTopic
+		})
 	}
 
 	return nil
