@@ -40,10 +40,15 @@ const claimTries = 3
 var errUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
 
 func (t *transaction) claimOne(ctx context.Context, w *Work) error {
-	if decided, err := t.claimFormer(ctx, w); decided || err != nil {
-		return err
+	if w.ownsFormer = false; w.Former != nil && !w.Claim.IsLeased() { // a stored message claimed both when it was stored
+		return t.claimWithFormer(ctx, w)
 	}
 
+	return t.claimCurrent(ctx, w)
+}
+
+// claimCurrent claims an event under its current identity, or reads its record.
+func (t *transaction) claimCurrent(ctx context.Context, w *Work) error {
 	for range claimTries {
 		fresh, err := t.claimNew(ctx, []*Work{w})
 		if err != nil {
@@ -85,10 +90,6 @@ func (t *transaction) claimOne(ctx context.Context, w *Work) error {
 				return nil
 			}
 		}
-	}
-
-	if w.Former != nil { // claimFormer has read before the claim, which fixes the snapshot on MySQL
-		return fmt.Errorf("%w, or %w", store.ErrStaleSnapshot, errUnreadable)
 	}
 
 	return errUnreadable

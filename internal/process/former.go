@@ -6,65 +6,74 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// claimFormer claims an event's former identity, which makes old and new processes wait for each other. It reports whether only an
-// old process has recorded the event, and has then set the result. A stored message made this claim when it was stored.
-//
-// It sets w.ownsFormer if it has written the former record, as a placeholder: see [store.Tx.MarkFormer].
-func (t *transaction) claimFormer(ctx context.Context, w *Work) (decided bool, err error) {
-	if w.ownsFormer = false; w.Former == nil || w.Claim.IsLeased() {
-		return false, nil
-	}
-
-	ledger, former := t.p.DB.Ledger, *w.Former
-
+// claimWithFormer first claims an event's former identity, which makes old and new processes wait for each other. It sets
+// w.ownsFormer if it has written the former record, as a placeholder: see [store.Tx.MarkFormer].
+func (t *transaction) claimWithFormer(ctx context.Context, w *Work) error {
 	for range claimTries {
-		fresh, err := ledger.Claim(ctx, t.tx, []store.Event{former})
+		fresh, err := t.p.DB.Ledger.Claim(ctx, t.tx, []store.Event{*w.Former})
 		if err != nil {
-			return false, err
+			return err
 		}
 
-		if fresh[former.Key] {
-			return false, t.ownFormer(ctx, w)
+		if fresh[w.Former.Key] {
+			if err := t.ownFormer(ctx, w); err != nil {
+				return err
+			}
+
+			return t.claimCurrent(ctx, w)
 		}
 
-		if current, err := ledger.Record(ctx, t.tx, w.Key, false); err != nil || current.Known {
-			return false, err
-		}
-
-		if _, isPlaceholder, err := t.tx.PlaceholderOf(ctx, former.Key); err != nil || isPlaceholder {
-			return false, err
-		}
-
-		if w.record, err = ledger.Record(ctx, t.tx, former.Key, true); err != nil {
-			return false, err
-		}
-
-		if w.record.Known {
-			return t.followOldRecord(ctx, w)
+		if err := t.claimBesideFormer(ctx, w); err != nil || w.result.State != unclaimed { // unless the former record was purged
+			return err
 		}
 	}
 
-	return false, errUnreadable
+	return errUnreadable
 }
 
-// followOldRecord decides about an event that an old process has recorded, unless its stored message is gone.
-func (t *transaction) followOldRecord(ctx context.Context, w *Work) (decided bool, err error) {
-	if w.record.Processed {
-		w.result.State = Duplicate
-
-		return true, nil
+// claimBesideFormer claims an event whose former identity is on record, and undoes that if an old process has the event. It
+// cannot read the former record first: on MySQL, that would fix the snapshot before the claim has waited for a concurrent copy.
+func (t *transaction) claimBesideFormer(ctx context.Context, w *Work) error {
+	if _, err := t.tx.Exec(ctx, "SAVEPOINT inbox_former"); err != nil {
+		return err
 	}
 
-	switch orphan, err := t.p.DB.Ledger.ClaimOrphan(ctx, t.tx, w.Former.Key); {
-	case err != nil:
-		return false, err
-	case orphan:
-		return false, t.ownFormer(ctx, w)
-	default:
-		w.result.State = Stored
-
-		return true, nil
+	w.record = store.Record{}
+	if err := t.claimCurrent(ctx, w); err != nil || w.record.Known {
+		return err
 	}
+
+	state, err := t.followFormer(ctx, w)
+	if err == nil && state != claimed {
+		_, err = t.tx.Exec(ctx, "ROLLBACK TO SAVEPOINT inbox_former") // confirmDuplicates may commit
+	}
+
+	if err == nil {
+		w.result.State = state
+	}
+
+	return err
+}
+
+// followFormer returns what the former record means for an event that is new under its current identity.
+func (t *transaction) followFormer(ctx context.Context, w *Work) (State, error) {
+	_, isPlaceholder, err := t.tx.PlaceholderOf(ctx, w.Former.Key)
+	if err != nil || isPlaceholder {
+		return claimed, err
+	}
+
+	switch w.record, err = t.p.DB.Ledger.Record(ctx, t.tx, w.Former.Key, true); {
+	case err != nil || !w.record.Known:
+		return unclaimed, err
+	case w.record.Processed:
+		return Duplicate, nil
+	}
+
+	if orphan, err := t.p.DB.Ledger.ClaimOrphan(ctx, t.tx, w.Former.Key); err != nil || !orphan {
+		return Stored, err
+	}
+
+	return claimed, t.ownFormer(ctx, w)
 }
 
 // ownFormer links both records, so that Erase and Forget find the copy of the outputs that the former record gets.

@@ -65,7 +65,7 @@ type Work struct {
 
 	result      Result       // of the last attempt
 	record      store.Record // of a Duplicate
-	ownsFormer  bool         // see claimFormer
+	ownsFormer  bool         // see claimWithFormer
 	transaction *transaction // of the last attempt
 	wrote       bool         // its function may have written something, in a batch; guarded by the mutex of its transaction
 	guarded     bool         // see attemptAlone

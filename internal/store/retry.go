@@ -19,9 +19,6 @@ const (
 	maxRetries = 10
 )
 
-// ErrStaleSnapshot makes Retry repeat a transaction that cannot read a row which was committed after its first read.
-var ErrStaleSnapshot = errors.New("a concurrent duplicate was committed after the transaction's first read")
-
 // Retry repeats a transaction after conflicts with others, up to maxRetries times. It calls beforeRetry, if not nil, with
 // the error. No transaction is open during the pauses.
 func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
@@ -33,8 +30,7 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 			db.checkErrorCode(err)
 		}
 
-		transient := errors.Is(err, errRerouted) || errors.Is(err, ErrStaleSnapshot) ||
-			err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
+		transient := errors.Is(err, errRerouted) || err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
 
 		if !transient || retry == cmp.Or(db.Settings.MaxRetries, maxRetries) {
 			return err

@@ -1,7 +1,10 @@
 package identities_test
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -82,28 +85,44 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 		s.awaitWarning(t, "former identity", "new names")
 	})
 
-	// On MySQL, the second copy has fixed its snapshot when it read the placeholder.
-	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "a concurrent copy is a duplicate", func(t *testing.T, db *testdb.DB) {
-		newService(t, db, named("invoicing"), wasBilling).deliver(t, newMessage("e1", "", "effect", "invoiced"))
+	// On MySQL, the second copy must not read the placeholder before it waits, or its snapshot lacks what the first has committed.
+	for name, firstResult := range map[string]error{"succeeds": nil, "fails": io.EOF} {
+		testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "a copy waits for an attempt that "+name, func(t *testing.T, db *testdb.DB) {
+			newService(t, db, named("invoicing"), wasBilling).deliver(t, newMessage("e1", "", "effect", "invoiced"))
 
-		var (
-			s        = newService(t, db, named("shipping"), wasBilling)
-			second   sync.WaitGroup
-			outcome  error
-			startTwo = func(msg *message.Message) ([]*message.Message, error) {
-				second.Go(func() { _, outcome = s.handle(newMessage("e1", "")) })
+			var (
+				s            = newService(t, db, named("shipping"), wasBilling)
+				calls        atomic.Int64
+				second       sync.WaitGroup
+				secondResult error
+			)
+
+			ship := func(msg *message.Message) ([]*message.Message, error) {
+				_, err := inbox.Once(msg.Context(), "ship", func(context.Context) ([]byte, error) {
+					calls.Add(1)
+
+					return nil, nil
+				})
+
+				return nil, errors.Join(err, s.write(msg))
+			}
+
+			_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				second.Go(func() { _, secondResult = s.ib.Middleware(ship)(newMessage("e1", "")) })
 				db.AwaitLock(t, "INSERT%")
 
-				return nil, s.write(msg)
-			}
-		)
+				_, err := ship(msg)
 
-		_, err := s.ib.Middleware(startTwo)(newMessage("e1", ""))
-		require.OK(t, err)
-		second.Wait()
-		require.OK(t, outcome)
-		db.RequireOnce(t, "invoiced", "e1")
-	})
+				return nil, cmp.Or(err, firstResult)
+			})(newMessage("e1", ""))
+			second.Wait()
+
+			require.ErrorIs(t, err, firstResult)
+			require.OK(t, secondResult)
+			require.Equal(t, "calls", calls.Load(), 1)
+			db.RequireOnce(t, "invoiced", "e1")
+		})
+	}
 }
 
 func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
