@@ -31,11 +31,11 @@ func TestMain(m *testing.M) {
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
 	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated),
-	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, deadline),
+	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, broadcast, deadline),
 	wire(viaMiddleware, storeFirst, renamed, outputs, timeout),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
 	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage),
-	wire(viaAddHandler, storeOrdered, audit, outputs, deadline),
+	wire(viaAddHandler, storeOrdered, audit, outputs, broadcast, deadline),
 	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated),
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout),

@@ -84,7 +84,7 @@ type feature struct {
 
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
-	publishing, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
+	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -111,6 +111,8 @@ var (
 	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
 	// publishing makes the handler send a message through Inbox.Publisher with each write.
 	publishing = &feature{name: "Publisher"}
+	// broadcast adds an excluded handler to the router, which must get every copy.
+	broadcast = &feature{name: "WithoutHandlers", option: inbox.WithoutHandlers(broadcastHandler)}
 )
 
 // Changes of identity. A process of the old version handles some events first.
@@ -141,10 +143,10 @@ type (
 	traceKey   struct{}
 )
 
-// The user's middlewares and decorators. They must not change any result.
+// The user's middlewares and decorators. They may cause a warning, but must not change any result.
 var (
 	// audit tries to write a row of its own, and continues if InTx refuses that.
-	audit = &feature{name: "audit", fits: isAddHandler, middleware: before(func(msg *message.Message) {
+	audit = &feature{name: "audit", fits: isAddHandler, warning: "outside the handler", middleware: before(func(msg *message.Message) {
 		_ = inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
 	})}
 	// boundSession keeps its context for the handler's statements, as GORM's WithContext does.
@@ -155,10 +157,12 @@ var (
 		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
 	}}
 	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
-	// lateEventID sets an id after the subscriber has identified the event.
-	lateEventID = &feature{name: "late event id", fits: isAddHandler, warning: "WithEventID", middleware: before(func(msg *message.Message) {
-		msg.Metadata.Set("event_id", "late "+msg.UUID)
-	})}
+	// lateEventID sets an id after the subscriber has identified the event. A copy with another id would be another event.
+	lateEventID = &feature{
+		name: "late event id", warning: "WithEventID",
+		fits:       func(w wiring) bool { return isAddHandler(w) && !w.has(copiedMessage) },
+		middleware: before(func(msg *message.Message) { msg.Metadata.Set("event_id", "late "+msg.UUID) }),
+	}
 	decorated = &feature{name: "decorated", decorator: message.MessageTransformSubscriberDecorator(func(msg *message.Message) {
 		msg.SetContext(context.WithValue(msg.Context(), traceKey{}, msg.UUID))
 	})}

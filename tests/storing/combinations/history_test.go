@@ -255,6 +255,10 @@ func (h history) deliver(events ...*event) {
 	}
 
 	h.service.broker.deliver(h.t, messages...)
+
+	if h.model.has(broadcast) {
+		h.service.broadcasts.deliver(h.t, messages...)
+	}
 }
 
 func (h history) awaitAgreement() {

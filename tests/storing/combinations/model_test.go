@@ -44,6 +44,10 @@ func (e *event) isDuplicate() bool { return e.want.State != "" || e.predecessor 
 func (e *event) isDead() bool { return e.want.State == inbox.StateDead && !e.queued }
 
 func (m *model) deliver(e *event, d delivery) {
+	if m.has(broadcast) {
+		e.want.Broadcasts += d.copies
+	}
+
 	if e.isDuplicate() {
 		e.want.Duplicates += d.copies
 

@@ -22,7 +22,7 @@ type observation struct {
 	Payload  string // as stored
 
 	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
-	ProviderCalls, Duplicates, Collisions                    int
+	ProviderCalls, Duplicates, Collisions, Broadcasts        int
 	Returned, Sent, SentForbidden, KeptCollision             bool
 }
 

@@ -21,18 +21,21 @@ import (
 
 const consumer, formerConsumer, siblingConsumer, topic = "billing", "backoffice", "shipping", "orders"
 
+const broadcastHandler = "cache"
+
 func eventOf(id string) inbox.Event { return inbox.Event{Consumer: consumer, Source: topic, ID: id} }
 
 // service is a real router and inbox with a wiring.
 type service struct {
 	wiring
 
-	db      *testdb.DB
-	inbox   *inbox.Inbox
-	events  message.Publisher // of the inbox
-	router  *message.Router
-	log     *watermill.CaptureLoggerAdapter
-	timeout time.Duration
+	db         *testdb.DB
+	inbox      *inbox.Inbox
+	events     message.Publisher // of the inbox
+	router     *message.Router
+	broadcasts *broker
+	log        *watermill.CaptureLoggerAdapter
+	timeout    time.Duration
 
 	// Each start replaces these.
 	broker      *broker
@@ -90,6 +93,11 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 
 	// A router closes with its last handler.
 	s.router.AddConsumerHandler("idle", topic, running.NewBroker(), func(*message.Message) error { return nil })
+
+	if w.has(broadcast) {
+		s.addBroadcastHandler(t)
+	}
+
 	running.Run(t, s.router)
 	t.Cleanup(s.releaseHanging)
 	s.startHandler(t)
@@ -181,6 +189,24 @@ func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.Ha
 	sub, err := s.inbox.Subscriber(consumer, s.broker, s.subscriberOptions()...)
 
 	return sub, inbox.RecordErrors(h), err
+}
+
+func (s *service) addBroadcastHandler(t *testing.T) {
+	t.Helper()
+
+	s.broadcasts = new(broker)
+	count := func(msg *message.Message) error {
+		s.note(msg.UUID, func(o *observation) { o.Broadcasts++ })
+
+		return nil
+	}
+
+	if s.entry == viaAddHandler {
+		_, err := s.inbox.AddConsumerHandler(s.router, broadcastHandler, topic, s.broadcasts, count)
+		require.OK(t, err)
+	} else {
+		s.router.AddConsumerHandler(broadcastHandler, topic, s.broadcasts, count).AddMiddleware(s.inbox.Middleware)
+	}
 }
 
 // handleElsewhere lets another process handle a message, which then writes the effect.
