@@ -190,7 +190,7 @@ func lend(ctx context.Context, tx *process.Tx) (takeBack func() (handlerSet cont
 		parent, cancel = context.WithDeadline(original, deadline)
 	}
 
-	handlerCtx := tx.Work.Attempt.CallContext(parent, tx, msg)
+	handlerCtx := tx.Work.Attempt.CallContext(tx.Interruptible(parent), tx, msg)
 
 	msg.SetContext(handlerCtx)
 	msg.Metadata, msg.Payload = maps.Clone(metadata), bytes.Clone(payload)

@@ -80,6 +80,8 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 		run := &handlerRun{ib: ib, handler: h}
 		w.Claim, w.Run = state.Claim, run.inTransaction
 
+		defer w.EndContexts()
+
 		result := ib.processAndReport(w, batches)
 		if run.contextSet != nil {
 			msg.SetContext(attempt.KeepValues(w.Context, run.contextSet))

@@ -73,6 +73,7 @@ type Work struct {
 
 	isolation        sql.IsolationLevel // see withNeededIsolation
 	isolationIsFinal bool
+	interrupts       []context.CancelCauseFunc // see Tx.Interruptible
 }
 
 // Collides reports whether an event that is a Duplicate or Stored is on record with another payload.

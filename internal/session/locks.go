@@ -22,3 +22,17 @@ func (l *sessionLocks) note(effects sqltext.Effects, mayWrite bool) (early bool)
 
 	return early
 }
+
+// noteSessionState follows a successful statement. A lock that is still held at the end of the transaction pins the
+// connection, because the inbox may have refused the statement that releases it.
+func (st statement) noteSessionState() {
+	s := st.scope.session
+	held := len(s.locks.held)
+
+	if s.locks.note(st.effects, st.mayWrite) {
+		st.scope.handler.NoteEarlyUnlock()
+	}
+
+	s.tx.Pins.Add(int32(len(s.locks.held) - held))
+	s.changedSession = s.changedSession || st.effects.ChangesSession
+}

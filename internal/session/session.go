@@ -49,12 +49,13 @@ type Session struct {
 	failure        error              // why the transaction must not be committed
 	doomed         bool               // see doom
 
-	adapted  bool // see Adapt
-	final    bool // see Adapt
-	hasRead  bool // a handler has read a table without a lock
-	snapshot snapshot
-	locks    sessionLocks
-	staging  []sqltext.Staging
+	adapted        bool // see Adapt
+	final          bool // see Adapt
+	changedSession bool // see doom
+	hasRead        bool // a handler has read a table without a lock
+	snapshot       snapshot
+	locks          sessionLocks
+	staging        []sqltext.Staging
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -304,9 +305,7 @@ func (st statement) finish(err error) error {
 	s.noteUse()
 
 	if err == nil {
-		if s.locks.note(st.effects, st.mayWrite) {
-			st.scope.handler.NoteEarlyUnlock()
-		}
+		st.noteSessionState()
 
 		if st.guard != nil {
 			return s.commit(st.guard)

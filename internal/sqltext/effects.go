@@ -11,6 +11,8 @@ type Effects struct {
 	TakesLock    bool
 	ReleasesLock bool
 
+	ChangesSession bool // SET or USE, but not SET LOCAL
+
 	Staging []Staging
 }
 
@@ -36,6 +38,8 @@ func EffectsOf(query string) (e Effects) {
 			verb, table = "", ""
 		case verb == "" && t != "(":
 			verb = t
+		case previous == verb && (verb.is("set") || verb.is("use")):
+			e.ChangesSession = e.ChangesSession || !t.is("local")
 		case t == "(":
 			function := previous.unqualified()
 			e.TakesLock = e.TakesLock || function.isAny(lockCalls)

@@ -11,6 +11,8 @@ func TestEffectsOf(t *testing.T) {
 	for query, want := range map[string]Effects{
 		"SELECT 1":                                                   {},
 		"(select a from t) union (select 1)":                         {ReadsTable: true},
+		"SET foreign_key_checks = 0":                                 {ChangesSession: true},
+		"SET LOCAL lock_timeout = 1; UPDATE t SET a = 1":             {},
 		"DELETE FROM t":                                              {},
 		"SELECT 'for update' FROM t -- for update":                   {ReadsTable: true},
 		"SELECT a FROM t FOR UPDATE SKIP LOCKED":                     {ReadsTable: true, LocksRows: true},

@@ -38,6 +38,11 @@ var patterns = []pattern{
 		name: "a serializable retry loop", engines: testdb.Servers, handle: retrySerializable, result: balance, want: 100 + events,
 		options: []inbox.Option{inbox.WithConsumerTxOptions("billing", serializable)},
 	},
+	{
+		name: "a loop that retries every error", engines: testdb.Servers, handle: retryEverything, result: balance, want: 100 + events,
+		options: []inbox.Option{inbox.WithConsumerTxOptions("billing", serializable)},
+	},
+	{name: "a session lock inside a transaction", engines: mysql, handle: readUnderLockInTx, result: movements, want: events},
 	{name: "a read between an error and its rollback", engines: postgres, handle: readBeforeRollback, result: "SELECT sum(amount) FROM {movements}", want: 100 * events},
 	{name: "an unlock without the context", engines: testdb.Servers, handle: readUnderSessionLock, result: movements, want: events},
 	{name: "a caught error under a session lock", engines: testdb.Servers, handle: failUnderSessionLock, result: movements, want: events},
@@ -165,6 +170,16 @@ func retrySerializable(ctx context.Context, r *repository, _ int) error {
 	}
 }
 
+func retryEverything(ctx context.Context, r *repository, _ int) error {
+	for ctx.Err() == nil {
+		if r.transact(ctx, serializable, func(tx *sql.Tx) error { return increment(ctx, r, tx, "") }) == nil {
+			return nil
+		}
+	}
+
+	return ctx.Err()
+}
+
 func looksRetryable(err error) bool {
 	if err == nil {
 		return false
@@ -212,6 +227,15 @@ func underSessionLock(ctx context.Context, r *repository, fn func(conn *sql.Conn
 
 func readUnderSessionLock(ctx context.Context, r *repository, event int) error {
 	return cmp.Or(underSessionLock(ctx, r, func(conn *sql.Conn) error { return errorOf(r.number(ctx, conn, balance)) }), r.exec(ctx, r, book, event))
+}
+
+// readUnderLockInTx makes the inbox stop the handler while it holds the lock, because its snapshot is older.
+func readUnderLockInTx(ctx context.Context, r *repository, event int) error {
+	return cmp.Or(errorOf(r.number(ctx, r, balance)), r.transact(ctx, nil, func(tx *sql.Tx) error {
+		defer r.exec(ctx, tx, "SELECT RELEASE_LOCK('{schema}')") //nolint:errcheck // as repositories do
+
+		return cmp.Or(r.exec(ctx, tx, "SELECT GET_LOCK('{schema}', 100)"), errorOf(r.number(ctx, tx, balance)))
+	}), r.exec(ctx, r, book, event))
 }
 
 func failUnderSessionLock(ctx context.Context, r *repository, event int) error {
