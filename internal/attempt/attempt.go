@@ -138,13 +138,14 @@ type Remark interface {
 	isAlwaysLegal()
 }
 
-func (Called) isAlwaysLegal()     {}
-func (Failed) isAlwaysLegal()     {}
-func (ErrorNoted) isAlwaysLegal() {}
-func (Judged) isAlwaysLegal()     {}
-func (Deferred) isAlwaysLegal()   {}
-func (Skip) isAlwaysLegal()       {}
-func (Published) isAlwaysLegal()  {}
+func (Called) isAlwaysLegal()          {}
+func (Failed) isAlwaysLegal()          {}
+func (ErrorNoted) isAlwaysLegal()      {}
+func (Judged) isAlwaysLegal()          {}
+func (Deferred) isAlwaysLegal()        {}
+func (Skip) isAlwaysLegal()            {}
+func (Published) isAlwaysLegal()       {}
+func (PartlyCommitted) isAlwaysLegal() {}
 
 // Record applies a change that cannot be refused.
 func (a *Attempt) Record(r Remark) { _ = a.Apply(r) }

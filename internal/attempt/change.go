@@ -51,6 +51,8 @@ type opened struct{ by Opener }
 
 func (c opened) apply(s State) (State, error) {
 	switch {
+	case s.Partial != nil:
+		return s, s.Partial
 	case c.by == InTx && (s.Wrapped || s.UnderMiddleware):
 		return s, ErrNotHandler
 	case c.by == InTx && (s.Open != Nobody || s.Call.Completed):
@@ -192,6 +194,16 @@ type Deferred struct{}
 
 func (Deferred) apply(s State) (State, error) {
 	s.Call.Deferred = true
+
+	return s, nil
+}
+
+// PartlyCommitted records that a failed handler has committed a part of its work. No further transaction may repeat that part,
+// and the message becomes a dead letter.
+type PartlyCommitted struct{ Err error }
+
+func (c PartlyCommitted) apply(s State) (State, error) {
+	s.Partial = c.Err
 
 	return s, nil
 }

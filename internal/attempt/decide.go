@@ -54,6 +54,8 @@ func Decide(s State, answer Answer, p Policy) Decision {
 	unpublished, verdict := s.Claim.Unpublished, s.Call.Verdict
 
 	switch {
+	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
+		d.Outcome, d.Err = store.Rejected, s.Partial
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
 		d.Outcome = store.Retry
 	case answer.Acked && s.Call.Failed && (s.Stage == Handling || s.Stage == Lost) && !unpublished: // as a poison queue does

@@ -24,6 +24,8 @@ type State struct {
 	Err      error // the last error that the inbox saw
 	Reported bool  // the Failed hook has been called
 	Call     Call
+
+	Partial error // see PartlyCommitted
 }
 
 // Call is the part of the state that belongs to one call of the handler. Watermill's Retry makes several calls in one attempt.

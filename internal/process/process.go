@@ -234,7 +234,7 @@ func (p *Processor) runTransaction(ctx context.Context, works []*Work, progress 
 
 	_ = call.Observe(
 		func() error { return t.attend(ctx, func() error { return t.claimRunCommit(ctx, progress) }) },
-		func(_ call.Ending, cause error) { err = t.end(ctx, cause) },
+		func(_ call.Ending, cause error) { err = t.endAndCheckClaim(ctx, cause) },
 	)
 
 	return err

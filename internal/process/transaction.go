@@ -24,6 +24,7 @@ type transaction struct {
 	tx          *store.Tx
 	session     *session.Session
 	steps       stopwatch
+	unfinished  *Work // whose function is running or has failed, or nil
 	usage       usage
 	isolation   sql.IsolationLevel // if the inbox has chosen it
 	ranFunction bool               // a function of the user has run, and may be the cause of errors
@@ -153,6 +154,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	w.result.Tx = &Tx{Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w)}
 	t.ranFunction = true
 	t.running.Store(w)
+	t.unfinished = w
 
 	w.Attempt.Bind(w.Context, w.result.Tx)
 	defer w.result.Tx.Revoke()
@@ -161,6 +163,8 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 		w.result.Outputs, err = w.Run(ctx, w.result.Tx)
 
 		switch err = t.session.Explain(identity.Usable(err)); {
+		case err == nil:
+			t.unfinished = nil
 		case errors.Is(err, ErrSkip):
 			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
 		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
@@ -181,6 +185,8 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 
 		return err
 	}
+
+	t.unfinished = nil
 
 	return t.check(ctx, w, false)
 }

@@ -1,5 +1,7 @@
 package session
 
+import "github.com/watermill-inbox/inbox/internal/store"
+
 // Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
 // session fails.
 func (s *Session) Expose() error {
@@ -55,4 +57,18 @@ func (s *Session) execOwn(statement string) error {
 	}
 
 	return err
+}
+
+// noteMayCommit precedes a statement that may commit the transaction.
+func (s *Session) noteMayCommit() {
+	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
+		s.mayHaveCommitted.Store(detector.EnsureStamp(s.ctx, s.tx) == nil) // after an error the transaction cannot commit
+	}
+}
+
+// MayHaveCommitted reports whether a handler may have committed the transaction. It must precede the rollback.
+func (s *Session) MayHaveCommitted() bool {
+	detector, ok := s.dialect.(store.CommitDetector)
+
+	return ok && (s.mayHaveCommitted.Load() || s.exposed.Load() && detector.MayHaveEnded(s.tx))
 }

@@ -32,11 +32,12 @@ type Session struct {
 	tx      *store.Tx
 	dialect store.Dialect
 
-	callback  atomic.Pointer[string]                  // the goroutine that the running statement waits for, see Scope.EnterCallback
-	exposed   atomic.Bool                             // user code has the transaction itself
-	reported  atomic.Pointer[error]                   // by Fail, and not yet in failure
-	interrupt atomic.Pointer[context.CancelCauseFunc] // see OnDoom
-	missed    atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
+	callback         atomic.Pointer[string]                  // the goroutine that the running statement waits for, see Scope.EnterCallback
+	exposed          atomic.Bool                             // user code has the transaction itself
+	reported         atomic.Pointer[error]                   // by Fail, and not yet in failure
+	interrupt        atomic.Pointer[context.CancelCauseFunc] // see OnDoom
+	mayHaveCommitted atomic.Bool                             // see noteMayCommit
+	missed           atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
 
 	mu             sync.Mutex
 	isolation      sql.IsolationLevel // LevelDefault until it is known
@@ -274,6 +275,10 @@ func (sc *Scope) start(ctx context.Context, query string, args []any) (st statem
 
 	if mayWrite {
 		sc.noteWrite()
+	}
+
+	if effects.MayCommit {
+		sc.session.noteMayCommit()
 	}
 
 	sc.noteStaging(effects.Staging)

@@ -6,6 +6,7 @@ import "strings"
 type Effects struct {
 	ReadsTable bool // it is a query with FROM
 	LocksRows  bool // FOR UPDATE, FOR SHARE or LOCK IN SHARE MODE
+	MayCommit  bool // it commits on some server, as DDL and procedures can on MySQL
 
 	// These are about the locks of a session, which outlast transactions.
 	TakesLock    bool
@@ -25,7 +26,9 @@ type Staging struct {
 var (
 	lockCalls   = []string{"get_lock", "pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared"}
 	unlockCalls = []string{"release_lock", "release_all_locks", "pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
-	beforeName  = []string{"table", "if", "not", "exists", "pg_temp."}
+	commitVerbs = strings.Fields(`alter analyze begin call commit create drop end execute flush grant lock optimize rename revoke start
+		truncate unlock`)
+	beforeName = []string{"table", "if", "not", "exists", "pg_temp."}
 )
 
 // EffectsOf returns the effects of one or more statements.
@@ -37,7 +40,7 @@ func EffectsOf(query string) (e Effects) {
 		case t == ";":
 			verb, table = "", ""
 		case verb == "" && t != "(":
-			verb = t
+			verb, e.MayCommit = t, e.MayCommit || t.isAny(commitVerbs)
 		case previous == verb && (verb.is("set") || verb.is("use")):
 			e.ChangesSession = e.ChangesSession || !t.is("local")
 		case t == "(":

@@ -55,6 +55,7 @@ type Arrival struct {
 	Received    []*message.Message // all messages of this event in the batch, with Message as the first; only the worker uses them
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and has no ordering key
+	Unclaimed   bool          // its attempt has left it on record as unprocessed, and Lease applies as if it were new
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
 	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
@@ -148,7 +149,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			case fresh[a.Key] && a.Refused != nil:
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
 				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
-			case fresh[a.Key] && a.Lease:
+			case a.Lease && (fresh[a.Key] || a.Unclaimed && known[a.Key].Matches):
 				stored[i], m.Leased = StoredLeased, true
 			case fresh[a.Key], known[a.Key].Matches:
 				stored[i] = StoredDue

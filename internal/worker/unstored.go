@@ -223,7 +223,7 @@ func (s *subscription) storeLeased(d *delivery, until time.Time) (store.Result, 
 
 	var (
 		lease    = s.newLease()
-		arrivals = []store.Arrival{{Event: d.Event, Message: d.arrived, Lease: true}}
+		arrivals = []store.Arrival{{Event: d.Event, Message: d.arrived, Lease: true, Unclaimed: d.State().Partial != nil}}
 		stored   []store.Result
 		start    time.Time
 	)

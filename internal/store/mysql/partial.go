@@ -1,0 +1,33 @@
+package mysql
+
+import (
+	"context"
+	"database/sql/driver"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+var _ store.CommitDetector = Engine{}
+
+// EnsureStamp does nothing, because every claim has a stamp.
+func (Engine) EnsureStamp(context.Context, *store.Tx) error { return nil }
+
+// MayHaveEnded is true for any working connection: under an engaged guard, the statement after a commit begins a new transaction.
+func (Engine) MayHaveEnded(tx *store.Tx) (working bool) {
+	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not working
+		validator, ok := driverConn.(driver.Validator)
+		working = !ok || validator.IsValid()
+
+		return nil
+	})
+
+	return working
+}
+
+// IsClaimedBy compares the stamp in the row.
+func (Engine) IsClaimedBy(ctx context.Context, tx *store.Tx, stamp string, key identity.Key) (bool, error) {
+	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, key[:])...)
+
+	return found == stamp, err
+}
