@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -154,6 +155,8 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 	t.Parallel()
 
 	s := withOldEvent(t, testdb.Open(t, anyEngine()))
+	s.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond })
+
 	service := newStation(t, s.DB, inbox.WithRetention(40_000*24*time.Hour)) // so long that it keeps the old event
 	service.broken = false
 	service.deliver(t, "recent")
