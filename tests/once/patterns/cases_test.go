@@ -184,7 +184,9 @@ func TestSessionState(t *testing.T) {
 		db.SetMaxOpenConns(1)
 
 		require.OK(t, r.onConn(t.Context(), func(conn *sql.Conn) error {
-			return deliver(t, ib, "billing", func(ctx context.Context) error { return r.exec(ctx, conn, "CREATE TEMPORARY TABLE scratch (n integer)") })
+			return deliver(t, ib, "billing", func(ctx context.Context) error {
+				return r.exec(ctx, conn, "CREATE TEMPORARY TABLE scratch (n integer)")
+			})
 		}))
 		db.Exec(t, "CREATE TEMPORARY TABLE scratch (n integer)")
 	})

@@ -239,7 +239,9 @@ func readUnderLockInTx(ctx context.Context, r *repository, event int) error {
 }
 
 func failUnderSessionLock(ctx context.Context, r *repository, event int) error {
-	_ = underSessionLock(ctx, r, func(conn *sql.Conn) error { return r.exec(ctx, conn, "INSERT INTO {accounts} (id, balance) VALUES (1, 0)") })
+	_ = underSessionLock(ctx, r, func(conn *sql.Conn) error {
+		return r.exec(ctx, conn, "INSERT INTO {accounts} (id, balance) VALUES (1, 0)")
+	})
 
 	return r.exec(ctx, r, book, event)
 }
