@@ -115,7 +115,7 @@ func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error
 	return 0, nil
 }
 
-const passContext = "pass msg.Context(), or run the statement in inbox.AfterCommit"
+const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
 
 // WatchConn is [Statement.Watch] for a connection of database/sql.
 func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, query string, send func() error) error {
@@ -128,7 +128,7 @@ func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64
 
 	err := send()
 	if err != nil && s.DB.Engine.ClassifyError(err) == store.Conflict {
-		return s.fail("waits for the write lock that this transaction holds ("+err.Error()+")", passContext)
+		return s.fail("waits for the write lock that this transaction holds ("+err.Error()+")", lockAdvice)
 	}
 
 	return err
@@ -153,7 +153,7 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 	err := send()
 
 	if stop(); w.problem != "" {
-		return s.fail(w.problem, passContext)
+		return s.fail(w.problem, lockAdvice)
 	}
 
 	return err
