@@ -5,6 +5,7 @@ package conformance_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -42,7 +43,7 @@ func TestClaimCost(t *testing.T) {
 			return s.AddNoPublisherHandler("h", "orders", s.pubsub, h) //nolint:staticcheck // deprecated, and in use
 		},
 	} {
-		forEachEngine(t, "a duplicate for a "+name+" costs two statements at most, writes nothing and does not look at outputs", func(t *testing.T, db *testdb.DB) {
+		forEachEngine(t, "a duplicate for a "+name+" costs two statements at most, and writes nothing", func(t *testing.T, db *testdb.DB) {
 			db, spy := spied(t, db)
 			ib, s, w := db.New(t), newStation(t), newWorker(db)
 			add(s, asConsumer(w.handle)).AddMiddleware(ib.Middleware)
@@ -59,7 +60,9 @@ func TestClaimCost(t *testing.T) {
 					t.Errorf("%d statements on the ledger, want 2 at most", n)
 				}
 
-				require.Equal(t, "statements on the outputs", len(spy.queries("inbox_outputs")), 0)
+				for _, query := range spy.queries("inbox_outputs") { // which may hold messages for a publisher
+					require.Equal(t, "the outputs are read with the record", strings.Contains(query, db.Table("inbox")), true)
+				}
 			}
 
 			w.requireRuns(t, 1)
