@@ -125,7 +125,7 @@ test_all: $(SERVERS) ## Run the tests with every pair of faults, and with more e
 	@INBOX_TEST_ALL=1 $(SERVERS) -- env $(TEST) -timeout 6h ./tests/...
 
 .PHONY: docs
-docs: ## Check links, code blocks and the README's size
+docs: ## Check the links and code blocks of the docs
 	@cd tests && go test -count=1 ./repository/docs
 
 .PHONY: test_bucket
