@@ -7,10 +7,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
-
-	"github.com/watermill-inbox/inbox/internal/attempt"
 )
 
 // Attempt describes the current attempt at a message.

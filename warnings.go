@@ -7,17 +7,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/broadcast"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/chain"
-	"github.com/watermill-inbox/inbox/internal/process"
-
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/process"
 )
 
 // defaultLogger sends warnings and errors to [slog.Default] and drops everything else, so a healthy service logs nothing.

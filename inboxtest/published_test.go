@@ -81,6 +81,7 @@ func TestMistakesInPublishingAreFound(t *testing.T) {
 		handler := chargeAndPublish(t, env, &uuidSet{}, receipt)
 
 		failure := failureOf(t, func(t testing.TB) {
+			t.Helper()
 			inboxtest.RequireOnce(t, env, handler, order("1"), inboxtest.Count(t, `SELECT count(*) FROM charges`))
 		})
 		if !strings.Contains(failure, want) || want == "" && failure != "" {

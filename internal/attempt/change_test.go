@@ -33,7 +33,8 @@ func TestLegalChanges(t *testing.T) {
 			State{Open: InTx}, closed{Result{Ending: Committed}}, State{Stage: Processed, CommittedBy: InTx, Call: Call{Completed: true}},
 		},
 		"a commit of outputs": {
-			State{Open: Middleware}, closed{Result{Ending: Committed, Publishes: true}},
+			State{Open: Middleware},
+			closed{Result{Ending: Committed, Publishes: true}},
 			State{Stage: Publishing, CommittedBy: Middleware, Call: Call{Completed: true}},
 		},
 		"a commit that deletes the message": {
