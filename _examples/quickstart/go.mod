@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox v0.0.0-20261226063024-bac1bc599c2b
 	modernc.org/sqlite v1.62.0
 )
 

@@ -7,8 +7,8 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.316.0
-	github.com/watermill-inbox/inbox v0.0.0-20261225194254-f6db799fba39
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20261225194254-f6db799fba39
+	github.com/watermill-inbox/inbox v0.0.0-20261226063024-bac1bc599c2b
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20261226063024-bac1bc599c2b
 	modernc.org/sqlite v1.62.0
 )
 
