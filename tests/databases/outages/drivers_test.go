@@ -6,10 +6,12 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/XSAM/otelsql"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -63,6 +65,7 @@ func TestADroppedInboxClosesItsPreparedStatements(t *testing.T) {
 	db := testdb.Open(t, testdb.PQ)
 	db.EffectsTable(t)
 	db.SetMaxOpenConns(1)
+	db.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond }) // the consumer's registration holds the inbox
 
 	prepared := func() int { return db.Int(t, "SELECT count(*) FROM pg_prepared_statements") }
 	handle := db.New(t, asBilling).Middleware(writeEffect(db))
