@@ -46,6 +46,7 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		noneActive   = "an ordering key has rows and none is active"
 		unclaimable  = "an event can be neither finished nor found among the dead"
 		goneForGood  = "its payload is gone"
+		overtaken    = "it stays in front of the requeued e1"
 		neverDue     = "a row is neither dead nor due"
 		uncounted    = "1 handlers saw it, and 0 attempts were counted"
 		ackedTooSoon = "it was acked before it was stored"
@@ -83,7 +84,7 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		{"discarding leaves the ledger row as it is", rules{discardOpen: true}, plainHandlers, goneForGood},
 		{"nobody is made due at a completion", rules{stayAtComplete: true}, ordered, noneActive},
 		{"nobody is made due at a death", rules{stayAtDeath: true}, ordered, noneActive},
-		{"a failed row stays active", rules{stayAtFailure: true}, orderedRefusals, "it stays in front of the requeued e1"},
+		{"a failed row stays active", rules{stayAtFailure: true}, orderedRefusals, overtaken},
 		{"nobody is made due at a discard", rules{stayAtDiscard: true}, strictOrder, noneActive},
 		{"nobody is made due at a cancellation", rules{stayAtCancel: true}, strictOrder, noneActive},
 		{"a dead letter does not block its key", rules{blockIgnored: true}, strictOrder, "it was processed before e1"},
@@ -91,10 +92,10 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		{"cancelling does not heed row locks", rules{cancelLocked: true}, strictWithInTx, intruded},
 		{"the newest is made due", rules{makeNewestDue: true}, longOrdered, "it was processed before e2"},
 		{"a requeued row does not look at its ordering key", rules{requeueActive: true}, ordered, twoActive},
-		{"a bound is raised past a message that is live", rules{boundPast: true}, orderedWithInTx, twoActive},
+		{"a bound is raised past a message that is live", rules{boundPast: true}, orderedWithInTx, noneActive},
 		{"a bound is raised to a message that was requeued", rules{boundRequeued: true}, orderedRefusals, noneActive},
 		{"requeued rows are looked for from the bound on", rules{requeuedUnseen: true}, ordered, noneActive},
-		{"requeued rows that were attempted again are looked for from the bound on", rules{requeuedAttempted: true}, orderedWithInTx, twoActive},
+		{"requeued rows that were attempted again are looked for from the bound on", rules{requeuedAttempted: true}, orderedWithInTx, overtaken},
 		{"requeueing has wait a leased row", rules{waitLeased: true}, ordered, twoLeased},
 		{"requeueing has wait a row whose lease ended, with its owner", rules{waitExpired: true}, orderedWithInTx, twoActive},
 		{"a takeover does not heed row locks", rules{takeOverLocked: true}, bothModes, twice},
