@@ -81,19 +81,21 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 		return
 	}
 
-	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(s) })
+	// With the message's values, a driver wrapper such as inboxtest's does not take these statements for a dropped context.
+	values := context.WithoutCancel(ctx)
+	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(values, s) })
 }
 
 var errConflict = errors.New("the consumer's settings conflict with those of an earlier process")
 
 // registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay has passed.
-func (r *Registry) registerAndReport(s sighting) {
+func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	defer r.pending.Add(-1)
 
 	r.writing.Lock()
 	defer r.writing.Unlock()
 
-	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
 	logger, fields := r.db.Settings.Logger, watermill.LogFields{"consumer": s.consumer}
