@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"context"
 	"io"
 	"reflect"
 	"slices"
@@ -44,6 +45,14 @@ func (e Engine) ClassifyError(err error) store.Meaning {
 func (Engine) Interrupter(any) io.Closer { return nil }
 
 const goSQLDriver = "github.com/go-sql-driver/mysql"
+
+// HangUp closes go-sql-driver's own connection. A wrapper that borrows its connections, as inboxtest's does, would return it to
+// another pool, possibly with autocommit turned off.
+func (Engine) HangUp(_ context.Context, driverConn any) {
+	if conn, ok := driverConn.(io.Closer); ok && store.PackageOf(driverConn) == goSQLDriver {
+		_ = conn.Close() // database/sql closes it again, which the driver allows
+	}
+}
 
 // DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
