@@ -6,7 +6,7 @@ require (
 	github.com/IBM/sarama v1.60.2
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-kafka/v3 v3.1.4
-	github.com/watermill-inbox/inbox v0.0.0-20261226070110-bb0a984b54a9
+	github.com/watermill-inbox/inbox v0.0.0-20261226071311-a94f373d796e
 )
 
 require (
