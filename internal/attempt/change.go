@@ -205,7 +205,7 @@ type PartlyCommitted struct{ Err error }
 func (c PartlyCommitted) apply(s State) (State, error) {
 	s.Partial = c.Err
 
-	return s, nil
+	return ErrorNoted(c).apply(s)
 }
 
 // Skip finishes the message without an effect, unless a transaction has completed it or its lease is lost.

@@ -42,6 +42,7 @@ func TestDecide(t *testing.T) {
 		"a nack after a skip":             {State{Stage: Skipped, Claim: last}, nack, Complete, store.Done, false},
 		"outputs that fail":               {State{Stage: Publishing, Claim: last}, nack, Complete, store.Retry, false},
 		"outputs that fail again":         {State{Stage: Processed, Claim: unpublished}, nack, Complete, store.Retry, false},
+		"a handler that committed a part": {State{Claim: leased, Partial: errHandler}, ack, Complete, store.Rejected, false},
 		"kept messages that fail":         {State{Stage: Publishing, Claim: last, Unsent: true}, ack, Complete, store.Retry, false},
 	} {
 		got := Decide(c.state, c.answer, Policy{MaxAttempts: 3})
