@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/watermill-inbox/inbox v0.0.0-20261226071311-a94f373d796e
+	github.com/watermill-inbox/inbox v0.0.0-20261226072936-0a6f5acfd00f
 )
 
 require (
