@@ -5,23 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
 // Prefetch is the presets' default for WithPrefetch. Every running handler holds a database connection, and a sql.DB
 // has no limit by default, so the value stays well below PostgreSQL's default of 100 connections.
 const Prefetch = 16
-
-// Logger returns the presets' default logger, slog.Default. Routine messages get the debug level, so that a healthy
-// service logs nothing.
-func Logger() watermill.LoggerAdapter {
-	return watermill.NewSlogLoggerWithLevelMapping(nil, map[slog.Level]slog.Level{slog.LevelInfo: slog.LevelDebug})
-}
 
 // Consumer is the named consumer behind a preset subscriber. It is safe for concurrent use.
 type Consumer struct {

@@ -1,0 +1,34 @@
+package preset
+
+import (
+	"log/slog"
+
+	"github.com/ThreeDotsLabs/watermill"
+)
+
+// Logger returns the presets' default logger, slog.Default. Routine messages get the debug level, so that a healthy
+// service logs nothing.
+func Logger() watermill.LoggerAdapter {
+	return quietLogger{
+		LoggerAdapter: watermill.NewSlogLoggerWithLevelMapping(nil, map[slog.Level]slog.Level{slog.LevelInfo: slog.LevelDebug}),
+		notices:       watermill.NewSlogLogger(nil),
+	}
+}
+
+// Notice logs a message that is not routine, such as the end of an outage. It has the info level, also with [Logger].
+func Notice(logger watermill.LoggerAdapter, msg string, fields watermill.LogFields) {
+	if quiet, ok := logger.(quietLogger); ok {
+		logger = quiet.notices
+	}
+
+	logger.Info(msg, fields)
+}
+
+type quietLogger struct {
+	watermill.LoggerAdapter
+	notices watermill.LoggerAdapter
+}
+
+func (l quietLogger) With(fields watermill.LogFields) watermill.LoggerAdapter {
+	return quietLogger{LoggerAdapter: l.LoggerAdapter.With(fields), notices: l.notices.With(fields)}
+}
