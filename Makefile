@@ -106,6 +106,14 @@ test_brokers: $(SERVERS) ## Run the broker suites on RabbitMQ 4.2 (needs microma
 	@INBOX_TEST_RABBITMQ_VERSION=4.2.5 INBOX_TEST_NATS_VERSION=$(NATS_VERSION) $(SERVERS) $(if $(WITH),-with $(WITH)) -- \
 		env $(subst /go.work,/bin/newest/go.work,$(TEST)) $(or $(SUITES),./tests/brokers/...)
 
+# One test function per broker, without t.Parallel, so that one cluster runs at a time.
+CLUSTERS ?= nats,rabbitmq,kafka
+.PHONY: test_clusters
+test_clusters: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
+test_clusters: $(SERVERS) ## Kill and freeze nodes of three-node broker clusters under the presets; CLUSTERS=nats selects brokers
+	@$(SERVERS) -with $(CLUSTERS) -install
+	@$(TEST) -tags clusters -run "(?i)^Test($$(echo $(CLUSTERS) | tr , '|'))Cluster/$(RUN)" ./tests/brokers/clusters
+
 .PHONY: test_drivers
 test_drivers: $(SERVERS) ## Run the database suites under otelsql and with mattn/go-sqlite3; needs a C compiler
 	@$(SERVERS) -with postgres,mariadb -- env $(TEST) -tags drivers $(or $(SUITES),./tests/once/conformance ./tests/storing/stored)
