@@ -72,7 +72,16 @@ func (m *MariaDB) launch(ctx context.Context) error {
 		}
 	}
 	// Since 11.4 it would make a certificate first, which takes seconds.
-	return m.serve(ctx, server, append(args, "--skip-ssl"))
+	return m.serve(ctx, server, slices.Concat(args, []string{"--skip-ssl"}, m.fastDDL("--debug-no-sync")))
+}
+
+// fastDDL returns options with which creating and dropping a test's tables takes a third of the time, followed by the
+// product's own options. A server with [SyncCommits] is measured, so it keeps the defaults.
+func (m *MariaDB) fastDDL(own ...string) []string {
+	if slices.Contains(m.given, SyncCommits) {
+		return nil
+	}
+	return append([]string{"--innodb-file-per-table=0", "--innodb-flush-method=nosync", "--skip-innodb-doublewrite"}, own...)
 }
 
 // serve runs the server program with args and the options that MariaDB and MySQL share.

@@ -33,5 +33,5 @@ func (m *MariaDB) launchMySQL(ctx context.Context, version string, common []stri
 		}
 	}
 	// The X protocol would listen on a fixed port. The other options are MariaDB's defaults, which keep the tests fast.
-	return m.serve(ctx, server, append(common, "--mysqlx=OFF", "--skip-log-bin", "--max-allowed-packet=16M"))
+	return m.serve(ctx, server, slices.Concat(common, []string{"--mysqlx=OFF", "--skip-log-bin", "--max-allowed-packet=16M"}, m.fastDDL()))
 }
