@@ -3,6 +3,7 @@ package archive_test
 import (
 	"bytes"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +17,8 @@ import (
 // growth returns how much more memory there was on the heap at any time while something ran, garbage included.
 func growth(t *testing.T, run func()) (most uint64) {
 	t.Helper()
+
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the limits assume the default
 
 	var before, now runtime.MemStats
 

@@ -92,7 +92,8 @@ func launch(told *tally, dir string, args ...string) (*process, error) {
 		told: told, memory: make(chan string, 1),
 		cmd: exec.Command(path, args...), ended: make(chan struct{}), races: filepath.Join(dir, "race"),
 	}
-	p.cmd.Env = append(os.Environ(), workerVariable+"=1", "GORACE="+os.Getenv("GORACE")+" exitcode=0 log_path="+p.races)
+	p.cmd.Env = append(os.Environ(), workerVariable+"=1", "GORACE="+os.Getenv("GORACE")+" exitcode=0 log_path="+p.races,
+		"GOGC=100") // the limits on its memory assume the default
 
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
