@@ -60,10 +60,16 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 
 	require.OK(t, server.Kill())
 
-	before := line.Dialed.Load()
 	for _, c := range consumers {
 		publish(t, c.pub, c.topic, events(messages)...)
 	}
+
+	// Otherwise the fastest inboxes could make all the attempts below before a slow broker has delivered anything.
+	for _, c := range consumers {
+		require.Eventually(t, c.name+": the outage is noticed", func() bool { return c.log.count(away) > 0 })
+	}
+
+	before := line.Dialed.Load()
 
 	// One look at a time for each inbox, with growing pauses: this takes some seconds, in which messages that are nacked use
 	// up all their deliveries.

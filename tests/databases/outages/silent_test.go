@@ -19,24 +19,20 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
-// slack is what a limit may be exceeded by on a busy machine. Without a limit, all of this would take minutes.
-const slack = 10 * time.Second
+// unlimited lifts the library's fixed limits, so that only the limit under test can end a call to a silent server.
+func unlimited(d *timing.Durations) {
+	d.Statement, d.ProbeTimeout, d.Idle, d.CloseGrace, d.CloseTimeout = time.Hour, time.Hour, time.Hour, time.Hour, time.Hour
+}
 
-// within fails the test if fn takes longer than the limit and the slack. It returns the error of fn.
-func within(t *testing.T, what string, limit time.Duration, fn func() error) error {
+// awaitReturn returns the error of fn, and fails the test if fn does not return.
+func awaitReturn(t *testing.T, what string, fn func() error) error {
 	t.Helper()
 
-	start := time.Now()
 	done := make(chan error, 1)
 
 	go func() { done <- fn() }()
 
-	err := require.AwaitWithin(t, 3*limit+30*time.Second, what, done)
-	if took := time.Since(start); took > limit+slack {
-		t.Errorf("%s took %s, want at most %s and %s", what, took, limit, slack)
-	}
-
-	return err
+	return require.Await(t, what, done)
 }
 
 // silentDB returns a database behind a wire that can fall silent, and the same without it.
@@ -75,6 +71,8 @@ func limitsHold(t *testing.T, driver testdb.Engine, when string) {
 		t.Parallel()
 
 		db, _, line := silentDB(t, driver)
+		db.SetTiming(t, unlimited)
+
 		hush := sync.OnceFunc(line.Hush)
 		ib := db.New(t, inbox.WithTxTimeout(2*time.Second), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 		insert := db.Bind("INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)")
@@ -112,7 +110,7 @@ func limitsHold(t *testing.T, driver testdb.Engine, when string) {
 		deliver("before")
 
 		for _, id := range []string{"falls silent", "begins in silence"} {
-			err := within(t, "an event that "+id, 2*time.Second, func() error {
+			err := awaitReturn(t, "an event that "+id, func() error {
 				msg := message.NewMessage(id, nil)
 
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // which ends the waiting for the database
@@ -129,7 +127,7 @@ func limitsHold(t *testing.T, driver testdb.Engine, when string) {
 			}
 		}
 
-		err := within(t, "Ready", time.Second, func() error {
+		err := awaitReturn(t, "Ready", func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 
@@ -204,6 +202,7 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			const closeTimeout = 3 * time.Second
 
 			db, _, line := silentDB(t, driver)
+			db.SetTiming(t, unlimited)
 			db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = closeTimeout/3, closeTimeout })
 
 			s := &service{db: db, log: &log{}, topic: "orders"}
@@ -220,7 +219,7 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			line.Hush()
 			publish(t, broker, s.topic, events(10)...)
 
-			require.OK(t, within(t, "closing", closeTimeout, func() error {
+			require.OK(t, awaitReturn(t, "closing", func() error {
 				s.stop()
 
 				return nil

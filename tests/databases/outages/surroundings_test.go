@@ -325,6 +325,8 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 			require.OK(t, err)
 
 			other := testdb.Reopen(t, driver, dsn, db.Schema)
+			other.SetTiming(t, unlimited)
+
 			insert := "INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)"
 			handle := other.New(t, consumer).Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
@@ -333,7 +335,7 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 				return nil, err
 			})
 
-			require.OK(t, within(t, "another process", idleLimit+5*time.Second, func() error {
+			require.OK(t, awaitReturn(t, "another process", func() error {
 				_, err := handle(message.NewMessage("e1", nil))
 
 				return err

@@ -52,10 +52,7 @@ func (c childSpec) run() error {
 func TestLeader(t *testing.T) {
 	t.Parallel()
 
-	const (
-		leaseTime    = 10 * time.Second
-		longestBreak = 25 * time.Second // 15 s on an idle machine
-	)
+	const leaseTime = 10 * time.Second
 
 	services := make([]*service, len(testdb.All))
 	children := make([]*process.Process, len(testdb.All))
@@ -82,15 +79,23 @@ func TestLeader(t *testing.T) {
 	for i, s := range services {
 		s.requireRows(t, "inbox", 2) // the child has renewed its lease, so nobody else has purged
 		children[i].Kill(t)
+		require.Equal(t, "leases that outlast their owner by more than 10 s", s.leasesLongerThan(t, leaseTime), 0)
 	}
-
-	killed := time.Now()
 
 	for _, s := range services {
 		require.Eventually(t, "old rows are gone on "+s.Engine.Name, func() bool { return s.rows(t, "inbox") == 0 })
 	}
+}
 
-	if took := time.Since(killed); took > longestBreak {
-		t.Errorf("it took %s until others had taken over", took)
-	}
+// leasesLongerThan counts the upkeep leases that end more than d from now, by the database's clock.
+func (s *service) leasesLongerThan(t *testing.T, d time.Duration) int {
+	t.Helper()
+
+	limit := map[inbox.Dialect]string{
+		inbox.Postgres: "clock_timestamp() + %d * interval '1 ms'",
+		inbox.MySQL:    "utc_timestamp(6) + INTERVAL %d * 1000 MICROSECOND",
+		inbox.SQLite:   "unixepoch('subsec') * 1000 + 1 + %d",
+	}[s.Engine.Dialect]
+
+	return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_upkeep")+" WHERE duty = 'lead' AND ends_at > "+fmt.Sprintf(limit, d.Milliseconds()))
 }
