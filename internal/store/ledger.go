@@ -55,7 +55,11 @@ type Event struct {
 
 	Fingerprint Fingerprint // of the delivered payload
 	ShardKey    ShardKey
+	UnlessHeld  OrderingKey // Claim leaves the event out while this key is held; set only as [DB.PrepareClaim] allows
 }
+
+// HasOrderingKey reports whether Claim has to test the event's ordering key.
+func (e Event) HasOrderingKey() bool { return e.UnlessHeld != 0 }
 
 // Record is what the ledger has on an event. It is zero if the event is not on record.
 type Record struct {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"database/sql"
+	"maps"
 	"runtime"
 	"time"
 )
@@ -61,6 +62,31 @@ func (db *DB) prepareAll(ctx context.Context) error {
 	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, stmts)
 
 	return nil
+}
+
+// prepareAlso adds a statement that only some servers accept. Until that has succeeded, the statement runs unprepared.
+func (db *DB) prepareAlso(ctx context.Context, statement string) {
+	before := db.prepared.Load()
+	if before == nil || (*before)[statement] != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+
+	stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
+	if err != nil {
+		return
+	}
+
+	added, all := map[string]*sql.Stmt{statement: stmt}, maps.Clone(*before)
+	if all[statement] = stmt; !db.prepared.CompareAndSwap(before, &all) {
+		closeStatements(added)
+
+		return
+	}
+
+	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, added)
 }
 
 func closeStatements(stmts map[string]*sql.Stmt) {

@@ -54,7 +54,7 @@ type Arrival struct {
 	OrderingKey OrderingKey
 	Received    []*message.Message // all messages of this event in the batch, with Message as the first; only the worker uses them
 	Message     *message.Message
-	Lease       bool          // store it leased, if it is new and has no ordering key
+	Lease       bool          // store it leased, if it is new and its ordering key is not held
 	Unclaimed   bool          // its attempt has left it on record as unprocessed, and Lease applies as if it were new
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
@@ -73,6 +73,7 @@ const (
 	StoredDue                  // due for any worker
 	StoredLeased               // leased by the caller
 	StoredDead                 // a dead letter, because it was refused
+	StoredBehind               // not leased, because its ordering key is held
 )
 
 // Message is a message as it is written: encoded as [wire.Stored], from Start on in the data of all.
@@ -126,6 +127,11 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			}
 		}
 
+		held, err := q.findHeldOfLeased(ctx, tx, resolved)
+		if err != nil {
+			return err
+		}
+
 		var (
 			messages []Message
 			data     []byte
@@ -138,27 +144,31 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 
-			switch {
+			switch leasable := a.Lease && (fresh[a.Key] || a.Unclaimed && known[a.Key].Matches); {
 			case leased[a.Key]:
 				stored[i] = StoredLeased
 
 				continue
-			case fresh[a.Key] && a.Refused != nil && a.DiesInTurn:
-				stored[i], waiting[a.OrderingKey] = StoredDue, true
+			case leasable && !held[a.OrderingKey]:
+				stored[i], m.Leased = StoredLeased, true
+			case (leasable || fresh[a.Key]) && a.Refused != nil && a.DiesInTurn:
+				stored[i] = StoredDue
 				content.History = []wire.Record{FailureRecord(wire.Refused, a.Refused)}
 			case fresh[a.Key] && a.Refused != nil:
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
 				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
-			case a.Lease && (fresh[a.Key] || a.Unclaimed && known[a.Key].Matches):
-				stored[i], m.Leased = StoredLeased, true
+			case leasable:
+				stored[i] = StoredBehind
+			case known[a.Key].Matches && held[a.OrderingKey]: // it has had its turn, so its outputs wait for no later message
+				stored[i], m.OrderingKey = StoredDue, 0
 			case fresh[a.Key], known[a.Key].Matches:
 				stored[i] = StoredDue
-
-				if a.OrderingKey != 0 {
-					waiting[a.OrderingKey] = true
-				}
 			default:
 				continue
+			}
+
+			if m.OrderingKey != 0 && stored[i] != StoredDead {
+				waiting[m.OrderingKey] = true
 			}
 
 			data = wire.AppendStored(data, content)

@@ -26,6 +26,8 @@ type LeaseStatements interface {
 // QueueStatements add, remove and reorder stored messages. Only this package calls them, while it holds the locks of the messages'
 // ordering keys. Every write to a leased message is fenced by its [Token].
 type QueueStatements interface {
+	HoldStatements
+
 	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
 	// another transaction that is processing one of them.
 	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)

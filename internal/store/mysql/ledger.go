@@ -41,7 +41,12 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (cl
 	c := columns(events[0])
 	c[0] = events[0].Key[:]
 
-	ok, err := runClaim(ctx, tx, claimOne, routed(tx, append(c, stamp(tx))...)...)
+	statement, args := claimOne, routed(tx, append(c, stamp(tx))...)
+	if key := int64(events[0].UnlessHeld); key != 0 {
+		statement, args = claimOneUnlessHeld, append([]any{key, key}, args...)
+	}
+
+	ok, err := runClaim(ctx, tx, statement, args...)
 	if number(err) == duplicate {
 		err = nil
 	}

@@ -11,7 +11,8 @@ import (
 
 // server describes the server of an inbox.
 type server struct {
-	keyspace *keyspace // nil unless the server is Vitess
+	keyspace     *keyspace // nil unless the server is Vitess
+	hasCompounds bool      // it is MariaDB, which runs BEGIN NOT ATOMIC
 }
 
 var errUnsupported = errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB")
@@ -40,6 +41,7 @@ func inspectServer(ctx context.Context, s store.Session) (found server, err erro
 		}
 	}
 
+	found.hasCompounds = found.keyspace == nil && strings.Contains(version, "MariaDB")
 	s.Server.Store(found)
 
 	return found, nil

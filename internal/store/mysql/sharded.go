@@ -37,8 +37,10 @@ func (e Sharded) HomeKey() store.ShardKey {
 func (Sharded) Fill(t store.Tables, statement string) string { return fill(t, statement, "$1") }
 
 // routed appends the shard key, if the transaction has one, to the arguments of a statement.
-func routed(tx *store.Tx, args ...any) []any {
-	switch key := tx.ShardKey.(type) {
+func routed(tx *store.Tx, args ...any) []any { return withShardKey(tx.ShardKey, args...) }
+
+func withShardKey(shardKey store.ShardKey, args ...any) []any {
+	switch key := shardKey.(type) {
 	case nil:
 		return args
 	case string:

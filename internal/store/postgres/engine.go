@@ -56,7 +56,7 @@ func (Engine) Prepared() []string {
 	return []string{
 		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage, deleteMessages,
 		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, finished, clock, due, renew, owned, finish, release,
-		lockOrder, makeDue,
+		lockOrder, makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
 

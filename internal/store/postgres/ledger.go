@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/binary"
+	"slices"
 	"strconv"
 	"time"
 
@@ -43,12 +44,23 @@ const (
 
 // Claim records events as processed, unless they are on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	if tx.Batch {
+	ordered := slices.ContainsFunc(events, store.Event.HasOrderingKey)
+
+	switch {
+	case tx.Batch && ordered:
+		return claimBatch(ctx, tx, claimManyUnlessHeld, lists(events, 7, columnsWithOrderingKey))
+	case tx.Batch:
 		return claimBatch(ctx, tx, claimMany, lists(events, 6, columns))
 	}
 
 	c := columns(events[0])
-	n, err := tx.Exec(ctx, claimOne, c[0], c[1], c[2], c[3], c[4], int64(events[0].Fingerprint))
+	statement, args := claimOne, []any{c[0], c[1], c[2], c[3], c[4], int64(events[0].Fingerprint)}
+
+	if ordered {
+		statement, args = claimOneUnlessHeld, append(args, int64(events[0].UnlessHeld))
+	}
+
+	n, err := tx.Exec(ctx, statement, args...)
 
 	return store.Keys{events[0].Key: n == 1}, err
 }

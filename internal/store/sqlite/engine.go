@@ -49,6 +49,7 @@ func (Engine) Prepared() []string {
 	return []string{
 		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record, storeOutputs, deleteMessages,
 		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished, release, makeDue,
+		claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
 

@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"database/sql"
+	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -27,12 +28,23 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (st
 }
 
 func insertClaims(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	if tx.Batch {
+	ordered := slices.ContainsFunc(events, store.Event.HasOrderingKey)
+
+	switch {
+	case tx.Batch && ordered:
+		return claim(ctx, tx, claimManyUnlessHeld, list(events, columnsWithOrderingKey), tx.Stamp)
+	case tx.Batch:
 		return claim(ctx, tx, claimMany, list(events, columns), tx.Stamp) // that of ClaimLeased, if that was before
 	}
 
 	c := columns(events[0])
-	n, err := tx.Exec(ctx, claimOne, events[0].Key[:], c[1], c[2], c[3], c[4])
+	statement, args := claimOne, []any{events[0].Key[:], c[1], c[2], c[3], c[4]}
+
+	if ordered {
+		statement, args = claimOneUnlessHeld, append(args, int64(events[0].UnlessHeld))
+	}
+
+	n, err := tx.Exec(ctx, statement, args...)
 
 	return store.Keys{events[0].Key: n == 1}, err
 }

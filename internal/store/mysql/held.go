@@ -1,0 +1,66 @@
+package mysql
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A handler's transaction must not read the stored messages. In an INSERT, the read would lock a gap of the index until the
+// handler returns, and no failed message could be stored meanwhile. A SELECT would fix the handler's snapshot too early.
+
+var _ store.LockingClaimer = Engine{}
+
+// The two reasons why an ordering key is held. Each is followed by the key.
+const (
+	unfinishedOf = `FROM {payloads} AS p FORCE INDEX (key_order) WHERE p.dead_at IS NULL AND p.ordering_key = `
+	blockingOf   = `FROM {payloads} AS p FORCE INDEX (blocking) WHERE ` + isBlocking + ` AND p.ordering_key = `
+)
+
+// isHeld returns a condition: the ordering key is held.
+func isHeld(key string) string {
+	return `COALESCE((SELECT true ` + unfinishedOf + key + ` LIMIT 1), (SELECT true ` + blockingOf + key + ` LIMIT 1), false)`
+}
+
+// claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction, and then
+// replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A held key fails like
+// a duplicate.
+var claimOneUnlessHeld = `BEGIN NOT ATOMIC
+		DECLARE inbox_held BOOLEAN;
+		SELECT ` + isHeld(`?`) + ` INTO inbox_held;
+		ROLLBACK AND CHAIN NO RELEASE;
+		IF inbox_held THEN SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 1062, MESSAGE_TEXT = 'the ordering key is held'; END IF;
+		` + claimOne + `;
+	END`
+
+// ClaimUnlessHeld returns "" for MySQL and Vitess, which have no compound statements outside stored programs.
+func (Engine) ClaimUnlessHeld(s store.Session) string {
+	if found, _ := s.Server.Load().(server); found.hasCompounds {
+		return claimOneUnlessHeld
+	}
+
+	return ""
+}
+
+// HeldQuery returns a statement that finds the held keys. For a single key, vtgate can plan it.
+func (Engine) HeldQuery(order []store.OrderingKey, shardKey store.ShardKey) (string, error) {
+	keys := store.JoinOrderingKeys(order)
+	if len(order) > 1 {
+		return `SELECT r.n FROM JSON_TABLE('[` + keys + `]', '$[*]' COLUMNS (n BIGINT PATH '$')) AS r WHERE ` + isHeld(`r.n`), nil
+	}
+
+	if shardKey != nil {
+		route, err := inlineArguments(` AND p.shard_key = ?`, withShardKey(shardKey))
+		if err != nil {
+			return "", fmt.Errorf("shard key: %w", err)
+		}
+
+		keys += route
+	}
+
+	return strings.Join([]string{
+		`(SELECT p.ordering_key ` + unfinishedOf + keys + ` LIMIT 1)`,
+		`(SELECT p.ordering_key ` + blockingOf + keys + ` LIMIT 1)`,
+	}, ` UNION ALL `), nil
+}

@@ -1,0 +1,48 @@
+package postgres
+
+import (
+	"strconv"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// isFree returns a condition: the ordering key is not held.
+func isFree(key string) string {
+	return hasNone(key, `p.dead_at IS NULL`) + ` AND ` + hasNone(key, isBlocking)
+}
+
+// hasNone returns a condition: the ordering key has no message p in the partial index with this predicate.
+//
+// A claim has no round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for each message. So the
+// predicate is repeated with an alternative that looks expensive and never runs. The planner drops that clause from a scan of the
+// index, which implies it, and charges a scan of the table for hashing the series.
+func hasNone(key, predicate string) string {
+	return `(SELECT true FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + predicate + `
+		AND (` + predicate + ` OR p.seq IN (SELECT generate_series(1, 10000))) LIMIT 1) IS NULL`
+}
+
+var (
+	claimOneUnlessHeld = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
+		SELECT $1::uuid, $2::text, $3::text, $4::text, $5::text || {limit_idle}, $6::integer, now() WHERE ` + isFree(`$7::bigint`) + `
+		ON CONFLICT (key) DO NOTHING`
+
+	claimManyUnlessHeld = `WITH ` + limitLockWait + `, requested (lock_timeout) AS (SELECT $8::integer), claimed AS (
+			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
+			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint, now()
+			FROM unnest($1::uuid[], $2::text[], $3::text[], $4::text[], $5::text[], $6::int[], $7::bigint[])
+				AS e (key, consumer, source, id, type, fingerprint, ordering_key)
+			WHERE (SELECT setting FROM limited) IS NOT NULL AND ` + isFree(`e.ordering_key`) + `
+			ON CONFLICT (key) DO NOTHING RETURNING key
+		)
+		SELECT {keys}, ` + stamp + ` || ` + restoreLockWait + `, ` + setLockTimeout + ` FROM claimed`
+)
+
+func columnsWithOrderingKey(e store.Event) []string {
+	return append(columns(e), strconv.FormatInt(int64(e.UnlessHeld), 10))
+}
+
+// HeldQuery returns a statement that finds the held keys.
+func (Engine) HeldQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
+	return `SELECT k.ordering_key FROM unnest(ARRAY[` + store.JoinOrderingKeys(order) + `]::bigint[]) AS k (ordering_key)
+		WHERE NOT (` + isFree(`k.ordering_key`) + `)`, nil
+}

@@ -1,0 +1,30 @@
+package sqlite
+
+import (
+	"strconv"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// isFree returns a condition: the ordering key is not held.
+func isFree(key string) string {
+	return `NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND p.dead_at IS NULL)
+		AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + isBlocking + `)`
+}
+
+var (
+	claimOneUnlessHeld = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
+		SELECT ?1, ?2, ?3, ?4, ?5, {stamp} WHERE ` + isFree(`?6`) + ` ON CONFLICT (key) DO NOTHING`
+	claimManyUnlessHeld = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, processed_at)
+		SELECT unhex({0}), {1}, {2}, {3}, {4}, COALESCE(NULLIF(?2, ''), {stamp}) FROM json_each(?1) AS r
+		WHERE ` + isFree(`CAST({5} AS INTEGER)`) + ` ON CONFLICT (key) DO NOTHING RETURNING key, processed_at || ''`
+)
+
+func columnsWithOrderingKey(e store.Event) []string {
+	return append(columns(e), strconv.FormatInt(int64(e.UnlessHeld), 10))
+}
+
+// HeldQuery returns a statement that finds the held keys.
+func (Engine) HeldQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
+	return `SELECT r.value FROM json_each('[` + store.JoinOrderingKeys(order) + `]') AS r WHERE NOT (` + isFree(`r.value`) + `)`, nil
+}
