@@ -15,7 +15,9 @@ import (
 // committed once per event, and the messages that it returns are published at least once.
 //
 // It combines [Inbox.Subscriber] with [WithStoreOnFailure], [RecordErrors] and [Inbox.Middleware]: a failed message is
-// stored, retried with backoff, and finally kept as a dead letter. With [WithOrderingKey], every message is stored first.
+// stored, retried with backoff, and finally kept as a dead letter. Meanwhile it holds its ordering key, which a preset
+// supplies by itself. With another subscriber, pass [WithStoreOnFailure] and [WithOrderingKey], or [WithoutOrder] if the
+// order does not matter. With [WithOrderingKey] alone, every message is stored first.
 //
 // The transaction wraps only h. All middlewares of the router and of the returned handler run outside it, whatever their
 // order, and an [Inbox.Middleware] among them does nothing for this handler. If h calls Ack, the ack still waits for the

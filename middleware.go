@@ -68,7 +68,8 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 			return nil, err
 		}
 
-		if !awaitTurn(w, batches) {
+		whole, isDispatched := ib.dispatchedAs(w)
+		if isDispatched && whole.State().Held || !awaitTurn(w, batches) {
 			return nil, nil
 		}
 
@@ -79,6 +80,10 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 
 		run := &handlerRun{ib: ib, handler: h}
 		w.Claim, w.Run = state.Claim, run.inTransaction
+
+		if isDispatched && whole != w.Attempt { // a part of a message keeps the order of the whole message
+			w.Claim.UnlessHeld = whole.State().Claim.UnlessHeld
+		}
 
 		defer w.EndContexts()
 
@@ -97,6 +102,18 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 
 		return result.Outputs, nil
 	})
+}
+
+// dispatchedAs returns the attempt of this inbox's subscriber for the message of w, or for the message from which a middleware has
+// split it.
+func (ib *Inbox) dispatchedAs(w *process.Work) (*attempt.Attempt, bool) {
+	if w.Attempt.IsDispatched() {
+		return w.Attempt, true
+	}
+
+	whole, ok := attempt.From(w.Context).Dispatched()
+
+	return whole, ok && !w.Nested && whole.DB.Same(ib.db)
 }
 
 // identifyWork finds a message's event and attempt. If a subscriber of this inbox has dispatched the message, both come from there.
@@ -267,6 +284,10 @@ func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublish
 		w.Ticket.NackAfterPredecessor()
 	case process.Failed:
 		w.Ticket.RecordOutcome(result.Err)
+	case process.Held: // the subscriber tells the next message when it has stored this message
+		if whole, ok := ib.dispatchedAs(w); ok {
+			whole.Record(attempt.Held{})
+		}
 	default: // hooks, AfterCommit functions and kept messages are in order, too
 		<-w.Ticket.PredecessorDone()
 		defer func() { w.Ticket.RecordOutcome(unpublished) }()

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
@@ -47,6 +48,13 @@ func (ib *Inbox) Subscriber(consumer string, sub message.Subscriber, opts ...Sub
 
 // newSubscriber is [Inbox.Subscriber]. wrapped says that the subscriber is for a handler of [Inbox.WrapHandler].
 func (ib *Inbox) newSubscriber(consumer string, sub message.Subscriber, opts []SubscriberOption, wrapped bool) (message.Subscriber, error) {
+	hasKeys := ordering.HasKeys(sub)
+
+	sequence, isSequence := sub.(ordering.Sequence)
+	if isSequence {
+		sub = sequence.Subscriber
+	}
+
 	switch {
 	case sub == nil:
 		return nil, fmt.Errorf("inbox: subscriber of consumer %q is nil", identity.Printable(consumer))
@@ -63,6 +71,12 @@ func (ib *Inbox) newSubscriber(consumer string, sub message.Subscriber, opts []S
 	if err != nil {
 		return nil, fmt.Errorf("inbox: consumer %q: %w", consumer, err)
 	}
+
+	if err := checkOrder(settings, hasKeys); err != nil {
+		return nil, fmt.Errorf("inbox: consumer %q: %w", consumer, err)
+	}
+
+	settings.Sequence = isSequence
 
 	sub, err = ib.workers.Subscriber(consumer, sub, settings, wrapped)
 	if err != nil {
@@ -94,15 +108,19 @@ func (c *config) subscriberSettings(opts []SubscriberOption) (worker.Settings, e
 		}
 	}
 
-	if s.StoreOnFailure && s.OrderingKey != nil {
-		return s, errors.New("WithStoreOnFailure and WithOrderingKey cannot be combined: ordering requires storing every message")
-	}
-
-	if s.StrictOrder && s.OrderingKey == nil {
-		return s, errors.New("WithStrictOrder requires WithOrderingKey")
-	}
-
 	return s, nil
+}
+
+// checkOrder returns an error if the options contradict each other. hasKeys says that the broker's subscriber has ordering keys.
+func checkOrder(s worker.Settings, hasKeys bool) error {
+	switch {
+	case s.Unordered && (s.OrderingKey != nil || s.StrictOrder):
+		return errors.New("WithoutOrder cannot be combined with WithOrderingKey or WithStrictOrder")
+	case s.StrictOrder && s.OrderingKey == nil && (!s.StoreOnFailure || !hasKeys):
+		return errors.New("WithStrictOrder requires WithOrderingKey, or WithStoreOnFailure and a preset with an ordering key")
+	default:
+		return nil
+	}
 }
 
 // SubscriberOption configures [Inbox.Subscriber], which returns an error that names the option if a
@@ -124,7 +142,12 @@ func (f subscriberOptionFunc) applySubscriber(s *worker.Settings) error { return
 // It is for handlers that work in the database, under [Inbox.Middleware] or with [InTx]. If a handler uses neither, its
 // successes are not recorded, and every redelivery is handled again. A message that succeeds on its first attempt is
 // never stored and has no extra cost. The broker limits concurrent first attempts, and [WithConcurrency] limits
-// retries. The option conflicts with [WithOrderingKey], which requires every message to be stored.
+// retries.
+//
+// A stored message holds its ordering key: until it has finished, later messages of that key are stored behind it, in
+// every process. Other keys continue, and a key without stored messages is handled directly again. The key comes from
+// [WithOrderingKey], or else from a subscriber of the modules amqp, kafka and nats. Without a key, later messages
+// overtake a failed message, and the inbox logs a warning the first time; see [WithoutOrder].
 //
 // A message that RabbitMQ or NATS marks as redelivered is stored before its attempt, so that a message that kills the process
 // becomes a dead letter, too.
@@ -220,7 +243,10 @@ func WithBackoff(initial, max time.Duration) SubscriberOption {
 }
 
 // WithOrderingKey dispatches messages with the same key one at a time, in the order in which they were stored. fn is
-// called when a message is stored; messages for which it returns "" have no order.
+// called when a message arrives; messages for which it returns "" have no order.
+//
+// By itself, the option stores every message first, also for [Inbox.AddHandler]. With [WithStoreOnFailure], messages are
+// handled directly, in the order of their arrival, and are stored only after a failure or behind a stored message of their key.
 //
 // While a message waits for its next attempt, later messages with its key also wait. A dead letter does not hold them
 // up, except with [WithStrictOrder]. A requeued message goes first within its key. The order of storing can differ from
@@ -230,13 +256,25 @@ func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 }
 
 // WithStrictOrder makes a dead letter block its ordering key: later messages of the key are stored, but wait until an
-// operator requeues or discards the dead letter. Other keys continue. It requires [WithOrderingKey].
+// operator requeues or discards the dead letter. Other keys continue. It requires [WithOrderingKey], or
+// [WithStoreOnFailure] with a preset that has an ordering key or with a group processor of cqrsinbox.
 //
 // [WithDeadLetterRetention] never deletes a blocking dead letter, so watch [ConsumerStats].BlockedKeys. Adding or removing the
 // option does not affect existing dead letters.
 func WithStrictOrder() SubscriberOption {
 	return subscriberOptionFunc(func(s *worker.Settings) error {
 		s.StrictOrder = true
+
+		return nil
+	})
+}
+
+// WithoutOrder declares that later messages may overtake a failed message. With [WithStoreOnFailure], a failed message then
+// holds no key, not even that of a preset or of a group processor, and overtaking causes no warning. It conflicts with
+// [WithOrderingKey] and [WithStrictOrder].
+func WithoutOrder() SubscriberOption {
+	return subscriberOptionFunc(func(s *worker.Settings) error {
+		s.Unordered = true
 
 		return nil
 	})

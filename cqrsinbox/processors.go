@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
@@ -59,8 +60,11 @@ func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Even
 }
 
 // NewEventGroupProcessor replaces [cqrs.NewEventGroupProcessorWithConfig]. A group is one consumer: its handlers share a
-// transaction, and if any of them fails, all are rolled back. To keep the order of events across retries, pass
-// [inbox.WithOrderingKey].
+// transaction, and if any of them fails, all are rolled back.
+//
+// A group keeps the order of its events across retries. Events without an ordering key share one key, so they are handled one
+// at a time, and all wait for a failed event. To let unrelated events continue, use a preset with an ordering key, or pass
+// [inbox.WithStoreOnFailure] and [inbox.WithOrderingKey]. [inbox.WithoutOrder] gives up the order.
 func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.EventGroupProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.EventGroupProcessor, error) {
 	routes, err := newRoutes(ib, config, config.Marshaler, opts)
@@ -94,7 +98,12 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 			types = append(types, config.Marshaler.Name(h.NewEvent()))
 		}
 
-		return routes.add(p.EventGroupName, sub, scratch, types...)
+		ordered, err := routes.add(p.EventGroupName, ordering.Sequence{Subscriber: sub}, scratch, types...)
+		if err != nil || worker.IsWrapped(ordered) {
+			return ordered, err
+		}
+
+		return sub, nil // the group is excluded
 	}
 
 	return cqrs.NewEventGroupProcessorWithConfig(router, front)

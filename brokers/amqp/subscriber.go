@@ -21,6 +21,8 @@ var errClosed = errors.New("amqp: the subscriber is closed")
 // Subscriber is a Watermill subscriber that keeps many messages of a queue in flight, as described in the package
 // documentation. It is safe for concurrent use.
 type Subscriber struct {
+	keyed
+
 	config     wmamqp.Config
 	settings   prefetch.Settings
 	logger     watermill.LoggerAdapter
@@ -28,6 +30,8 @@ type Subscriber struct {
 	lifetime   *prefetch.Lifetime
 	durable    *preset.Consumer // set by NewDurableSubscriber
 }
+
+type keyed = prefetch.Keyed
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -70,6 +74,7 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 	}
 
 	s := &Subscriber{
+		keyed:      set.OrderingKey != nil,
 		config:     config,
 		settings:   set.Settings,
 		logger:     logger,

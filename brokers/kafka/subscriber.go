@@ -22,6 +22,8 @@ var errClosed = errors.New("kafka: the subscriber is closed")
 // Subscriber is a Watermill subscriber that keeps many messages of each partition in flight, as described in the
 // package documentation. It is safe for concurrent use.
 type Subscriber struct {
+	keyed
+
 	config   wmkafka.SubscriberConfig
 	settings settings
 	logger   watermill.LoggerAdapter
@@ -30,6 +32,8 @@ type Subscriber struct {
 	durable  *preset.Consumer // set by NewDurableSubscriber
 	member   sync.Mutex       // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set
 }
+
+type keyed = prefetch.Keyed
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -78,6 +82,7 @@ func NewSubscriber(
 	}
 
 	return &Subscriber{
+		keyed:    true,
 		config:   config,
 		settings: set,
 		logger:   logger.With(watermill.LogFields{"subscriber_uuid": watermill.NewShortUUID()}),

@@ -22,6 +22,8 @@ var errClosed = errors.New("nats: the subscriber is closed")
 // Subscriber is a Watermill subscriber that keeps many messages of a JetStream consumer in flight, as described in the
 // package documentation. It is safe for concurrent use.
 type Subscriber struct {
+	keyed
+
 	config   wmnats.SubscriberConfig
 	settings prefetch.Settings
 	logger   watermill.LoggerAdapter
@@ -31,6 +33,8 @@ type Subscriber struct {
 	lifetime *prefetch.Lifetime
 	durable  *preset.Consumer // set by NewDurableSubscriber
 }
+
+type keyed = prefetch.Keyed
 
 var (
 	_ message.Subscriber           = (*Subscriber)(nil)
@@ -92,6 +96,7 @@ func NewSubscriber(
 	}
 
 	return &Subscriber{
+		keyed:    set.OrderingKey != nil,
 		config:   config,
 		settings: set.Settings,
 		logger:   logger,

@@ -143,6 +143,7 @@ func (Failed) isAlwaysLegal()          {}
 func (ErrorNoted) isAlwaysLegal()      {}
 func (Judged) isAlwaysLegal()          {}
 func (Deferred) isAlwaysLegal()        {}
+func (Held) isAlwaysLegal()            {}
 func (Skip) isAlwaysLegal()            {}
 func (Published) isAlwaysLegal()       {}
 func (PartlyCommitted) isAlwaysLegal() {}

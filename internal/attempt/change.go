@@ -87,7 +87,7 @@ const (
 	Committed         // with the handler's writes
 	Known             // the event was on record, so the handler was not called
 	Ignored           // the handler has returned ErrSkip
-	Refused           // an earlier message of the ordering key has failed, so the handler was not called
+	Refused           // an earlier message of the ordering key has failed or is stored, so the handler was not called
 )
 
 // closed ends the running transaction.
@@ -194,6 +194,15 @@ type Deferred struct{}
 
 func (Deferred) apply(s State) (State, error) {
 	s.Call.Deferred = true
+
+	return s, nil
+}
+
+// Held records that the message's ordering key is held. The attempt does not count, whatever the handler answers.
+type Held struct{}
+
+func (Held) apply(s State) (State, error) {
+	s.Held = true
 
 	return s, nil
 }

@@ -29,6 +29,7 @@ const (
 	Ack                    // ack the broker's message, which needs no storing
 	Nack                   // return the message to the broker
 	Store                  // store the broker's message, write the outcome, and ack
+	Enqueue                // store the broker's message behind the messages of its ordering key, and ack
 )
 
 // Decision is the outcome of an attempt.
@@ -56,6 +57,12 @@ func Decide(s State, answer Answer, p Policy) Decision {
 	switch {
 	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
 		d.Outcome, d.Err = store.Rejected, s.Partial
+	case s.Held && !s.Claim.IsLeased():
+		d.Outcome, d.Action = store.Returned, Enqueue
+
+		return d
+	case s.Held:
+		d.Outcome = store.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
 		d.Outcome = store.Retry
 	case answer.Acked && s.Call.Failed && (s.Stage == Handling || s.Stage == Lost) && !unpublished: // as a poison queue does

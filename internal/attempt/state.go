@@ -19,6 +19,7 @@ type State struct {
 	Open        Opener // has a transaction running
 	CommittedBy Opener // has committed the event's effects in this attempt
 	Collides    bool   // the event is on record with another payload
+	Held        bool   // the message has to be stored behind earlier messages of its ordering key
 	Unsent      bool   // the event is committed, but its kept messages could not be published
 
 	Err      error // the last error that the inbox saw
@@ -82,7 +83,8 @@ const (
 
 // Claim says how a transaction claims the event.
 type Claim struct {
-	Kind Kind
+	Kind       Kind
+	UnlessHeld store.OrderingKey // of an unstored message, which must not overtake the stored messages of this key
 
 	// The remaining fields describe a leased message.
 	Token       store.Token

@@ -28,8 +28,10 @@ import (
 type Ticket struct {
 	predecessor, own *Outcome
 
+	key          string
 	msg          *message.Message
 	dispatchNext func()
+	keepsNext    atomic.Bool
 	refused      atomic.Bool
 }
 
@@ -57,8 +59,14 @@ var Unordered = func() *Ticket {
 	return &Ticket{predecessor: succeeded, own: succeeded, dispatchNext: func() {}}
 }()
 
-// Next returns the ticket for the following message. Unordered.Next() is the first ticket of a key.
-func (t *Ticket) Next() *Ticket { return &Ticket{predecessor: t.own, own: newOutcome()} }
+// Start returns the ticket that precedes the first message of a key.
+func Start(key string) *Ticket { return &Ticket{key: key, own: Unordered.own} }
+
+// Next returns the ticket for the following message. Unordered.Next() is the first ticket of a key without a name.
+func (t *Ticket) Next() *Ticket { return &Ticket{key: t.key, predecessor: t.own, own: newOutcome()} }
+
+// Key returns the message's ordering key, or "".
+func (t *Ticket) Key() string { return t.key }
 
 type contextKey struct{}
 
@@ -83,7 +91,14 @@ func FromContext(ctx context.Context) *Ticket {
 func (t *Ticket) BelongsTo(msg *message.Message) bool { return t.msg == msg }
 
 // DispatchNext lets the subscriber dispatch the following message. The caller must call RecordOutcome later.
-func (t *Ticket) DispatchNext() { t.dispatchNext() }
+func (t *Ticket) DispatchNext() {
+	if !t.keepsNext.Load() {
+		t.dispatchNext()
+	}
+}
+
+// KeepNext disables DispatchNext, so that the following message waits for this message's ack.
+func (t *Ticket) KeepNext() { t.keepsNext.Store(true) }
 
 // Outcome returns the outcome of this message.
 func (t *Ticket) Outcome() *Outcome { return t.own }

@@ -76,6 +76,10 @@ func (t *transaction) claimCurrent(ctx context.Context, w *Work) error {
 			w.result.State = Duplicate
 
 			return nil
+		case w.Claim.UnlessHeld != 0: // or the event is stored already, which storing it finds out
+			w.result = Result{State: Held, Err: ErrHeld}
+
+			return nil
 		case w.record.Known:
 			return t.claimStored(ctx, w)
 		case w.Claim.IsLeased(): // its record was purged while the message was stored, so it is new
@@ -105,16 +109,18 @@ func (t *transaction) claimNew(ctx context.Context, works []*Work) (fresh store.
 
 	for _, w := range works {
 		if !w.Claim.IsLeased() {
-			events = append(events, w.Event)
+			events = t.holds.appendClaimable(events, w)
 		} else {
 			tokens = append(tokens, w.Claim.Token)
 		}
 	}
 
 	if len(tokens) > 0 {
-		if fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, tokens); err != nil || len(events) == 0 {
-			return fresh, err
-		}
+		fresh, err = t.p.DB.Ledger.ClaimLeased(ctx, t.tx, tokens)
+	}
+
+	if err != nil || len(events) == 0 {
+		return fresh, err
 	}
 
 	inserted, err := t.p.DB.Ledger.Claim(ctx, t.tx, events)
@@ -147,7 +153,8 @@ func (t *transaction) claimStored(ctx context.Context, w *Work) (err error) {
 	return err
 }
 
-// claimAll claims the events of a batch. Those that are neither new nor duplicates remain unclaimed, to be processed alone.
+// claimAll claims the events of a batch. Those that are neither new nor duplicates are held, or remain unclaimed, to be
+// processed alone.
 func (t *transaction) claimAll(ctx context.Context) error {
 	byKey := slices.Clone(t.works) // all who claim several events use this order, and so never deadlock
 	slices.SortFunc(byKey, func(a, b *Work) int { return a.Key.Compare(b.Key) })
@@ -181,6 +188,8 @@ func (t *transaction) claimAll(ctx context.Context) error {
 			w.record, w.result.State = record, Duplicate
 		}
 	}
+
+	markHeld(byKey)
 
 	return nil
 }

@@ -39,7 +39,7 @@ func (t *transaction) claimBesideFormer(ctx context.Context, w *Work) error {
 	}
 
 	w.record = store.Record{}
-	if err := t.claimCurrent(ctx, w); err != nil || w.record.Known {
+	if err := t.claimCurrent(ctx, w); err != nil || w.record.Known || w.result.State == Held {
 		return err
 	}
 

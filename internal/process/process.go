@@ -84,7 +84,7 @@ func (w *Work) Collides() bool {
 // Result is the outcome of processing an event.
 type Result struct {
 	State   State
-	Err     error              // if Failed or Skipped
+	Err     error              // if Failed, Skipped or Held
 	Outputs []*message.Message // to publish: returned by Run if Processed, read from the record of a Duplicate
 	Kept    []wire.Publication // to publish before Outputs: given to inbox.Publisher, or read from the record of a Duplicate
 	Tx      *Tx                // the committed transaction, if Processed
@@ -106,6 +106,7 @@ const (
 	Processed              // Run has succeeded, and its transaction is committed
 	Duplicate              // it had been processed before
 	Stored                 // it is stored and unfinished: the queue will handle it
+	Held                   // its ordering key is held, so its subscriber has to store it
 	Skipped                // Run has returned ErrSkip, and nothing is on record
 	Refused                // its predecessor has failed, or has taken too long
 	Failed                 // Run or the database has failed
@@ -122,7 +123,7 @@ func (w *Work) Summarize(r Result) attempt.Result {
 		summary.Ending, summary.Collides = attempt.Known, w.Collides()
 	case Skipped:
 		summary.Ending = attempt.Ignored
-	case Refused:
+	case Refused, Held:
 		summary.Ending = attempt.Refused
 	}
 

@@ -32,6 +32,7 @@ type transaction struct {
 	collections []*collection
 	stopTimeout func() bool // from now on, the end of the context does not end it; nil if its time has no limit
 	ordered     bool        // it has several messages of one ordering key
+	holds       holds
 
 	running atomic.Pointer[Work] // whose function was called last, or nil
 
@@ -54,7 +55,10 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 
 	opts, adapted := p.txOptions(works[0])
 
-	t.tx, err = p.DB.BeginForHandlers(ctx, opts, t.isNested)
+	if t.holds, err = p.findHolds(ctx, works); err == nil {
+		t.tx, err = p.DB.BeginForHandlers(ctx, opts, t.isNested)
+	}
+
 	if err != nil {
 		t.steps.StepEnded(StepClaim, t.steps.begun, err)
 		t.steps.tell()

@@ -30,9 +30,12 @@ type delivery struct {
 	leaseEnd atomic.Pointer[time.Time] // on the clock of this process, and not later than on the database's
 	recorded atomic.Bool               // the outcome is in the database, or was given up
 	freed    atomic.Bool               // its slot was released
+
+	forgotten    chan struct{} // closed when recorded is set; nil unless storeLeased has leased a message with an ordering key
+	storedBehind atomic.Bool   // Reserve has stored the message behind others of its ordering key
 }
 
-// fetchedRow is the stored message as it was fetched. It is zero for a message that came straight from the broker.
+// fetchedRow is the stored message as it was fetched. A message that came straight from the broker has only an ordering key.
 type fetchedRow struct {
 	orderingKey store.OrderingKey
 	seq         int64

@@ -71,7 +71,11 @@ func (s *subscription) dispatched(d *delivery) {
 // await waits for the message's ack or nack, and decides about its outcome. It returns false if the subscription gives up before.
 func (s *subscription) await(d *delivery, start time.Time) (c completion, ok bool) {
 	dispatched := time.Now()
-	defer func() { c.took = max(time.Since(dispatched), 1) }()
+	defer func() {
+		if c.took = max(time.Since(dispatched), 1); ok {
+			s.warnOfOvertaking(c)
+		}
+	}()
 
 	acked, ok := s.awaitAnswer(d)
 	if !ok {
@@ -98,6 +102,7 @@ func (s *subscription) await(d *delivery, start time.Time) (c completion, ok boo
 // conclude decides about the outcome of a message, and tells if a nack comes too late.
 func (s *subscription) conclude(d *delivery, acked bool) completion {
 	c := d.settle(acked)
+	s.noteMiddleware(d.State())
 	d.cancel(errCompleted)
 
 	if c.Outcome == store.Done && !c.Forgets && !ordering.FromContext(d.ctx).WasRefused() {

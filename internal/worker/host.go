@@ -55,6 +55,8 @@ type Settings struct {
 	MaxAttempts    int
 	OrderingKey    func(*message.Message) string
 	StrictOrder    bool
+	Unordered      bool
+	Sequence       bool // see ordering.Sequence
 	StoreOnFailure bool
 	KeepCollisions bool
 }

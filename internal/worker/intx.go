@@ -19,6 +19,10 @@ func (d *delivery) RunInTx(ctx context.Context, fn func(tx attempt.Tx) error) er
 		return fmt.Errorf("inbox: event %s: %w", d.Event.Event, attempt.ErrNotHandler)
 	}
 
+	if d.State().Held {
+		return process.ErrHeld
+	}
+
 	before, err := d.Begin(attempt.InTx)
 	if err != nil {
 		return fmt.Errorf("inbox: event %s: %w", d.Event.Event, err)

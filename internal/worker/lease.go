@@ -32,7 +32,9 @@ func (l *leases) track(d *delivery) {
 
 // forget stops renewing the delivery's lease.
 func (l *leases) forget(d *delivery) {
-	d.recorded.Store(true)
+	if !d.recorded.Swap(true) && d.forgotten != nil {
+		close(d.forgotten)
+	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -40,6 +41,10 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 
 	if hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey || a.Key == d.Event.Key {
 		return false
+	}
+
+	if a.ShardKey == d.Event.ShardKey { // a stored message has lost the key that the broker's subscriber gave it
+		a.OrderingKey = cmp.Or(d.row.orderingKey, a.OrderingKey)
 	}
 
 	if err := s.storeReplacement(d, a); err != nil {

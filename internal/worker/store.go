@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -81,7 +80,7 @@ func (s *subscription) storeAll() {
 		}
 
 		if s.settings.StoreOnFailure {
-			batch = slices.DeleteFunc(batch, s.dispatchUnstored)
+			batch = slices.DeleteFunc(batch, s.takeInTurn)
 		}
 
 		size, start := len(batch), time.Now()
@@ -257,13 +256,13 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 		return errors.Join(err, routingErr)
 	}
 
-	if s.settings.OrderingKey != nil && (err == nil || s.settings.StrictOrder) {
-		key := s.settings.OrderingKey(msg)
-		if !staysOnShard(key, a.ShardKey) {
-			return errors.Join(err, errOrderAcrossShards)
+	if err == nil || s.settings.StrictOrder {
+		key, orderErr := s.orderingKeyOf(msg, a.ShardKey)
+		if orderErr != nil {
+			return errors.Join(err, orderErr)
 		}
 
-		a.OrderingKey = store.OrderingKeyOf(s.queue, key)
+		a.OrderingKey = key
 		a.DiesInTurn = s.settings.StrictOrder && a.OrderingKey != 0 // so that it blocks only later messages
 	}
 
@@ -272,14 +271,6 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 	}
 
 	return err
-}
-
-var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
-	"must be the shard key, or begin with the shard key and a slash")
-
-// staysOnShard reports whether all messages with this ordering key must have this shard key.
-func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
-	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
 }
 
 // store stores the arrivals in one transaction and acks all of their messages. New messages are dispatched from memory,

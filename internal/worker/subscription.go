@@ -37,6 +37,8 @@ type subscription struct {
 	leases      leases
 	postponing  postponing
 	mistakes    mistakes
+	turns       turns
+	overtaking  overtaking
 	beat        beat // ticks with the renewal of leases
 	slowLogged  atomic.Pointer[time.Time]
 	batches     *process.Batches // nil without batching
@@ -48,6 +50,7 @@ type subscription struct {
 	handlers sync.WaitGroup // one for each message that a handler has
 
 	unstored            atomic.Int64 // running handlers that have no slot
+	underMiddleware     atomic.Bool  // an attempt has run under the middleware
 	storingRedeliveries atomic.Int64 // batches with redelivered messages that are being stored
 	lastRedelivery      atomic.Pointer[time.Time]
 }

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -15,27 +16,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// mayDispatchUnstored returns false if a message has to go through the table: it is refused or delayed, or no handler may start now.
+func (s *subscription) mayDispatchUnstored(a store.Arrival) bool {
+	return a.Refused == nil && a.Delay <= 0 && !s.slots.isPaused() && (!isRedelivered(a.Message) || !s.workers.isolation.exclusive.Load())
+}
+
 // dispatchUnstored dispatches a message that has just arrived (WithStoreOnFailure). It returns false if the message has to go
-// through the table instead: it is refused or delayed, or no handler may start now.
-func (s *subscription) dispatchUnstored(arrived *message.Message) bool {
-	redelivered := isRedelivered(arrived)
-	if s.slots.isPaused() || redelivered && s.workers.isolation.exclusive.Load() {
+// through the table instead.
+func (s *subscription) dispatchUnstored(a store.Arrival) bool {
+	if !s.mayDispatchUnstored(a) {
 		return false
 	}
 
-	a := s.identify(arrived)
-	if a.Refused != nil || a.Delay > 0 {
-		return false
-	}
-
+	arrived := a.Message
 	msg := copyOf(arrived)
 	msg.Payload = bytes.Clone(msg.Payload) // the original is stored if the handler fails
 
-	d := s.newDelivery(arrived.Context(), a.Event, msg, attempt.Claim{Kind: attempt.Unstored})
-	d.arrived = arrived
+	d := s.newDelivery(arrived.Context(), a.Event, msg, attempt.Claim{Kind: attempt.Unstored, UnlessHeld: a.OrderingKey})
+	d.arrived, d.row.orderingKey = arrived, a.OrderingKey
 
 	switch {
-	case redelivered:
+	case isRedelivered(arrived):
 		s.unstored.Add(1)
 		s.handlers.Go(func() { s.dispatchRedelivered(d) })
 	case !s.tryStartUnstored():
@@ -113,10 +114,13 @@ func (s *subscription) awaitUnstored(d *delivery) {
 	switch c, ok := s.await(d, s.host.Processor.Timed.Now()); {
 	case !ok:
 		s.leases.forget(d)
+		ticketOf(d.arrived).RecordOutcome(errNacked) // the next message may be waiting in this subscription
 		d.arrived.Nack()
 	case c.action == attempt.Complete: // see Reserve
-		s.complete(c)
+		s.completeInTurn(c)
 		s.ackUnstored(d)
+	case c.action == attempt.Enqueue:
+		s.storeHeld(d)
 	case c.action == attempt.Ack:
 		if c.stage == attempt.Handling && !c.Forgets {
 			d.warnOfNoTransaction()
@@ -125,6 +129,7 @@ func (s *subscription) awaitUnstored(d *delivery) {
 		s.ackUnstored(d)
 	case c.action == attempt.Nack:
 		d.arrived.Nack()
+	case d.row.orderingKey != 0 && !ticketOf(d.arrived).AwaitTurn(): // it has failed before its turn, and is already nacked
 	default:
 		if err := s.storeOnFailure(c, until); err != nil {
 			s.answer(d.arrived, err)
@@ -160,11 +165,16 @@ func (s *subscription) answer(arrived *message.Message, failed error) {
 
 // storeOnFailure stores a message after its first attempt, and then records the outcome of that attempt.
 func (s *subscription) storeOnFailure(c completion, until time.Time) error {
-	switch stored, err := s.storeLeased(c.delivery, until); {
+	var rejected error
+	if c.Outcome == store.Rejected {
+		rejected = cmp.Or(c.err, errNacked)
+	}
+
+	switch stored, err := s.storeLeased(c.delivery, until, rejected); {
 	case err != nil:
 		return err
 	case stored == store.StoredLeased:
-		s.complete(c)
+		s.completeInTurn(c)
 	case stored == store.StoredBefore:
 		s.host.Hooks.Duplicate(c.delivery.ctx, c.delivery.Event.Event)
 	}
@@ -189,14 +199,18 @@ func (d *delivery) Reserve() (duplicate bool, err error) {
 			return errPredecessorFailed
 		}
 
-		stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold))
+		stored, err := d.sub.storeLeased(d, time.Now().Add(store.LongestHold), nil)
 		if err != nil {
 			return err
 		}
 
-		if duplicate = stored != store.StoredLeased; !duplicate {
-			d.sub.leases.track(d)
+		d.storedBehind.Store(stored == store.StoredBehind)
+
+		if duplicate = stored != store.StoredLeased; duplicate {
+			return nil
 		}
+
+		d.sub.leases.track(d)
 
 		return nil
 	})
@@ -204,15 +218,19 @@ func (d *delivery) Reserve() (duplicate bool, err error) {
 	return duplicate, err
 }
 
-// SkipDuplicate finishes a delivery for which Reserve has found the event on record.
+// SkipDuplicate finishes a delivery for which Reserve has found the event on record, or its ordering key held.
 func (d *delivery) SkipDuplicate() {
 	d.Record(attempt.Skip{})
-	d.sub.host.Hooks.Duplicate(d.ctx, d.Event.Event)
+
+	if !d.storedBehind.Load() {
+		d.sub.host.Hooks.Duplicate(d.ctx, d.Event.Event)
+	}
 }
 
 // storeLeased stores the broker's message as leased for its first attempt, and gives that lease to the delivery. It does
-// not wait for the database any longer than until.
-func (s *subscription) storeLeased(d *delivery, until time.Time) (store.Result, error) {
+// not wait for the database any longer than until. If the message's ordering key is held, it is stored without a lease; a message
+// that was rejected then becomes a dead letter in its turn, without another attempt.
+func (s *subscription) storeLeased(d *delivery, until time.Time, rejected error) (store.Result, error) {
 	if err := s.sizeLimit.check(d.arrived); err != nil {
 		return 0, err
 	}
@@ -223,9 +241,12 @@ func (s *subscription) storeLeased(d *delivery, until time.Time) (store.Result, 
 
 	var (
 		lease    = s.newLease()
-		arrivals = []store.Arrival{{Event: d.Event, Message: d.arrived, Lease: true, Unclaimed: d.State().Partial != nil}}
-		stored   []store.Result
-		start    time.Time
+		arrivals = []store.Arrival{{
+			Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived, Lease: true, Unclaimed: d.State().Partial != nil,
+			Refused: rejected, DiesInTurn: true,
+		}}
+		stored []store.Result
+		start  time.Time
 	)
 
 	err := s.retryWhileLocked(waiting, func() error {
@@ -243,8 +264,15 @@ func (s *subscription) storeLeased(d *delivery, until time.Time) (store.Result, 
 
 	switch stored[0] {
 	case store.StoredLeased:
-		change.Claim = attempt.Claim{Kind: attempt.Leased, Token: store.Token{Key: d.Event.Key, Owner: lease.Owner, Number: lease.Number}}
+		change.Claim = attempt.Claim{
+			Kind: attempt.Leased, Token: store.Token{Key: d.Event.Key, Owner: lease.Owner, Number: lease.Number}, Ordered: d.row.orderingKey != 0,
+		}
 		d.extendLease(start)
+
+		if d.row.orderingKey != 0 { // see completeInTurn
+			d.forgotten = make(chan struct{})
+			ticketOf(d.arrived).KeepNext()
+		}
 	case store.StoredDue: // the event is processed, and its outputs are to be published
 		s.backlogs.wakeAll()
 	}

@@ -160,7 +160,7 @@ func (q *keyQueue) release() *Entry {
 	e := q.entries[q.released]
 
 	if q.released == 0 {
-		q.last = ordering.Unordered // a new line
+		q.last = ordering.Start(e.key) // a new line
 	} else if !q.inInbox || e.failed { // a failed one pauses first, and so begins a line
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/ordering"
 )
 
 // DefaultPrefetch is the default of WithPrefetch.
@@ -13,6 +15,9 @@ const DefaultPrefetch = 256
 // OrderingKey returns a message's ordering key: messages with the same key are handled one after another. "" means no
 // order.
 type OrderingKey func(*message.Message) string
+
+// Keyed is embedded in the subscribers, and tells the inbox whether their messages have ordering keys.
+type Keyed = ordering.Keyed
 
 // Settings are what the options of the subscribers set.
 type Settings struct {

@@ -1,0 +1,197 @@
+package worker
+
+import (
+	"context"
+	"maps"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// With WithStoreOnFailure, the order of a key rests on two rules:
+//
+//  1. A message has its turn when the previous message of its key has been acked, and so is committed or stored. A ticket (see
+//     package ordering) may replace this rule, because it makes the message wait for the same event inside the inbox.
+//  2. In its turn, a message is handled unless the database says that its key is held (see [store.HeldKeys]). Otherwise it is
+//     stored, and the queue keeps its order.
+
+// turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
+type turns struct {
+	last    map[store.OrderingKey]turn
+	sweepAt int
+}
+
+// turn tells when a broker's message has been answered.
+type turn struct {
+	acked, nacked <-chan struct{} // nil if the key has no earlier message
+	ticket        *ordering.Ticket
+}
+
+func (t turn) isOver() bool {
+	select {
+	case <-t.acked:
+		return true
+	case <-t.nacked:
+		return true
+	default:
+		return t.acked == nil
+	}
+}
+
+// precedes reports whether a ticket already makes its message follow this turn.
+func (t turn) precedes(next *ordering.Ticket) bool {
+	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
+}
+
+// await reports whether the message has been acked. It returns false after a nack, or when ctx ends.
+func (t turn) await(ctx context.Context) bool {
+	if t.acked == nil {
+		return true
+	}
+
+	select {
+	case <-t.acked:
+		return true
+	case <-t.nacked:
+	case <-ctx.Done():
+	}
+
+	return false
+}
+
+// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that is over.
+func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous turn) {
+	const smallestSweep = 256
+
+	if ts.last == nil {
+		ts.last = make(map[store.OrderingKey]turn)
+	}
+
+	if len(ts.last) >= ts.sweepAt {
+		maps.DeleteFunc(ts.last, func(_ store.OrderingKey, t turn) bool { return t.isOver() })
+		ts.sweepAt = max(2*len(ts.last), smallestSweep)
+	}
+
+	if last := ts.last[key]; !last.isOver() {
+		previous = last
+	}
+
+	ts.last[key] = turn{acked: msg.Acked(), nacked: msg.Nacked(), ticket: ticketOf(msg)}
+
+	return previous
+}
+
+// takeInTurn takes a message that has just arrived (WithStoreOnFailure). It returns false if the caller has to store the message
+// now.
+func (s *subscription) takeInTurn(arrived *message.Message) bool {
+	a := s.identify(arrived)
+	if a.OrderingKey == 0 {
+		return s.dispatchUnstored(a)
+	}
+
+	var (
+		previous = s.turns.join(a.OrderingKey, arrived)
+		ticket   = ticketOf(arrived)
+		hasTurn  = previous.acked == nil && !ticket.MustWait() && !ticket.PredecessorFailed()
+	)
+
+	switch {
+	case s.life.isEnding(): // an earlier message may have been nacked for this reason
+		arrived.Nack()
+
+		return true
+	case hasTurn && !s.mayDispatchUnstored(a):
+		return false
+	case (hasTurn || previous.precedes(ticket)) && !s.needsLookup(a) && s.dispatchUnstored(a):
+		return true
+	}
+
+	s.receiver.storing.Go(func() {
+		switch {
+		case !previous.await(s.life.receiving) || s.life.isEnding(): // the broker has to deliver both messages again
+			nackInOrder(arrived)
+		case !ticket.AwaitTurn(): // already nacked
+		case s.needsLookup(a) && s.mayBeHeld(a), !s.dispatchUnstored(a):
+			s.storeAlone(a)
+		}
+	})
+
+	return true
+}
+
+// nackInOrder returns a message to the broker although nothing is wrong with it.
+func nackInOrder(arrived *message.Message) {
+	if ticket := ticketOf(arrived); ticket != ordering.Unordered {
+		ticket.NackAfterPredecessor()
+	} else {
+		arrived.Nack()
+	}
+}
+
+// needsLookup reports whether the handler might start although the message's key is held. The middleware claims the event before
+// it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests its key.
+func (s *subscription) needsLookup(a store.Arrival) bool {
+	return !s.wrapped && !s.underMiddleware.Load() && !isRedelivered(a.Message)
+}
+
+// mayBeHeld looks an ordering key up. It returns true after an error: storing is always in order, and it handles outages.
+func (s *subscription) mayBeHeld(a store.Arrival) bool {
+	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.Statement)
+	defer cancel()
+
+	held, err := s.host.DB.FindHeld(ctx, []store.OrderingKey{a.OrderingKey}, a.ShardKey)
+
+	return err != nil || held[a.OrderingKey]
+}
+
+// storeAlone stores a message that has its turn, and answers the broker.
+func (s *subscription) storeAlone(a store.Arrival) (err error) {
+	if isRedelivered(a.Message) {
+		defer s.noteRedelivery()
+	}
+
+	if err = s.sizeLimit.check(a.Message); err == nil {
+		waiting, cancel := context.WithTimeout(s.life.receiving, store.LongestHold)
+		defer cancel()
+
+		lease := s.newLease()
+		a.Received = []*message.Message{a.Message}
+		err = s.retryWhileLocked(waiting, func() error { return s.store(&lease, []store.Arrival{a}) })
+	}
+
+	if err != nil {
+		s.answer(a.Message, err)
+	}
+
+	return err
+}
+
+// storeHeld stores a message whose claim has found its key held. The next message of its ticket's line waits for that.
+func (s *subscription) storeHeld(d *delivery) {
+	if ticket := ticketOf(d.arrived); ticket.AwaitTurn() {
+		ticket.RecordOutcome(s.storeAlone(store.Arrival{Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived}))
+	}
+}
+
+// completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for the database:
+// otherwise the next message could find the key held by a finished message, and a busy key might never be handled directly again.
+func (s *subscription) completeInTurn(c completion) {
+	s.complete(c)
+
+	if d := c.delivery; d.forgotten != nil {
+		select {
+		case <-d.forgotten:
+		case <-s.life.receiving.Done():
+		}
+	}
+}
+
+// noteMiddleware records that the handler runs under the middleware, see needsLookup.
+func (s *subscription) noteMiddleware(state attempt.State) {
+	if state.UnderMiddleware && !s.underMiddleware.Load() {
+		s.underMiddleware.Store(true)
+	}
+}
