@@ -13,7 +13,7 @@ import (
 
 // broker serves one Subscribe. It has many messages in flight, and repeats a message until it is acked.
 type broker struct {
-	keyed bool // follow the protocol of package ordering for each customer
+	ordering.Keyed // follow the protocol of package ordering for each customer
 
 	ctx     context.Context
 	out     chan *message.Message
@@ -45,7 +45,7 @@ func (b *broker) deliver(t *testing.T, messages ...*message.Message) {
 	)
 
 	for _, msg := range messages {
-		if b.keyed {
+		if b.Keyed {
 			queues[customerOf(msg)] = append(queues[customerOf(msg)], msg)
 
 			continue
@@ -82,7 +82,7 @@ func (b *broker) deliver(t *testing.T, messages ...*message.Message) {
 func (b *broker) sendLine(queue []*message.Message) (remaining []*message.Message) {
 	var line []*message.Message
 
-	for ticket, wanted := ordering.Unordered, true; wanted && len(line) < len(queue); {
+	for ticket, wanted := ordering.Start(customerOf(queue[0])), true; wanted && len(line) < len(queue); {
 		msg, next := queue[len(line)].Copy(), make(chan struct{})
 		ticket = ticket.Next()
 		line = append(line, b.send(ticket.NewContext(b.ctx, msg, sync.OnceFunc(func() { close(next) })), msg))

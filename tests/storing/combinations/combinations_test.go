@@ -39,6 +39,9 @@ var wirings = []wiring{
 	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated),
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout),
+	wire(viaInTx, holdKeys, publishing, sharedFormerID),
+	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions),
+	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker),
 }
 
 func TestHistories(t *testing.T) {

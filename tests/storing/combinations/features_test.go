@@ -36,7 +36,13 @@ const (
 	storeFirst     mode = "store first"
 	storeOrdered   mode = "ordered"
 	storeOnFailure mode = "store on failure"
+	holdKeys       mode = "hold keys" // store on failure, with an ordering key
 )
+
+// isDirect reports whether messages reach the handler without being stored first.
+func (m mode) isDirect() bool { return m == storeOnFailure || m == holdKeys }
+
+func (m mode) isOrdered() bool { return m == storeOrdered || m == holdKeys }
 
 func wire(e entry, m mode, features ...*feature) wiring { return wiring{e, m, features} }
 
@@ -56,7 +62,7 @@ func (w wiring) String() string {
 
 // randomWiring has each feature that fits with a probability of one third.
 func randomWiring(random *rand.Rand) wiring {
-	w := wire([]entry{viaInTx, viaMiddleware, viaAddHandler}[random.IntN(3)], []mode{storeOnFailure, storeOrdered, storeFirst}[random.IntN(3)])
+	w := wire([]entry{viaInTx, viaMiddleware, viaAddHandler}[random.IntN(3)], []mode{storeOnFailure, storeOrdered, storeFirst, holdKeys}[random.IntN(4)])
 	if w.mode == storeFirst && w.entry == viaAddHandler {
 		w.mode = storeOnFailure
 	}
@@ -100,10 +106,10 @@ var (
 	oneConnection = &feature{name: "one connection", fits: func(w wiring) bool { return w.has(batching) }}
 	strictOrder   = &feature{
 		name: "strict order", subscriberOption: inbox.WithStrictOrder(),
-		fits: func(w wiring) bool { return w.mode == storeOrdered },
+		fits: func(w wiring) bool { return w.mode.isOrdered() },
 	}
-	// keyedBroker has several messages of an ordering key in flight, as the presets do.
-	keyedBroker = &feature{name: "keyed broker", fits: func(w wiring) bool { return w.mode == storeOnFailure }}
+	// keyedBroker has several messages of an ordering key in flight, as the presets do. It replaces WithOrderingKey.
+	keyedBroker = &feature{name: "keyed broker", fits: func(w wiring) bool { return w.mode.isDirect() }}
 	// timeout is WithHandlerTimeout, and lets handlers hang.
 	timeout        = &feature{name: "timeout"}
 	keptCollisions = &feature{name: "kept collisions", subscriberOption: inbox.WithCollisionDeadLetters()}

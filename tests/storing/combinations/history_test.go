@@ -114,7 +114,7 @@ func (h history) edit(ctx context.Context, keys ...inbox.Key) (found int64, err 
 
 // requeueBesideSuccessor requeues a dead letter while another event of its ordering key runs, if there is such a pair.
 func (h history) requeueBesideSuccessor() bool {
-	if h.model.mode != storeOrdered || h.model.has(timeout) {
+	if !h.model.mode.isOrdered() || h.model.has(timeout) {
 		return false
 	}
 
@@ -214,7 +214,7 @@ func (h history) rescript(e *event, a action) {
 	switch {
 	case w.wrapsHandler() && (w.has(oneConnection) || h.service.db.Engine.Dialect == inbox.SQLite): // Once refuses that
 		e.once = false
-	case !w.wrapsHandler() && w.mode == storeOnFailure && a == skip: // the inbox would not see the duplicates
+	case !w.wrapsHandler() && w.mode.isDirect() && a == skip: // the inbox would not see the duplicates
 		e.early = false
 	}
 

@@ -59,7 +59,7 @@ func (m *model) deliver(e *event, d delivery) {
 		return
 	}
 
-	direct := m.mode == storeOnFailure && !d.delayed && !d.redelivered
+	direct := m.mode.isDirect() && !d.delayed && !d.redelivered && !m.isHeld(e)
 	if leasedByOnce := e.once && !m.wrapsHandler(); direct && e.action == skip && !leasedByOnce {
 		e.callProvider() // and nothing is recorded
 
@@ -114,8 +114,21 @@ func (e *event) forget() bool {
 	return found
 }
 
+// isHeld reports whether a new event has to be stored behind others, once the events that arrived before it have had their attempts.
+func (m *model) isHeld(e *event) bool {
+	if m.mode != holdKeys {
+		return false
+	}
+
+	m.settle()
+
+	return slices.ContainsFunc(m.events, func(other *event) bool {
+		return other.customer == e.customer && (other.queued || m.has(strictOrder) && other.isDead())
+	})
+}
+
 func (m *model) hasTurn(e *event) bool {
-	return m.mode != storeOrdered || !slices.ContainsFunc(m.events, func(other *event) bool {
+	return !m.mode.isOrdered() || !slices.ContainsFunc(m.events, func(other *event) bool {
 		before := other.requeued && !e.requeued || other.requeued == e.requeued && other.seq < e.seq
 
 		return other.customer == e.customer && (other.queued && before || m.has(strictOrder) && other.isDead())

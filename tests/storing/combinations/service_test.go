@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -125,7 +126,11 @@ func (s *service) subscriberOptions() []inbox.SubscriberOption {
 
 	switch s.mode {
 	case storeOnFailure:
-		opts = append(opts, inbox.WithStoreOnFailure())
+		opts = append(opts, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
+	case holdKeys:
+		if opts = append(opts, inbox.WithStoreOnFailure()); !s.has(keyedBroker) {
+			opts = append(opts, inbox.WithOrderingKey(customerOf))
+		}
 	case storeOrdered:
 		opts = append(opts, inbox.WithOrderingKey(customerOf))
 	case storeFirst:
@@ -147,7 +152,7 @@ func (s *service) subscriberOptions() []inbox.SubscriberOption {
 func (s *service) startHandler(t *testing.T) {
 	t.Helper()
 
-	s.broker, s.starts = &broker{keyed: s.has(keyedBroker)}, s.starts+1
+	s.broker, s.starts = &broker{Keyed: ordering.Keyed(s.has(keyedBroker))}, s.starts+1
 
 	sub, h, err := s.connect(s.newHandler())
 	require.OK(t, err)

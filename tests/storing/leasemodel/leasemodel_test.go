@@ -10,11 +10,11 @@ var (
 	transactions    = scenario{name: "transactions", events: 1, slots: 2, inTx: true, maxAttempts: 2, incidents: 4}
 	bothModes       = scenario{name: "both modes", events: 1, slots: 2, inTx: true, sameTx: true, maxAttempts: 2, incidents: 3}
 	ordered         = scenario{name: "ordering key", events: 2, slots: 2, ordered: true, plain: true, maxAttempts: 1, incidents: 4}
-	orderedWithInTx = scenario{name: "ordering key with InTx", events: 2, slots: 1, ordered: true, inTx: true, maxAttempts: 2, incidents: 3}
+	orderedWithInTx = scenario{name: "ordering key with InTx", events: 2, slots: 1, ordered: true, direct: true, inTx: true, maxAttempts: 2, incidents: 3}
 	orderedRefusals = scenario{name: "ordering key with refusals", events: 2, slots: 1, ordered: true, refuses: true, plain: true, maxAttempts: 2, incidents: 3}
 	longOrdered     = scenario{name: "long ordering key", events: 3, slots: 1, ordered: true, plain: true, maxAttempts: 1, incidents: 3}
 	strictOrder     = scenario{name: "strict order", events: 3, slots: 1, ordered: true, strict: true, cancels: true, plain: true, maxAttempts: 1, incidents: 2}
-	strictWithInTx  = scenario{name: "strict order with InTx", events: 2, slots: 1, ordered: true, strict: true, cancels: true, inTx: true, maxAttempts: 2, incidents: 2}
+	strictWithInTx  = scenario{name: "strict order with InTx", events: 2, slots: 1, ordered: true, direct: true, strict: true, cancels: true, inTx: true, maxAttempts: 2, incidents: 2}
 
 	// The code has no such refusals under strict order: a refused message waits, and dies in its turn like any other.
 	strictRefusals = scenario{events: 2, slots: 1, ordered: true, strict: true, refuses: true, plain: true, maxAttempts: 1, incidents: 2}
@@ -61,6 +61,7 @@ func TestEveryRuleOfTheProtocolIsNeeded(t *testing.T) {
 		{"the broker is acked before the commit", rules{ackBeforeCommit: true}, plainHandlers, ackedTooSoon},
 		{"a redelivery is stored without a look at the ledger", rules{storeUnseen: true}, plainHandlers, "it was completed twice"},
 		{"a stored row does not look at its ordering key", rules{storeActive: true}, ordered, twoActive},
+		{"a failed message is stored leased beside others of its key", rules{leaseHeld: true}, orderedWithInTx, twoActive},
 		{"an ordering key is read before it is locked, to store", rules{lookBeforeStore: true}, ordered, twoActive},
 		{"an ordering key is read before it is locked, to make one due", rules{lookBeforeMakeDue: true}, ordered, noneActive},
 		{"a claim does not heed row locks", rules{claimLocked: true}, transactions, intruded},

@@ -14,6 +14,7 @@ type scenario struct {
 	events      uint8
 	slots       int
 	ordered     bool // all events have the same ordering key
+	direct      bool // a message that was dispatched without being stored is stored leased, also with an ordering key
 	strict      bool // a dead letter blocks the key
 	cancels     bool // operators cancel events
 	plain       bool // handlers that do not use the database, and only ack

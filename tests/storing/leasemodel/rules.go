@@ -5,6 +5,7 @@ type rules struct {
 	ackBeforeCommit   bool // the broker is acked when a message arrives
 	storeUnseen       bool // a redelivery is stored without a look at the ledger
 	storeActive       bool // a row is stored as active whatever its ordering key has
+	leaseHeld         bool // a row is stored leased although its ordering key is held
 	lookBeforeStore   bool // an ordering key is read before its lock is had: in one statement with it, or at REPEATABLE READ
 	lookBeforeMakeDue bool // the same when the active row completes
 	claimLocked       bool // a claim does not heed row locks

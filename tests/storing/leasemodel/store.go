@@ -1,5 +1,7 @@
 package leasemodel
 
+import "slices"
+
 // store is a transaction of the subscriber. It inserts the ledger row and, if that is new, the payload row. It waits
 // for a process in same-transaction mode that has inserted the same ledger row and not committed yet.
 //
@@ -47,6 +49,7 @@ func (m model) store(s state, w, e uint8, do emit) {
 	}
 
 	ev.ledger = max(ev.ledger, unprocessed)
+	wasHeld := m.isHeld(&s)
 	m.refuse(s, e, st, do)
 	m.insert(&s, e, m.waits(&s, w, e))
 
@@ -58,12 +61,17 @@ func (m model) store(s state, w, e uint8, do emit) {
 	st.verb = stores
 	do(st, s)
 
-	if at, free := m.freeSlot(&s, w); free && !m.ordered {
+	if at, free := m.freeSlot(&s, w); free && (!m.ordered || m.direct && (!wasHeld || m.leaseHeld)) {
 		m.lease(&s, at, e)
 		at.in(&s).phase = held
 		st.verb = storesLeased
 		do(st, s)
 	}
+}
+
+// isHeld reports whether the ordering key has a row that a new message must not overtake.
+func (m model) isHeld(s *state) bool {
+	return m.isBlocked(s) || slices.ContainsFunc(s.events[:], func(ev event) bool { return ev.row.exists && !ev.row.dead })
 }
 
 // refuse stores the event as a dead letter that no handler has seen.

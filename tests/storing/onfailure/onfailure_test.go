@@ -30,6 +30,7 @@ import (
 func TestMain(m *testing.M) {
 	process.Main(childVariable, childSpec.run)
 	process.Main(crashVariable, crashSpec.run)
+	process.Main(holdVariable, holdSpec.run)
 	running.SetParallel(8)
 	leaks.Verify(m)
 }
@@ -408,15 +409,6 @@ func TestLeftOversOfStoreThenProcess(t *testing.T) {
 		require.Eventually(t, "it is finished", func() bool { return s.stored(t) == 0 })
 		s.RequireOnce(t, "e1")
 	})
-}
-
-func TestItExcludesAnOrderingKey(t *testing.T) {
-	t.Parallel()
-
-	ib := testdb.Open(t, testdb.SQLite).New(t)
-	_, err := ib.Subscriber(billing, gochannel.NewGoChannel(gochannel.Config{}, nil), inbox.WithStoreOnFailure(),
-		inbox.WithOrderingKey(func(*message.Message) string { return "" }))
-	require.ErrorNames(t, err, "WithStoreOnFailure", "WithOrderingKey")
 }
 
 // answers is a publisher that counts messages.

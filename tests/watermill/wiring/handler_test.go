@@ -183,7 +183,7 @@ func TestAddHandler(t *testing.T) {
 			}
 
 			return nil
-		}))
+		}), inbox.WithoutOrder())
 		s.awaitOnce(t, s.deliverTogether(t)...)
 		s.requireQuiet(t)
 	})

@@ -1,0 +1,97 @@
+package prefetch_test
+
+import (
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// addHandler starts a service in which the inbox retries, and one call in twenty fails.
+func (w *work) addHandler(sub message.Subscriber, topic string, opts ...inbox.SubscriberOption) (stop func()) {
+	w.Helper()
+
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	_, err := w.inbox.AddConsumerHandler(router, "billing", topic, sub, w.handler(func(*message.Message) error {
+		if rand.IntN(20) == 0 {
+			return errFails
+		}
+
+		return nil
+	}), append(opts, inbox.WithBackoff(10*time.Millisecond, 10*time.Millisecond))...)
+	require.OK(w, err)
+
+	stopped := make(chan error, 1)
+
+	go func() { stopped <- router.Run(w.Context()) }()
+
+	require.Await(w, "the router to run", router.Running())
+
+	stop = sync.OnceFunc(func() {
+		require.OK(w, router.Close())
+		require.OK(w, require.Await(w, "the router to stop", stopped))
+		require.OK(w, sub.Close())
+	})
+	w.Cleanup(stop)
+
+	return stop
+}
+
+func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
+	t.Parallel()
+
+	t.Run("that the subscriber has, in batches and across a restart", func(t *testing.T) {
+		t.Parallel()
+		onEach(t, func(t *testing.T, r *route) {
+			w := newWork(t, inbox.WithBatching(32))
+			w.ordered(8, 30)
+
+			start := func() (stop func()) {
+				sub, err := r.subscriber(options{prefetch: 32, ordered: true})
+				require.OK(t, err)
+
+				return w.addHandler(sub, r.topic, inbox.WithStrictOrder())
+			}
+
+			r.publish(w.ids[:len(w.ids)/2]...)
+			stop := start()
+			require.Eventually(t, "a message is handled", func() bool { return w.runsOf(w.ids[len(w.ids)/2-1]) > 0 })
+			stop()
+
+			r.publish(w.ids[len(w.ids)/2:]...)
+			start()
+			w.requireOrder()
+		})
+	})
+
+	t.Run("that is the record key behind Watermill's Kafka subscriber", func(t *testing.T) {
+		t.Parallel()
+
+		tp, w := newTopic(t, address(t, "kafka"), 1, nil), newWork(t)
+		w.ordered(4, 30)
+
+		byKey := wmkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) { return keyOf(msg), nil })
+		pub, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: tp.brokers, Marshaler: byKey}, nil)
+		require.OK(t, err)
+
+		for _, id := range w.ids {
+			require.OK(t, pub.Publish(tp.name, message.NewMessage(id, nil)))
+		}
+
+		require.OK(t, pub.Close())
+
+		sub, err := wmkafka.NewSubscriber(tp.config(), nil)
+		require.OK(t, err)
+
+		w.addHandler(sub, tp.name, inbox.WithStoreOnFailure(), inbox.WithOrderingKey(kafka.RecordKey))
+		w.requireOrder()
+	})
+}

@@ -1,0 +1,512 @@
+package onfailure_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/cqrsinbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// letterOf is the ordering key of the ids a1, a2, b1 and so on.
+func letterOf(msg *message.Message) string { return msg.UUID[:1] }
+
+var (
+	byLetter     = inbox.WithOrderingKey(letterOf)
+	holdByLetter = []inbox.SubscriberOption{inbox.WithStoreOnFailure(), byLetter}
+	retryByHand  = inbox.WithBackoff(time.Hour, time.Hour)
+)
+
+// shop has the handler that the processes of a test share. An event in broken fails.
+type shop struct {
+	*testdb.DB
+
+	log *watermill.CaptureLoggerAdapter
+
+	mu        sync.Mutex
+	broken    func(id string) bool
+	called    []string
+	committed []string
+}
+
+// shopProcess is one process of a shop.
+type shopProcess struct {
+	running.Broker
+
+	inbox *inbox.Inbox
+}
+
+func newShop(t *testing.T, db *testdb.DB, broken ...string) *shop {
+	t.Helper()
+	db.SetTiming(t, func(d *timing.Durations) { d.Poll = 20 * time.Millisecond })
+
+	s := &shop{DB: db, log: watermill.NewCaptureLogger()}
+	s.breakOnly(broken...)
+
+	return s
+}
+
+func (s *shop) breakOnly(ids ...string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.broken = func(id string) bool { return slices.Contains(ids, id) }
+}
+
+func (s *shop) handle(msg *message.Message) error { return s.handleID(msg.Context(), msg.UUID) }
+
+func (s *shop) handleID(ctx context.Context, id string) error {
+	s.mu.Lock()
+	s.called = append(s.called, id)
+	broken := s.broken(id)
+	s.mu.Unlock()
+
+	if broken {
+		return errNoCustomer
+	}
+
+	return inbox.InTx(ctx, func(*sql.Tx) error {
+		inbox.AfterCommit(ctx, func(context.Context) {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+
+			s.committed = append(s.committed, id)
+		})
+
+		return nil
+	})
+}
+
+// run starts a process whose handler add registers.
+func (s *shop) run(t *testing.T, add func(p shopProcess, r *message.Router) error, opts ...inbox.Option) shopProcess {
+	t.Helper()
+
+	p := shopProcess{Broker: running.NewBroker(), inbox: s.New(t, append(opts, inbox.WithLogger(s.log))...)}
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	require.OK(t, add(p, router))
+	running.Run(t, router)
+
+	return p
+}
+
+func (s *shop) addHandler(opts ...inbox.SubscriberOption) func(p shopProcess, r *message.Router) error {
+	return func(p shopProcess, r *message.Router) error {
+		_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, s.handle, append([]inbox.SubscriberOption{retryByHand}, opts...)...)
+
+		return err
+	}
+}
+
+// start starts a process in which a failed message holds its letter.
+func (s *shop) start(t *testing.T, opts ...inbox.SubscriberOption) shopProcess {
+	t.Helper()
+
+	return s.run(t, s.addHandler(slices.Concat(holdByLetter, opts)...))
+}
+
+func (s *shop) withPrefix(ids *[]string, prefix string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return strings.Join(slices.DeleteFunc(slices.Clone(*ids), func(id string) bool { return !strings.HasPrefix(id, prefix) }), " ")
+}
+
+func (s *shop) callsOf(prefix string) string { return s.withPrefix(&s.called, prefix) }
+
+func (s *shop) commitsOf(prefix string) string { return s.withPrefix(&s.committed, prefix) }
+
+func (s *shop) rows(t *testing.T) int {
+	t.Helper()
+
+	return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads"))
+}
+
+func (s *shop) awaitDrained(t *testing.T) {
+	t.Helper()
+	require.Eventually(t, "no message is stored", func() bool { return s.rows(t) == 0 })
+}
+
+// repair lets the failed event succeed now, and waits until all stored messages are done.
+func (s *shop) repair(t *testing.T, p shopProcess, id string) {
+	t.Helper()
+	s.breakOnly()
+
+	require.Eventually(t, id+" is requeued", func() bool {
+		n, err := p.inbox.Requeue(t.Context(), inbox.KeyOf(inbox.Event{Consumer: billing, Source: orders, ID: id}))
+		require.OK(t, err)
+
+		return n == 1
+	})
+	s.awaitDrained(t)
+}
+
+func (s *shop) warningsOfOvertaking() (n int) {
+	for _, entry := range s.log.Captured()[watermill.ErrorLogLevel] {
+		if strings.Contains(entry.Msg, "WithOrderingKey") && strings.Contains(entry.Msg, "WithoutOrder") {
+			n++
+		}
+	}
+
+	return n
+}
+
+func TestFailedMessageHoldsItsKey(t *testing.T) {
+	t.Parallel()
+
+	for name, opts := range map[string][]inbox.Option{"alone": nil, "with batching": {inbox.WithBatching(8)}} {
+		testdb.ForEach(t, testdb.All, "until it succeeds, while other keys continue, "+name, func(t *testing.T, db *testdb.DB) {
+			s := newShop(t, db, "a2")
+			p := s.run(t, s.addHandler(holdByLetter...), opts...)
+
+			p.DeliverIDs(t, "a1", "a2", "b1", "a3", "b2", "a4", "a2", "a3", "a1")
+			require.Equal(t, "commits of a", s.commitsOf("a"), "a1")
+			require.Equal(t, "commits of b", s.commitsOf("b"), "b1 b2")
+			require.Equal(t, "calls for a held message", s.callsOf("a3"), "")
+			require.Equal(t, "stored messages", s.rows(t), 3)
+
+			s.repair(t, p, "a2")
+
+			p.DeliverIDs(t, "a5") // the ack of a direct message follows its commit
+			require.Equal(t, "commits of a", s.commitsOf("a"), "a1 a2 a3 a4 a5")
+			require.Equal(t, "stored messages", s.rows(t), 0)
+			require.Equal(t, "logged errors", len(s.log.Captured()[watermill.ErrorLogLevel]), 0)
+		})
+	}
+
+	testdb.ForEach(t, testdb.All, "in other processes, also if they store every message", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		first, second, storing := s.start(t), s.start(t), s.run(t, s.addHandler(byLetter))
+
+		first.DeliverIDs(t, "a1")
+		second.DeliverIDs(t, "a1", "a2") // as after a rebalance
+		storing.DeliverIDs(t, "a3")
+		first.DeliverIDs(t, "a2", "a4")
+		require.Equal(t, "calls", s.callsOf("a"), "a1")
+
+		s.repair(t, second, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2 a3 a4")
+	})
+
+	testdb.ForEach(t, testdb.All, "against a handler that runs before its InTx", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			sub, err := p.inbox.Subscriber(billing, p.Broker, inbox.WithStoreOnFailure(), byLetter, retryByHand)
+			if err == nil {
+				r.AddConsumerHandler(billing, orders, sub, s.handle)
+			}
+
+			return err
+		})
+
+		p.DeliverIDs(t, "a1", "a2", "b1")
+		require.Equal(t, "calls", s.callsOf("a"), "a1")
+		require.Equal(t, "commits", s.commitsOf(""), "b1")
+
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2")
+	})
+
+	testdb.ForEach(t, testdb.All, "against a redelivery, and a message that fails before its claim", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		refusal := make(chan error, 1)
+		refusal <- errNoCustomer
+
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					if msg.UUID == "a3" && len(refusal) > 0 {
+						return nil, <-refusal
+					}
+
+					return h(msg)
+				}
+			})
+
+			return s.addHandler(holdByLetter...)(p, r)
+		})
+
+		redelivered := message.NewMessage("a2", nil)
+		redelivered.Metadata.Set("nats_redelivered", "true")
+		p.Deliver(t, message.NewMessage("a1", nil), redelivered, message.NewMessage("a3", nil))
+		require.Equal(t, "calls", s.callsOf("a"), "a1")
+
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2 a3")
+	})
+
+	testdb.ForEachDialect(t, "against the parts of a message that a middleware splits", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1x")
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			r.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					for _, part := range []string{"x", "y"} {
+						if _, err := h(message.NewMessageWithContext(msg.Context(), msg.UUID+part, nil)); err != nil {
+							return nil, err
+						}
+					}
+
+					return nil, nil
+				}
+			})
+
+			return s.addHandler(holdByLetter...)(p, r)
+		})
+
+		p.DeliverIDs(t, "a1", "a2")
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1x a1y a2x a2y")
+	})
+}
+
+func TestDeadLetterOfADirectMessage(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.All, "frees its key", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		s.start(t, inbox.WithMaxAttempts(1)).DeliverIDs(t, "a1", "a2", "a1", "a3")
+		require.Equal(t, "commits", s.commitsOf("a"), "a2 a3")
+		require.Equal(t, "stored messages", s.rows(t), 1)
+	})
+
+	testdb.ForEach(t, testdb.All, "blocks its key with WithStrictOrder", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		p := s.start(t, inbox.WithMaxAttempts(1), inbox.WithStrictOrder())
+
+		p.DeliverIDs(t, "a1", "a2", "b1")
+		require.Equal(t, "dead letters", len(testdb.Dead(t, p.inbox)), 1)
+		require.Equal(t, "commits", s.commitsOf(""), "b1")
+
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2")
+	})
+}
+
+// Keys drain and are held again all the time, while two processes get every message.
+func TestOrderSurvivesFailuresAndPauses(t *testing.T) {
+	t.Parallel()
+
+	each := 10
+	if !testing.Short() {
+		each = 40
+	}
+
+	testdb.ForEach(t, testdb.All, "in two processes", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db)
+		s.broken = func(string) bool { return rand.IntN(8) == 0 }
+		add := s.addHandler(inbox.WithStoreOnFailure(), byLetter, inbox.WithBackoff(time.Millisecond, time.Millisecond))
+		batching, plain := s.run(t, add, inbox.WithBatching(8)), s.run(t, add)
+		want := make(map[string][]string)
+
+		for i := range each {
+			var ids []string
+
+			for _, key := range []string{"a", "b", "c", "d"} {
+				id := fmt.Sprint(key, i)
+				ids, want[key] = append(ids, id), append(want[key], id)
+			}
+
+			switch i {
+			case each / 2:
+				require.OK(t, plain.inbox.Pause(t.Context(), billing))
+			case each * 3 / 4:
+				require.OK(t, plain.inbox.Resume(t.Context(), billing))
+			}
+
+			var both sync.WaitGroup
+
+			both.Go(func() { batching.DeliverIDs(t, ids...) })
+			plain.DeliverIDs(t, ids...)
+			both.Wait()
+		}
+
+		s.awaitDrained(t)
+
+		for key, ids := range want { // the calls, because the processes' AfterCommit functions may race
+			calls := slices.Compact(strings.Fields(s.callsOf(key)))
+			require.Equal(t, "calls of "+key, calls, ids)
+			require.Equal(t, "commits of "+key, len(strings.Fields(s.commitsOf(key))), each)
+		}
+	})
+}
+
+const holdVariable = "INBOX_TEST_HOLD_CHILD"
+
+// holdSpec configures a process in which a1 fails, and a2 is stored behind it.
+type holdSpec struct {
+	Engine      testdb.Engine
+	DSN, Schema string
+}
+
+func (c holdSpec) run() error {
+	pool, err := sql.Open(c.Engine.Driver, c.DSN)
+	if err != nil {
+		return err
+	}
+
+	ib, err := inbox.New(pool, c.Engine.Dialect, inbox.WithTable(c.Schema+".inbox"), inbox.WithLogger(watermill.NopLogger{}))
+	if err != nil {
+		return err
+	}
+
+	broker, router := running.NewBroker(), message.NewDefaultRouter(watermill.NopLogger{})
+	fail := func(*message.Message) error { return errNoCustomer }
+
+	if _, err := ib.AddConsumerHandler(router, billing, orders, broker, fail, inbox.WithStoreOnFailure(), byLetter, retryByHand); err != nil {
+		return err
+	}
+
+	go func() {
+		for _, id := range []string{"a1", "a2"} {
+			msg := message.NewMessage(id, nil)
+			broker <- msg
+			<-msg.Acked()
+		}
+
+		fmt.Println("acked")
+	}()
+
+	return router.Run(context.Background())
+}
+
+func TestKeyIsStillHeldAfterSIGKILL(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL, testdb.SQLite}, "in the next process", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db)
+		db.New(t)
+
+		child := process.Start(t, holdVariable, holdSpec{db.Engine, db.DSN, db.Schema})
+		require.Equal(t, "the child's output", require.Await(t, "the child's acks", child.Lines), "acked")
+		child.Kill(t)
+
+		p := s.start(t)
+		p.DeliverIDs(t, "a2", "a3", "b1")
+		require.Equal(t, "commits", s.commitsOf(""), "b1")
+
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2 a3")
+	})
+}
+
+func TestOvertakingWithoutAKey(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]struct {
+		opts     []inbox.SubscriberOption
+		warnings int
+	}{
+		"causes one warning":                 {nil, 1},
+		"is quiet with WithoutOrder":         {[]inbox.SubscriberOption{inbox.WithoutOrder()}, 0},
+		"is quiet if the keys are different": {holdByLetter, 0},
+	} {
+		testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, name, func(t *testing.T, db *testdb.DB) {
+			s := newShop(t, db, "a1")
+			p := s.run(t, s.addHandler(test.opts...))
+
+			p.DeliverIDs(t, "a1")
+			s.repair(t, p, "a1")
+			p.DeliverIDs(t, "b1")
+			s.breakOnly("a2")
+			p.DeliverIDs(t, "a2")
+			p.DeliverIDs(t, "b1")
+			require.Equal(t, "warnings before a message is overtaken", s.warningsOfOvertaking(), 0)
+
+			p.DeliverIDs(t, "b2")
+			p.DeliverIDs(t, "b3")
+			require.Equal(t, "warnings", s.warningsOfOvertaking(), test.warnings)
+		})
+	}
+}
+
+func TestOptionsThatContradictTheOrder(t *testing.T) {
+	t.Parallel()
+
+	ib := testdb.Open(t, testdb.SQLite).New(t)
+	add := func(opts ...inbox.SubscriberOption) error {
+		_, _, err := ib.WrapHandler(billing, running.NewBroker(), message.PassthroughHandler, opts...)
+
+		return err
+	}
+
+	require.ErrorNames(t, add(inbox.WithoutOrder(), byLetter), "WithoutOrder", "WithOrderingKey")
+	require.ErrorNames(t, add(inbox.WithStrictOrder()), "WithStrictOrder requires WithOrderingKey")
+}
+
+type orderChanged struct{ ID string }
+
+func TestGroupProcessorKeepsItsOrderWithoutAKey(t *testing.T) {
+	t.Parallel()
+
+	for name, test := range map[string]struct {
+		opts []inbox.SubscriberOption
+		want string
+	}{
+		"by default":               {nil, "placed paid shipped"},
+		"with WithStrictOrder":     {[]inbox.SubscriberOption{inbox.WithStrictOrder(), inbox.WithMaxAttempts(1)}, "placed paid shipped"},
+		"unless with WithoutOrder": {[]inbox.SubscriberOption{inbox.WithoutOrder()}, "paid shipped placed"},
+	} {
+		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
+			s, marshaler := newShop(t, db, "placed"), cqrs.JSONMarshaler{}
+			p := s.run(t, func(p shopProcess, r *message.Router) error {
+				processor, err := cqrsinbox.NewEventGroupProcessor(p.inbox, r, cqrs.EventGroupProcessorConfig{
+					GenerateSubscribeTopic: func(cqrs.EventGroupProcessorGenerateSubscribeTopicParams) (string, error) { return orders, nil },
+					SubscriberConstructor: func(cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+						return p.Broker, nil
+					},
+					Marshaler: marshaler,
+				}, append([]inbox.SubscriberOption{retryByHand}, test.opts...)...)
+				if err != nil {
+					return err
+				}
+
+				return processor.AddHandlersGroup(billing,
+					cqrs.NewGroupEventHandler(func(ctx context.Context, e *orderChanged) error { return s.handleID(ctx, e.ID) }))
+			})
+
+			for _, id := range []string{"placed", "paid", "shipped"} {
+				msg, err := marshaler.Marshal(orderChanged{id})
+				require.OK(t, err)
+
+				msg.UUID = id
+				p.Deliver(t, msg)
+			}
+
+			s.repair(t, p, "placed")
+			require.Equal(t, "commits", s.commitsOf(""), test.want)
+			require.Equal(t, "warnings", s.warningsOfOvertaking(), 0)
+		})
+	}
+}
+
+func TestKeyIsHeldOnShardedTables(t *testing.T) {
+	t.Parallel()
+
+	byShard := inbox.WithShardKey(func(msg *message.Message) (string, error) { return letterOf(msg), nil })
+
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "of one server", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "a1")
+		p := s.run(t, s.addHandler(holdByLetter...), byShard)
+
+		p.DeliverIDs(t, "a1", "a2", "b1", "a3")
+		require.Equal(t, "commits", s.commitsOf(""), "b1")
+
+		s.repair(t, p, "a1")
+		require.Equal(t, "commits", s.commitsOf("a"), "a1 a2 a3")
+	})
+}

@@ -1,0 +1,190 @@
+package onfailure_test
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// countedShop returns a shop with one connection, and the connector that records the driver's calls.
+func countedShop(t *testing.T, db *testdb.DB) (*shop, *faultdriver.Connector) {
+	t.Helper()
+
+	connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
+	require.OK(t, err)
+
+	counted := &testdb.DB{DB: sql.OpenDB(connector), Engine: db.Engine, DSN: db.DSN, Schema: db.Schema}
+	t.Cleanup(func() { require.OK(t, errors.Join(counted.Close(), connector.CloseIdle())) })
+	counted.SetMaxOpenConns(1)
+
+	s := newShop(t, counted)
+	counted.SetTiming(t, func(d *timing.Durations) { d.Poll = time.Hour })
+
+	return s, connector
+}
+
+// deliverLine delivers messages of one key as a preset does. They share a transaction, because a first message keeps the only
+// connection until the inbox has all of them.
+func deliverLine(t *testing.T, p shopProcess, release chan<- struct{}, round, n int) {
+	t.Helper()
+
+	var (
+		line   []*message.Message
+		ticket = ordering.Start("a")
+	)
+
+	for i := range n {
+		msg, next := message.NewMessage(fmt.Sprint("a", round, "-", i), nil), make(chan struct{})
+		ticket = ticket.Next()
+		msg.SetContext(ticket.NewContext(t.Context(), msg, func() { close(next) }))
+		line = append(line, msg)
+
+		p.Broker <- msg
+		require.Await(t, "the inbox to have "+msg.UUID, next)
+	}
+
+	release <- struct{}{}
+
+	for _, msg := range line {
+		require.Await(t, "the ack of "+msg.UUID, msg.Acked())
+	}
+}
+
+func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
+	t.Parallel()
+
+	// fewest returns the driver's calls in the cheapest of some rounds. The first rounds prepare statements and look for stored messages.
+	fewest := func(connector *faultdriver.Connector, deliver func(round int)) (calls []string) {
+		for round := range 6 {
+			connector.Arm()
+			deliver(round)
+
+			if passed := connector.Passed(); calls == nil || len(passed) < len(calls) {
+				calls = passed
+			}
+		}
+
+		return calls
+	}
+
+	testdb.ForEach(t, testdb.All, "are those without a key", func(t *testing.T, db *testdb.DB) {
+		count := func(db *testdb.DB, opts ...inbox.SubscriberOption) []string {
+			s, connector := countedShop(t, db)
+			p := s.run(t, s.addHandler(opts...), inbox.WithBatching(1))
+
+			return fewest(connector, func(round int) { p.DeliverIDs(t, fmt.Sprint("a", round)) })
+		}
+
+		without, with, extra := count(db), count(testdb.Open(t, db.Engine), holdByLetter...), 0
+		if db.Engine.Dialect == inbox.MySQL && db.Int(t, "SELECT @@version LIKE '%MariaDB%'") == 0 {
+			extra = 1
+		}
+
+		require.Equal(t, fmt.Sprintf("further calls in %q than in %q", with, without), len(with)-len(without), extra)
+	})
+
+	testdb.ForEach(t, testdb.All, "in a batch are those without a key, and on MySQL one more per batch", func(t *testing.T, db *testdb.DB) {
+		count := func(db *testdb.DB, opts ...inbox.SubscriberOption) []string {
+			s, connector := countedShop(t, db)
+			release := make(chan struct{})
+			p := s.run(t, func(p shopProcess, r *message.Router) error {
+				_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
+					if strings.HasSuffix(msg.UUID, "-0") {
+						<-release
+					}
+
+					return nil
+				}, opts...)
+
+				return err
+			}, inbox.WithBatching(8))
+
+			return fewest(connector, func(round int) { deliverLine(t, p, release, round, 5) })
+		}
+
+		without, with, extra := count(db, inbox.WithoutOrder()), count(testdb.Open(t, db.Engine)), 0
+		if db.Engine.Dialect == inbox.MySQL {
+			extra = 2 - db.Int(t, "SELECT @@version LIKE '%MariaDB%'") // the first message is alone
+		}
+
+		if len(with)-len(without) > extra {
+			t.Errorf("got the calls %q, want at most %d more than %q", with, extra, without)
+		}
+	})
+}
+
+func TestClaimWithAKey(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "keeps no message from being stored, and fixes no snapshot", func(t *testing.T, db *testdb.DB) {
+		s := newShop(t, db, "b1")
+		started, release, seen := make(chan struct{}), make(chan struct{}), -1
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
+				if msg.UUID != "a1" {
+					return s.handle(msg)
+				}
+
+				close(started)
+				<-release
+
+				tx, _ := inbox.TxFromContext(msg.Context())
+
+				return tx.QueryRowContext(msg.Context(), "SELECT count(*) FROM "+s.Table("effects")).Scan(&seen)
+			}, inbox.WithStoreOnFailure(), byLetter, retryByHand)
+
+			return err
+		}, inbox.WithBatching(1))
+
+		slow := message.NewMessage("a1", nil)
+		p.Broker <- slow
+		require.Await(t, "the slow handler", started)
+
+		p.DeliverIDs(t, "b1", "b2")
+		s.Exec(t, "INSERT INTO "+s.Table("effects")+" (event) VALUES ('meanwhile')")
+		close(release)
+		require.Await(t, "the ack", slow.Acked())
+		require.Equal(t, "rows that the slow handler sees", seen, 1)
+	})
+
+	if !running.Slow(t) {
+		return
+	}
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "scans no backlog, although its plan was made for an empty table", func(
+		t *testing.T, db *testdb.DB,
+	) {
+		s, _ := countedShop(t, db)
+		payloads, scans := s.Table("inbox_payloads"), -1
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			db.Exec(t, "VACUUM ANALYZE "+payloads)
+
+			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
+				tx, _ := inbox.TxFromContext(msg.Context())
+
+				return tx.QueryRowContext(msg.Context(), "SELECT pg_stat_get_xact_tuples_returned($1::regclass)", payloads).Scan(&scans)
+			}, holdByLetter...)
+
+			return err
+		})
+
+		p.DeliverIDs(t, "a1", "a2", "a3", "a4", "a5", "a6", "a7", "a8") // PostgreSQL keeps a plan from the sixth time on
+		db.Exec(t, "INSERT INTO "+payloads+` (key, queue, ordering_key, attempts, message)
+			SELECT md5(i::text)::uuid, md5('')::uuid, i, 0, '' FROM generate_series(1, 1000) AS i`)
+		p.DeliverIDs(t, "a9")
+		require.Equal(t, "rows that the claim has scanned", scans, 0)
+	})
+}
