@@ -35,7 +35,7 @@ func withService(ctx context.Context, cfg config, db *sql.DB, b *broker, logger 
 	}
 
 	// Messages that fail are retried with backoff, and do not hold up the others.
-	retrying, err := ib.Subscriber("charge_customer", b.subscriber, inbox.WithStoreOnFailure())
+	retrying, err := ib.Subscriber("charge_customer", b.subscriber, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
 	if err != nil {
 		return err
 	}

@@ -51,7 +51,7 @@ func withService(
 	}
 
 	// Without it, a message that always fails would hold up its partition.
-	retrying, err := ib.Subscriber("billing", subscriber, inbox.WithStoreOnFailure())
+	retrying, err := ib.Subscriber("billing", subscriber, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
 	if err != nil {
 		return err
 	}

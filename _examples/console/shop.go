@@ -72,6 +72,7 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 
 	var (
 		onFailure = inbox.WithStoreOnFailure()
+		anyOrder  = inbox.WithoutOrder()
 		later     = inbox.WithBackoff(20*time.Minute, time.Hour)
 		soon      = inbox.WithBackoff(time.Millisecond, time.Millisecond) // so that there are dead letters at once
 	)
@@ -81,11 +82,11 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 		handle  func(ctx context.Context, o order) error
 		options []inbox.SubscriberOption
 	}{
-		"billing":   {ordersTopic, s.charge, []inbox.SubscriberOption{onFailure, later}},
-		"mailer":    {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{onFailure, soon, inbox.WithMaxAttempts(3)}},
+		"billing":   {ordersTopic, s.charge, []inbox.SubscriberOption{onFailure, anyOrder, later}},
+		"mailer":    {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(3)}},
 		"warehouse": {ordersTopic, s.pick, []inbox.SubscriberOption{later, inbox.WithConcurrency(3)}},
 		"refunds":   {returnsTopic, s.refund, []inbox.SubscriberOption{inbox.WithOrderingKey(customerOf), inbox.WithStrictOrder(), soon, inbox.WithMaxAttempts(5)}},
-		"loyalty":   {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, soon, inbox.WithMaxAttempts(2)}},
+		"loyalty":   {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(2)}},
 	} {
 		subscriber, err := s.inbox.Subscriber(consumer, broker, c.options...)
 		if err != nil {

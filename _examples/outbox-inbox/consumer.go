@@ -47,7 +47,7 @@ func consume(ctx context.Context, s *setting) (err error) {
 	}
 
 	// Messages that fail are retried with backoff, and do not hold up the others.
-	retrying, err := ib.Subscriber("billing", b.subscriber, inbox.WithStoreOnFailure())
+	retrying, err := ib.Subscriber("billing", b.subscriber, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
 	if err != nil {
 		return err
 	}

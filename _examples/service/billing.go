@@ -23,7 +23,7 @@ func addBilling(ib *inbox.Inbox, router *message.Router, cfg config) error {
 		return err
 	}
 
-	_, err = ib.AddHandler(router, "billing", "orders", orders, "invoices", publisher, billing{ib.DB()}.charge)
+	_, err = ib.AddHandler(router, "billing", "orders", orders, "invoices", publisher, billing{ib.DB()}.charge, inbox.WithoutOrder())
 
 	return err
 }
