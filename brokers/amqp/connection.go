@@ -16,15 +16,27 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// connection is a subscriber's or publisher's connection to the server, which is replaced when it is lost. Watermill's
+// connection is a subscriber's or publisher's connection to one of the nodes, which is replaced when it is lost. Watermill's
 // ConnectionWrapper is not safe to use for this: it replaces its connection without a lock.
 type connection struct {
 	config wmamqp.ConnectionConfig
+	nodes  []node
 	logger watermill.LoggerAdapter
 
-	mu      sync.Mutex // guards what follows
-	current *amqp.Connection
-	closed  bool
+	open      context.Context // ends with close
+	markClose context.CancelFunc
+
+	mu       sync.Mutex // guards what follows
+	current  *amqp.Connection
+	dialing  *dialing
+	nextNode int // the node after the current one, so that a failed node is tried last
+}
+
+// dialing is one round over the nodes. All callers that need a connection meanwhile share its result.
+type dialing struct {
+	done chan struct{}
+	conn *amqp.Connection
+	err  error
 }
 
 // newConnection does not connect yet.
@@ -37,34 +49,97 @@ func newConnection(config wmamqp.ConnectionConfig, opts []ClientOption, logger w
 
 	config.AmqpConfig = reusable(config) // the options may have added credentials
 
-	return &connection{config: config, logger: logger}, nil
+	nodes, err := parseNodes(config.AmqpURI, config.AmqpConfig.TLSClientConfig != nil)
+	if err != nil {
+		return nil, err
+	}
+
+	c := &connection{config: config, nodes: nodes, logger: logger}
+	c.open, c.markClose = context.WithCancel(context.Background())
+
+	return c, nil
 }
 
-// connect returns the current connection, and dials if there is none. Concurrent callers wait for that attempt, and do
-// not dial again if their context has ended meanwhile.
+// connect returns the current connection, and dials if there is none.
 func (c *connection) connect(ctx context.Context) (*amqp.Connection, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 
-	if c.closed {
+	if c.open.Err() != nil {
 		return nil, errClosed
 	}
 
-	if c.current == nil || c.current.IsClosed() {
-		connected, err := amqp.DialConfig(c.config.AmqpURI, *c.config.AmqpConfig)
-		if err != nil {
-			return nil, fmt.Errorf("cannot connect: %w", err)
-		}
-
-		c.current = connected
-		c.logger.Info("Connected to AMQP", nil)
+	conn, round := c.currentOrDialing()
+	if conn != nil {
+		return conn, nil
 	}
 
-	return c.current, nil
+	select {
+	case <-round.done:
+		return round.conn, round.err
+	case <-c.open.Done():
+		return nil, errClosed
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (c *connection) currentOrDialing() (*amqp.Connection, *dialing) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.current != nil && !c.current.IsClosed() {
+		return c.current, nil
+	}
+
+	if c.dialing == nil {
+		c.dialing = &dialing{done: make(chan struct{})}
+
+		go c.dial(c.dialing, c.nextNode)
+	}
+
+	return nil, c.dialing
+}
+
+// dial tries each node once.
+func (c *connection) dial(round *dialing, next int) {
+	defer close(round.done)
+
+	var (
+		conn     *amqp.Connection
+		failures []error
+	)
+
+	for conn == nil && len(failures) < len(c.nodes) && c.open.Err() == nil {
+		n := c.nodes[next]
+		next = (next + 1) % len(c.nodes)
+
+		var err error
+		if conn, err = n.dial(c.open, *c.config.AmqpConfig); err != nil {
+			failures = append(failures, err)
+		} else {
+			c.logger.Info("Connected to AMQP", watermill.LogFields{"amqp_node": n.addr})
+		}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.dialing = nil
+
+	switch {
+	case c.open.Err() != nil:
+		round.err = errClosed
+
+		if conn != nil {
+			_ = conn.CloseDeadline(time.Now())
+		}
+	case conn == nil:
+		round.err = fmt.Errorf("cannot connect: %w", errors.Join(failures...))
+	default:
+		round.conn, c.current, c.nextNode = conn, conn, next
+	}
 }
 
 // channel opens a channel, and connects first if necessary.
@@ -82,6 +157,37 @@ func (c *connection) channel(ctx context.Context) (*amqp.Channel, error) {
 	return channel, nil
 }
 
+// try runs a request on a channel of its own, because a refusal closes the channel.
+func (c *connection) try(ctx context.Context, request func(*amqp.Channel) error) error {
+	channel, err := c.channel(ctx)
+	if err != nil {
+		return err
+	}
+
+	defer func() { _ = channel.Close() }()
+
+	return request(channel)
+}
+
+// inspect returns the state of an existing queue.
+func (c *connection) inspect(ctx context.Context, name string) (state amqp.Queue, err error) {
+	err = c.try(ctx, func(channel *amqp.Channel) error {
+		state, err = channel.QueueDeclarePassive(name, false, false, false, false, nil)
+
+		return err
+	})
+
+	return state, err
+}
+
+// hasCode reports whether the server has refused a request on a channel with this reply code. The client uses the same
+// codes when it cannot log in.
+func hasCode(err error, code int) bool {
+	var refusal *amqp.Error
+
+	return errors.As(err, &refusal) && refusal.Server && refusal.Code == code
+}
+
 // reusable returns a configuration of the client that is good for more than one connection: the client blanks the
 // passwords in values of its own types as soon as it has connected.
 func reusable(config wmamqp.ConnectionConfig) *amqp.Config {
@@ -91,7 +197,7 @@ func reusable(config wmamqp.ConnectionConfig) *amqp.Config {
 	}
 
 	kept.Recovery = nil                                                           // since the subscriber reconnects
-	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // since the client adds the host's name
+	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // since the caller may share it
 	kept.Properties = maps.Clone(kept.Properties)                                 // since the client adds its capabilities
 	kept.SASL = slices.Clone(kept.SASL)
 
@@ -110,10 +216,10 @@ func reusable(config wmamqp.ConnectionConfig) *amqp.Config {
 }
 
 func (c *connection) close() error {
+	c.markClose()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
-	c.closed = true
 
 	if c.current == nil {
 		return nil

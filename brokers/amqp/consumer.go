@@ -12,6 +12,7 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
@@ -39,7 +40,9 @@ const (
 type consumer struct {
 	*Subscriber
 	params        wmamqp.BuildTopologyParams
+	topology      *topology // set for a preset
 	subscription  *prefetch.Subscription
+	health        *health.Subscription
 	fields        watermill.LogFields
 	values        context.Context // provides the values of messages' contexts
 	closeRequeues atomic.Bool     // closing the channel, which comes next, requeues all messages in their order
@@ -53,7 +56,7 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 		RoutingKey:   s.config.QueueBind.GenerateRoutingKey(topic),
 	}
 
-	return &consumer{
+	c := &consumer{
 		Subscriber: s,
 		params:     params,
 		values:     context.WithoutCancel(ctx),
@@ -64,6 +67,16 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) *consumer {
 			"amqp_routing_key":   params.RoutingKey,
 		},
 	}
+
+	if s.durable != nil {
+		ordered := s.settings.OrderingKey != nil
+		c.topology = &topology{
+			connection: s.connection, exchangeName: params.ExchangeName, queueName: params.QueueName,
+			ordered: ordered, queue: presetQueue(ordered), logger: s.logger, fields: c.fields,
+		}
+	}
+
+	return c
 }
 
 func (s *Subscriber) newSubscription(fields watermill.LogFields) *prefetch.Subscription {
@@ -91,14 +104,37 @@ type link struct {
 	lost       <-chan *amqp.Error
 }
 
-// build declares the configured topology, and returns the channel that it used.
-func (c *consumer) build(ctx context.Context) (*amqp.Channel, error) {
+// build declares the topology.
+func (c *consumer) build(ctx context.Context) error {
+	if c.topology != nil {
+		return c.topology.ensure(ctx)
+	}
+
+	return c.connection.try(ctx, c.buildConfigured)
+}
+
+func (c *consumer) buildConfigured(channel *amqp.Channel) error {
+	return c.config.TopologyBuilder.BuildTopology(channel, c.params, c.config, c.logger)
+}
+
+// openChannel declares the topology, and returns a channel to consume on.
+func (c *consumer) openChannel(ctx context.Context) (*amqp.Channel, error) {
+	if c.topology != nil {
+		if err := c.topology.ensure(ctx); err != nil {
+			return nil, err
+		}
+
+		c.topology.logWeaknesses()
+
+		return c.connection.channel(ctx)
+	}
+
 	channel, err := c.connection.channel(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := c.config.TopologyBuilder.BuildTopology(channel, c.params, c.config, c.logger); err != nil {
+	if err := c.buildConfigured(channel); err != nil { // on the same channel, which remembers a name that the server chose
 		_ = channel.Close()
 
 		return nil, err
@@ -108,7 +144,7 @@ func (c *consumer) build(ctx context.Context) (*amqp.Channel, error) {
 }
 
 func (c *consumer) open(ctx context.Context) (link, error) {
-	channel, err := c.build(ctx)
+	channel, err := c.openChannel(ctx)
 	if err != nil {
 		return link{}, err
 	}
@@ -139,12 +175,9 @@ func (c *consumer) open(ctx context.Context) (link, error) {
 
 // tellOfOthers logs that the queue has other consumers. It is no error: the server tells how many they are, but not who,
 // and instances of one service share a queue on purpose.
-func (c *consumer) tellOfOthers(channel *amqp.Channel) {
-	queue := c.config.Queue
-
-	declared, err := channel.QueueDeclarePassive(
-		c.params.QueueName, queue.Durable, queue.AutoDelete, queue.Exclusive, false, queue.Arguments)
-	if err != nil { // the channel is closed, and run opens another one
+func (c *consumer) tellOfOthers(ctx context.Context) {
+	declared, err := c.connection.inspect(ctx, c.params.QueueName)
+	if err != nil { // the user may lack the permission
 		return
 	}
 
@@ -158,6 +191,9 @@ func (c *consumer) tellOfOthers(channel *amqp.Channel) {
 // run consumes until the Subscribe ends, on a new channel whenever one is lost.
 func (c *consumer) run(ctx context.Context, l link) {
 	defer c.subscription.Close()
+	defer c.health.End()
+
+	context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
 
 	for open := true; open; l, open = c.reopen(ctx) {
 		c.consume(ctx, l)
@@ -167,14 +203,24 @@ func (c *consumer) run(ctx context.Context, l link) {
 // reopen tries to open a channel until it succeeds. It returns false if the Subscribe ends before.
 func (c *consumer) reopen(ctx context.Context) (link, bool) {
 	pauses := c.connection.pauses()
+	logged := ""
 
 	for pause := reopenPause; sleep(ctx, pause); pause = pauses.NextBackOff() {
 		l, err := c.open(ctx)
 		if err == nil {
+			c.health.Regained()
+
 			return l, true
 		}
 
-		if ctx.Err() == nil {
+		if ctx.Err() != nil {
+			break
+		}
+
+		c.health.Lost(err)
+
+		if err.Error() != logged { // health logs only once a minute, and the reason may have changed
+			logged = err.Error()
 			c.logger.Error("Cannot consume, trying again", err, c.fields)
 		}
 	}
@@ -189,10 +235,7 @@ func (c *consumer) consume(ctx context.Context, l link) {
 	var watching sync.WaitGroup
 
 	watching.Go(func() {
-		if err := <-l.lost; err != nil { // nil if the channel is closed from here
-			c.logger.Error("Channel closed by the server", err, c.fields)
-		}
-
+		c.watch(ctx, l)
 		src.Drop(errLost)
 	})
 
@@ -200,7 +243,7 @@ func (c *consumer) consume(ctx context.Context, l link) {
 		c.end(src, l)
 	} else {
 		if !l.channel.IsClosed() {
-			c.logger.Error("Consumer cancelled by the server", errCancelled, c.fields)
+			c.health.Lost(errCancelled)
 		}
 
 		src.Drop(errLost)
@@ -211,6 +254,35 @@ func (c *consumer) consume(ctx context.Context, l link) {
 	}
 
 	watching.Wait()
+}
+
+// watch reports the health of the subscription until its channel is closed.
+func (c *consumer) watch(ctx context.Context, l link) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	checks := make(chan error)
+
+	if c.topology != nil {
+		go c.topology.watch(ctx, checks) // not awaited, since a request may block until the connection is closed
+	}
+
+	for {
+		select {
+		case err := <-checks:
+			if err != nil {
+				c.health.Lost(err)
+			} else {
+				c.health.Regained()
+			}
+		case err := <-l.lost:
+			if err != nil { // nil if the channel is closed from here
+				c.health.Lost(fmt.Errorf("the channel was closed: %w", err))
+			}
+
+			return
+		}
+	}
 }
 
 // feed returns true if the Subscribe ends, and false if the channel is lost or the server cancels the consumer.

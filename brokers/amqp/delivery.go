@@ -61,6 +61,11 @@ func (d *delivery) Ack() {
 // Nack uses basic.reject: since RabbitMQ 4.3 that counts for a queue's delivery limit, while basic.nack does not, see
 // https://www.rabbitmq.com/docs/4.3/nack.
 func (d *delivery) Nack() time.Duration {
+	if d.nackMayDrop() {
+		d.logger.Error("RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter "+
+			"exchange; republish the message, and set a policy", errDeliveryLimit, d.fields.Add(d.Fields()))
+	}
+
 	if d.config.Consume.NoRequeueOnNack || d.exhausted() {
 		d.report("reject", d.delivered.Reject(false))
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -30,25 +31,27 @@ var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer 
 type Publisher struct {
 	connection *connection
 	idle       chan *publishChannel
+	declared   sync.Map // the names of exchanges that need no declaration
 }
 
 var _ message.Publisher = (*Publisher)(nil)
 
-// NewDurablePublisher connects to url (amqp:// or amqps://) and returns the publisher that matches
-// [NewDurableSubscriber]. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it
-// declares. After a lost connection, the next Publish reconnects.
+// NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber], whose url has the same
+// form. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it declares. If the exchange
+// exists, the user needs only write permission on it. After a lost connection, the next Publish reconnects.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	conn, err := newConnection(wmamqp.ConnectionConfig{AmqpURI: url}, opts, watermill.NopLogger{})
-	if err := errors.Join(err, validateURL(url)); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	if _, err := conn.connect(context.Background()); err != nil {
+	connected, err := conn.connect(context.Background())
+	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	p := &Publisher{connection: conn, idle: make(chan *publishChannel, publishChannels)}
-	for range publishChannels {
+	p := &Publisher{connection: conn, idle: make(chan *publishChannel, min(publishChannels, connected.Config.ChannelMax))}
+	for range cap(p.idle) {
 		p.idle <- &publishChannel{}
 	}
 
@@ -72,10 +75,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 }
 
 func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
-	c := <-p.idle
-	defer func() { p.idle <- c }()
-
-	conn, err := p.connection.connect(context.Background())
+	conn, err := p.connection.connect(context.Background()) // before taking a channel, so that all callers share one dial
 	if errors.Is(err, errClosed) {
 		return errors.New("the publisher is closed")
 	}
@@ -84,12 +84,19 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 		return err
 	}
 
+	c := <-p.idle
+	defer func() { p.idle <- c }()
+
 	// The client's calls have no timeouts. Only closing the connection interrupts them.
 	watchdog := time.AfterFunc(confirmTimeout, func() { _ = conn.CloseDeadline(time.Now()) })
 
-	err = c.prepare(conn, topic)
+	err = p.prepare(c, conn, topic)
 	if err == nil {
-		err = c.send(topic, batch)
+		err = c.send(topic, batch, conn.Config.FrameSize)
+	}
+
+	if hasCode(err, amqp.NotFound) { // the exchange was deleted: this call reports it, and the next call declares it
+		p.declared.Delete(topic)
 	}
 
 	if err != nil && c.channel != nil { // its pending returns must not fail the next batch
@@ -103,6 +110,26 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 	return err
 }
 
+// prepare opens the channel and declares the topic's exchange, unless that is already done. If the user may not declare the
+// exchange, publishing shows whether it exists.
+func (p *Publisher) prepare(c *publishChannel, conn *amqp.Connection, topic string) error {
+	if err := c.open(conn); err != nil {
+		return err
+	}
+
+	if _, done := p.declared.Load(topic); done {
+		return nil
+	}
+
+	if err := declareFanout(topic)(c.channel); err != nil && !hasCode(err, amqp.AccessRefused) {
+		return fmt.Errorf("declaring the exchange: %w", err)
+	}
+
+	p.declared.Store(topic, nil)
+
+	return c.open(conn) // a refusal has closed the channel
+}
+
 // Close closes the connection. Publish calls that are still waiting return an error.
 func (p *Publisher) Close() error { return p.connection.close() }
 
@@ -111,41 +138,33 @@ type publishChannel struct {
 	channel  *amqp.Channel
 	returned <-chan amqp.Return
 	closed   <-chan *amqp.Error
-	declared map[string]bool // exchanges
 }
 
-// prepare opens the channel and declares the topic's exchange, unless that is already done.
-func (c *publishChannel) prepare(conn *amqp.Connection, topic string) error {
-	if c.channel == nil || c.channel.IsClosed() {
-		channel, err := conn.Channel()
-		if err != nil {
-			return fmt.Errorf("opening a channel: %w", err)
-		}
-
-		*c = publishChannel{
-			channel:  channel,
-			returned: channel.NotifyReturn(make(chan amqp.Return, confirmBatch)),
-			closed:   channel.NotifyClose(make(chan *amqp.Error, 1)),
-			declared: make(map[string]bool),
-		}
-
-		if err := channel.Confirm(false); err != nil {
-			return fmt.Errorf("enabling confirmations: %w", err)
-		}
+// open opens the channel, unless it is open.
+func (c *publishChannel) open(conn *amqp.Connection) error {
+	if c.channel != nil && !c.channel.IsClosed() {
+		return nil
 	}
 
-	if !c.declared[topic] {
-		if err := c.channel.ExchangeDeclare(topic, amqp.ExchangeFanout, true, false, false, false, nil); err != nil {
-			return fmt.Errorf("declaring the exchange: %w", err)
-		}
+	channel, err := conn.Channel()
+	if err != nil {
+		return fmt.Errorf("opening a channel: %w", err)
+	}
 
-		c.declared[topic] = true
+	*c = publishChannel{
+		channel:  channel,
+		returned: channel.NotifyReturn(make(chan amqp.Return, confirmBatch)),
+		closed:   channel.NotifyClose(make(chan *amqp.Error, 1)),
+	}
+
+	if err := channel.Confirm(false); err != nil {
+		return fmt.Errorf("enabling confirmations: %w", err)
 	}
 
 	return nil
 }
 
-func (c *publishChannel) send(topic string, batch []*message.Message) error {
+func (c *publishChannel) send(topic string, batch []*message.Message, frameSize int) error {
 	const mandatory, immediate = true, false
 
 	confirmations := make([]*amqp.DeferredConfirmation, len(batch))
@@ -156,7 +175,15 @@ func (c *publishChannel) send(topic string, batch []*message.Message) error {
 			return err
 		}
 
+		if err := checkHeaders(publishing.Headers, frameSize); err != nil {
+			return err
+		}
+
 		confirmations[i], err = c.channel.PublishWithDeferredConfirm(topic, "", mandatory, immediate, publishing)
+		if errors.Is(err, amqp.ErrClosed) { // because of an earlier message
+			return c.explainClose()
+		}
+
 		if err != nil {
 			return err
 		}
@@ -176,14 +203,43 @@ func (c *publishChannel) send(topic string, batch []*message.Message) error {
 }
 
 func (c *publishChannel) explainNack() error {
-	select {
-	case err := <-c.closed:
-		if err != nil {
-			return err
+	if c.channel.IsClosed() {
+		return c.explainClose()
+	}
+
+	return errors.New("the server refused a message: a queue is full or unavailable")
+}
+
+// explainClose waits for the reason of a closed channel, which the client reports after marking the channel.
+func (c *publishChannel) explainClose() error {
+	if err := <-c.closed; err != nil {
+		return err
+	}
+
+	return amqp.ErrClosed
+}
+
+// checkHeaders refuses headers that AMQP cannot carry. Sending them would close the connection, and so fail all concurrent
+// calls. A frameSize of 0 means no limit.
+func checkHeaders(headers amqp.Table, frameSize int) error {
+	const (
+		frameOverhead  = 27 // the frame's envelope, the fixed fields of a content header, the table's length and the delivery mode
+		headerOverhead = 6  // the lengths of the name and the value, and the value's type
+	)
+
+	size := frameOverhead
+
+	for name, value := range headers {
+		if len(name) > maxNameLength {
+			return fmt.Errorf("a metadata key has %d bytes, and AMQP allows %d", len(name), maxNameLength)
 		}
 
-		return amqp.ErrClosed
-	default:
-		return errors.New("the server refused a message: a queue is full or unavailable")
+		size += headerOverhead + len(name) + len(text(value))
 	}
+
+	if frameSize > 0 && size > frameSize {
+		return fmt.Errorf("the metadata needs a frame of %d bytes, and frame_max is %d", size, frameSize)
+	}
+
+	return nil
 }

@@ -14,7 +14,10 @@ const (
 	retainTimeout = 25 * time.Minute
 )
 
-var errRetainTimeout = errors.New("amqp: a message has blocked its ordering key for 25 minutes")
+var (
+	errRetainTimeout = errors.New("amqp: a message has blocked its ordering key for 25 minutes")
+	errDeliveryLimit = errors.New("amqp: a message has reached the delivery limit")
+)
 
 // retain counts a failure of a message with an ordering key, and reports whether to retry it in this process.
 //
@@ -35,8 +38,12 @@ func (d *delivery) retain() bool {
 	return !d.retainTimedOut()
 }
 
-// deliveryLimit returns the configured x-delivery-limit. A negative value means no limit.
+// deliveryLimit returns the x-delivery-limit of the configuration, or of the queue that a preset has found. A negative value means no limit.
 func (d *delivery) deliveryLimit() (limit int, known bool) {
+	if d.topology != nil {
+		return d.topology.limits.Load().queue.deliveryLimit()
+	}
+
 	limit, err := strconv.Atoi(text(d.config.Queue.Arguments[deliveryLimitArg]))
 
 	return limit, err == nil
@@ -58,6 +65,17 @@ func (d *delivery) exhausted() bool {
 	limit, known := d.deliveryLimit()
 
 	return d.failures > 0 && known && limit >= 0 && d.deliveryCount() > limit
+}
+
+// nackMayDrop reports whether a nack uses up the delivery limit of a queue that a preset has not created.
+func (d *delivery) nackMayDrop() bool {
+	if d.topology == nil {
+		return false
+	}
+
+	limit := d.topology.limits.Load().dropsAfter
+
+	return limit != noLimit && (d.exhausted() || d.deliveryCount()-d.failures == limit)
 }
 
 func (d *delivery) retainTimedOut() bool {

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
@@ -28,6 +29,7 @@ type Subscriber struct {
 	logger     watermill.LoggerAdapter
 	connection *connection
 	lifetime   *prefetch.Lifetime
+	monitor    health.Monitor
 	durable    *preset.Consumer // set by NewDurableSubscriber
 }
 
@@ -40,10 +42,11 @@ var (
 
 // NewSubscriber connects to the server and returns a subscriber that takes Watermill's configuration. All fields keep
 // their meaning, except Consume.Qos.PrefetchCount (see [WithPrefetch]) and Connection.AmqpConfig.Recovery, which is not
-// used: the subscriber reconnects by itself. A nil logger disables logging.
+// used: the subscriber reconnects by itself. Connection.AmqpURI may list several nodes, separated by commas. A nil logger
+// disables logging.
 //
-// It returns an error if it cannot connect, if an option is invalid, or if a field that Subscribe needs is missing; the
-// error names the option or field.
+// It returns an error if it cannot connect, if an option is invalid, if TLS is configured for an amqp:// URL, or if a field
+// that Subscribe needs is missing; the error names the option or field.
 func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption) (*Subscriber, error) {
 	set, err := prefetch.Configure(settings{}, opts, SubscriberOption.apply)
 	if err != nil {
@@ -151,10 +154,12 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	c.tellOfOthers(l.channel)
+	c.tellOfOthers(ctx)
 	c.subscription = s.newSubscription(c.fields)
+	c.health = s.monitor.Add(topic, s.logger, c.fields)
 
 	if !s.lifetime.Go(ctx, func(ctx context.Context) { c.run(ctx, l) }) {
+		c.health.End()
 		c.subscription.Close()
 
 		return nil, errors.Join(errClosed, l.channel.Close())
@@ -167,12 +172,38 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 func (s *Subscriber) SubscribeInitialize(topic string) error {
 	ctx := context.Background()
 
-	channel, err := s.newConsumer(ctx, topic).build(ctx)
-	if err != nil {
+	if err := s.newConsumer(ctx, topic).build(ctx); err != nil {
 		return fmt.Errorf("amqp: %w", err)
 	}
 
-	return channel.Close()
+	return nil
+}
+
+// Ready returns nil if the server answers and every subscription is consuming. Use it in a readiness probe, with a deadline
+// in ctx. It returns an error while a subscription reconnects, after the last subscription has ended, and after Close.
+func (s *Subscriber) Ready(ctx context.Context) error {
+	if s.lifetime.Closed() {
+		return errClosed
+	}
+
+	if err := s.monitor.Err(); err != nil {
+		return fmt.Errorf("amqp: %w", err)
+	}
+
+	answer := make(chan error, 1)
+
+	go func() { answer <- s.connection.try(ctx, func(*amqp.Channel) error { return nil }) }() // the client's calls take no context
+
+	select {
+	case err := <-answer:
+		if err != nil {
+			return fmt.Errorf("amqp: %w", err)
+		}
+
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("amqp: the server does not answer: %w", ctx.Err())
+	}
 }
 
 // Close ends all subscriptions, as described in the package documentation, and then closes the connection.

@@ -53,15 +53,11 @@ func TestRabbitMQPresetPublisherReportsEveryMessageThatIsNotStored(t *testing.T)
 	require.ErrorNames(t, pub.Publish(p.topic, keyedMessages("one too many")...), "queue is full")
 }
 
-func TestRabbitMQPresetAcceptsAnExistingQueueOnlyIfItIsSafe(t *testing.T) {
+func TestRabbitMQPresetReadsForeignMessagesFromAnExistingQueue(t *testing.T) {
 	t.Parallel()
 
 	p := directPreset(t, "rabbitmq")
 	foreign := amqp091.Publishing{MessageId: "foreign", Headers: amqp091.Table{"attempt": 1}}
 	require.OK(t, p.declareQueue(t, "classic", nil).Publish(p.topic, "", false, false, foreign))
 	requireInOrder(t, messagesOf(t, p.subscriber(t, "classic"), p.topic), []string{"foreign"})
-
-	p.declareQueue(t, "limited", amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 3})
-	_, err := p.subscriber(t, "limited").Subscribe(t.Context(), p.topic)
-	require.ErrorNames(t, err, "other properties", "NewSubscriber", "x-delivery-limit")
 }

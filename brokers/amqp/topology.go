@@ -1,0 +1,256 @@
+package amqp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// defaultCheckInterval applies to connections without heartbeats.
+const defaultCheckInterval = 10 * time.Second
+
+var (
+	errQueueDeleted    = errors.New("amqp: the queue was deleted")
+	errExchangeDeleted = errors.New("amqp: the exchange was deleted")
+)
+
+// topology is the exchange, the queue and the binding of a preset's subscription. It creates missing parts if the user
+// may do so, and uses existing parts as they are.
+type topology struct {
+	connection              *connection
+	exchangeName, queueName string
+	ordered                 bool
+	logger                  watermill.LoggerAdapter
+	fields                  watermill.LogFields
+
+	limits atomic.Pointer[deliveryLimits] // set by ensure
+
+	mu                  sync.Mutex // held during requests; guards what follows
+	queue               queue      // the last known properties, with which a deleted queue is created again
+	ensured             bool       // all parts have existed
+	weaknesses, logged  string
+	mayInspect, mayBind bool // the server logs each refusal, so periodic checks do not repeat refused requests
+	checkInterval       time.Duration
+}
+
+// deliveryLimits tells what the server does with a message that keeps failing.
+type deliveryLimits struct {
+	queue      queue
+	dropsAfter int
+}
+
+// ensure makes sure that the exchange, the queue and the binding exist, as far as the user's permissions allow.
+func (t *topology) ensure(ctx context.Context) error {
+	if err := errors.Join(validateName("topic", t.exchangeName), validateName("queue", t.queueName)); err != nil {
+		return err
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	conn, err := t.connection.connect(ctx)
+	if err != nil {
+		return err
+	}
+
+	t.mayInspect, t.mayBind = true, true
+	if t.checkInterval = conn.Config.Heartbeat; t.checkInterval <= 0 {
+		t.checkInterval = defaultCheckInterval
+	}
+
+	if err := t.restoreExchange(ctx); err != nil {
+		return err
+	}
+
+	if err := t.connection.try(ctx, declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
+		return err
+	}
+
+	found, weaknesses, err := t.ensureQueue(ctx)
+	if err != nil {
+		return err
+	}
+
+	hasDefaultLimit := majorVersion(conn) >= 4
+	if found.known() {
+		t.queue, weaknesses = found, append(weaknesses, found.weaknesses(t.ordered, hasDefaultLimit)...)
+	}
+
+	t.limits.Store(&deliveryLimits{queue: found, dropsAfter: found.dropsAfter(hasDefaultLimit)})
+	t.ensured, t.weaknesses = true, strings.Join(weaknesses, "; ")
+
+	return nil
+}
+
+// restoreExchange creates the exchange if it is missing.
+func (t *topology) restoreExchange(ctx context.Context) error {
+	err := t.connection.try(ctx, func(channel *amqp.Channel) error {
+		return channel.ExchangeDeclarePassive(t.exchangeName, amqp.ExchangeFanout, true, false, false, false, nil)
+	})
+
+	switch {
+	case hasCode(err, amqp.AccessRefused): // since RabbitMQ 4.2.6, even a passive declaration needs a permission
+		t.mayInspect = false
+
+		return nil
+	case !hasCode(err, amqp.NotFound):
+		return err
+	}
+
+	if err := t.connection.try(ctx, declareFanout(t.exchangeName)); err != nil {
+		return fmt.Errorf("exchange %q does not exist and cannot be created: %w", t.exchangeName, err)
+	}
+
+	if t.ensured {
+		t.logger.Error("Created the exchange again; restore its other bindings, and republish the messages that were sent meanwhile",
+			errExchangeDeleted, t.fields)
+	}
+
+	return nil
+}
+
+// ensureQueue creates and binds the queue. It returns the queue's properties, and weaknesses that these do not show.
+func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []string, err error) {
+	_, err = t.connection.inspect(ctx, t.queueName)
+
+	missing := hasCode(err, amqp.NotFound)
+	if err != nil && !missing && !hasCode(err, amqp.AccessRefused) {
+		return queue{}, nil, fmt.Errorf("looking up queue %q: %w", t.queueName, err)
+	}
+
+	found, err = declareOrInspect(t.queue, func(q queue) error {
+		return t.connection.try(ctx, func(channel *amqp.Channel) error {
+			_, err := channel.QueueDeclare(t.queueName, q.durable, q.autoDelete, false, false, q.arguments)
+
+			return err
+		})
+	})
+
+	switch {
+	case err != nil && missing:
+		return queue{}, nil, fmt.Errorf("queue %q is missing or unavailable, and cannot be created: %w", t.queueName, err)
+	case hasCode(err, amqp.AccessRefused): // the queue's administrator is responsible for its properties and bindings
+		return queue{}, nil, t.bind(ctx)
+	case err != nil && !hasCode(err, amqp.PreconditionFailed):
+		return queue{}, nil, fmt.Errorf("declaring queue %q: %w", t.queueName, err)
+	case found.is(amqp.QueueTypeStream):
+		return queue{}, nil, fmt.Errorf("queue %q is a stream, which does not redeliver nacked messages", t.queueName)
+	case !found.known():
+		weaknesses = append(weaknesses, "its properties differ from the preset's and cannot be read, so check its "+
+			"delivery limit, length limit and TTL")
+	case missing && t.ensured:
+		t.logger.Error("Created the queue again, without its messages; republish the messages that it had or missed",
+			errQueueDeleted, t.fields)
+	}
+
+	if err := t.bind(ctx); err != nil {
+		return queue{}, nil, err
+	}
+
+	if !t.mayBind {
+		refusal := fmt.Sprintf("the user may not bind it to exchange %q, so it gets no messages unless an administrator has bound it",
+			t.exchangeName)
+		if missing {
+			return queue{}, nil, fmt.Errorf("created queue %q, but %s", t.queueName, refusal)
+		}
+
+		weaknesses = append(weaknesses, refusal)
+	}
+
+	return found, weaknesses, nil
+}
+
+// bind binds the queue if the user may do so. The server does not tell whether the binding existed.
+func (t *topology) bind(ctx context.Context) error {
+	err := t.connection.try(ctx, func(channel *amqp.Channel) error {
+		return channel.QueueBind(t.queueName, "", t.exchangeName, false, nil)
+	})
+
+	switch {
+	case hasCode(err, amqp.AccessRefused):
+		t.mayBind = false
+	case err != nil:
+		return fmt.Errorf("binding queue %q to exchange %q: %w", t.queueName, t.exchangeName, err)
+	}
+
+	return nil
+}
+
+// logWeaknesses logs the weaknesses that ensure has found, unless they are already logged.
+func (t *topology) logWeaknesses() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.weaknesses != "" && t.weaknesses != t.logged {
+		t.logger.Error("Using an existing queue that weakens a guarantee; set a policy, or drain and delete the queue so that the "+
+			"preset creates its own", fmt.Errorf("amqp: queue %q: %s", t.queueName, t.weaknesses), t.fields)
+	}
+
+	t.logged = t.weaknesses
+}
+
+// watch restores the exchange and the binding once per heartbeat interval, and sends each result until ctx ends. The
+// server tells a consumer when its queue is deleted, but not when the queue stops receiving messages.
+func (t *topology) watch(ctx context.Context, results chan<- error) {
+	t.mu.Lock()
+	interval := t.checkInterval
+	t.mu.Unlock()
+
+	for sleep(ctx, interval) {
+		select {
+		case results <- t.restoreRoute(ctx):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (t *topology) restoreRoute(ctx context.Context) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.mayInspect {
+		if err := t.restoreExchange(ctx); err != nil {
+			return err
+		}
+	}
+
+	if t.mayBind {
+		return t.bind(ctx)
+	}
+
+	return nil
+}
+
+// declareFanout returns a request that declares a topic's exchange. An existing exchange may have an alternate exchange,
+// which the server compares last.
+func declareFanout(name string) func(*amqp.Channel) error {
+	return func(channel *amqp.Channel) error {
+		err := channel.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil)
+		if !hasCode(err, amqp.PreconditionFailed) {
+			return err
+		}
+
+		if d, _ := parseDifference(err); d.property == "alternate-exchange" {
+			return nil
+		}
+
+		return fmt.Errorf("exchange %q exists with other properties than a durable fanout exchange; use NewSubscriber and "+
+			"Watermill's publisher with a matching configuration: %w", name, err)
+	}
+}
+
+// majorVersion returns 0 if the server does not tell its version.
+func majorVersion(conn *amqp.Connection) int {
+	major, _, _ := strings.Cut(text(conn.Properties["version"]), ".")
+	number, _ := strconv.Atoi(major)
+
+	return number
+}
