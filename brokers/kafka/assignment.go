@@ -33,7 +33,9 @@ type assignment struct {
 	endSession context.CancelFunc
 	background *sync.WaitGroup // goroutines that may block until the client is closed
 
-	stamp     topicStamp    // written by Setup
+	stamp, previousStamp topicStamp   // written by Setup
+	offsets              groupOffsets // written by Setup
+
 	marked    chan struct{} // signals that something is marked
 	committed sync.WaitGroup
 
@@ -62,14 +64,38 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 		}
 	}
 
-	var err error
-	if a.stamp, err = a.fetchStamp(); err != nil {
+	state, err := a.fetchState(session)
+	if err != nil {
 		return fmt.Errorf("reading the topic's id: %w", err)
 	}
 
-	a.background.Go(func() { a.watchStamp(session.Context()) })
+	a.stamp, a.previousStamp = state.stamp, a.lastStamp
+	a.background.Go(func() { a.watch(session) })
 
-	return a.rewindRecreated(session, partitions...)
+	a.offsets, err = a.loadOffsets(session, partitions...)
+	if a.stamp != "" && (err == nil || errors.Is(err, errRecreated)) {
+		a.lastStamp = a.stamp
+	}
+
+	if err == nil && state.problem == nil {
+		a.health.Regained()
+	}
+
+	return err
+}
+
+// loadOffsets returns the group's offsets before these partitions are read, or errRecreated.
+func (a *assignment) loadOffsets(session sarama.ConsumerGroupSession, partitions ...int32) (groupOffsets, error) {
+	if len(partitions) == 0 {
+		return groupOffsets{}, nil
+	}
+
+	offsets, err := a.fetchOffsets(partitions...)
+	if err != nil {
+		return nil, fmt.Errorf("reading the group's offsets: %w", err)
+	}
+
+	return offsets, a.rewindRecreated(session, offsets, partitions...)
 }
 
 func (a *assignment) checkTopic(topic string) error {
@@ -106,10 +132,13 @@ func (a *assignment) openSources(session sarama.ConsumerGroupSession, partitions
 }
 
 // takeSource returns the source that Setup reserved for the claim, or opens a source for a partition that was assigned
-// later. A source ends with its claim, so a partition that comes back gets a new source.
-func (a *assignment) takeSource(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (*prefetch.Source, error) {
+// later. A source ends with its claim, so a partition that comes back gets a new source. It also returns the group's
+// offsets at the time of the assignment.
+func (a *assignment) takeSource(
+	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
+) (*prefetch.Source, groupOffsets, error) {
 	if err := a.checkTopic(claim.Topic()); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	partition := claim.Partition()
@@ -120,14 +149,15 @@ func (a *assignment) takeSource(session sarama.ConsumerGroupSession, claim saram
 	a.mu.Unlock()
 
 	if ok {
-		return src, nil
+		return src, a.offsets, nil
 	}
 
-	if err := a.rewindRecreated(session, partition); err != nil {
-		return nil, err
+	offsets, err := a.loadOffsets(session, partition)
+	if err != nil {
+		return nil, nil, err
 	}
 
-	return a.openSources(session, partition)[partition], nil
+	return a.openSources(session, partition)[partition], offsets, nil
 }
 
 // Cleanup waits for the last commit.
@@ -154,12 +184,22 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 		}()
 	}()
 
-	src, err := a.takeSource(session, claim)
+	src, offsets, err := a.takeSource(session, claim)
 	if err != nil {
 		return err // which ends the session
 	}
 
-	a.feed(src, session, claim, records)
+	var first int64
+
+	if claim.InitialOffset() < 0 {
+		if first, err = a.start(session, claim, offsets); err != nil {
+			src.Drop(errRevoked)
+
+			return err
+		}
+	}
+
+	a.feed(src, session, claim, records, first)
 
 	why, grace := errRevoked, time.Duration(0)
 	if a.subscribed.Err() != nil { // let handlers finish before their contexts end
@@ -179,15 +219,10 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 
 func (a *assignment) feed(
 	src *prefetch.Source, session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
-	records <-chan *sarama.ConsumerMessage,
+	records <-chan *sarama.ConsumerMessage, first int64,
 ) {
 	ended := session.Context().Done()
 	invalid := claim.InitialOffset() < 0 // the group has no offset, or one that is out of range
-	first := int64(0)
-
-	if claim.InitialOffset() == sarama.OffsetNewest {
-		first = a.begin(session, claim)
-	}
 
 	for {
 		select {
@@ -254,16 +289,6 @@ func (a *assignment) setOffset(session sarama.ConsumerGroupSession, partition in
 	session.ResetOffset(a.topic, partition, offset, string(a.stamp)) // which only lowers it
 }
 
-// fetchOffsets returns the group's committed offsets.
-func (a *assignment) fetchOffsets(partitions ...int32) (*sarama.OffsetFetchResponse, error) {
-	admin, err := sarama.NewClusterAdminFromClient(a.client) // not closed, since that would close the client
-	if err != nil {
-		return nil, err
-	}
-
-	return admin.ListConsumerGroupOffsets(a.config.ConsumerGroup, map[string][]int32{a.topic: partitions})
-}
-
 // confirm returns an error unless this is the group's committed offset.
 func (a *assignment) confirm(partition int32, offset int64) error {
 	offsets, err := a.fetchOffsets(partition)
@@ -271,7 +296,7 @@ func (a *assignment) confirm(partition int32, offset int64) error {
 		return err
 	}
 
-	if committed := offsets.GetBlock(a.topic, partition); committed == nil || committed.Offset != offset {
+	if committed := offsets[partition]; committed == nil || committed.Offset != offset {
 		return fmt.Errorf("offset %d is not committed", offset)
 	}
 

@@ -28,6 +28,10 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 		dialer.dial = config.Net.Proxy.Dialer.Dial
 	}
 
+	if config.ApiVersionsRequest { // otherwise the first request may be a long one
+		dialer.dial = (&handshakeGuard{dial: dialer.dial, timeout: max(config.Net.DialTimeout, minHandshakeTimeout)}).Dial
+	}
+
 	own := *config
 	own.Net.Proxy.Enable, own.Net.Proxy.Dialer = true, dialer
 

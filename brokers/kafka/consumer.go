@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
@@ -22,6 +24,11 @@ type consumer struct {
 	logger       watermill.LoggerAdapter
 	fields       watermill.LogFields
 	values       context.Context // provides the values of messages' contexts
+	preset       bool
+
+	health    *health.Subscription
+	refusal   atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
+	lastStamp topicStamp            // of the previous session; belongs to the goroutine of run
 }
 
 // minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered records
@@ -32,6 +39,7 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields water
 	return &consumer{
 		config: s.config,
 		topic:  topic,
+		preset: s.durable != nil,
 		logger: s.logger,
 		fields: fields,
 		values: context.WithoutCancel(ctx),
@@ -77,6 +85,7 @@ func (c *consumer) connect(ctx context.Context) sarama.Client {
 		client, err := newClient(c.config.Brokers, c.config.OverwriteSaramaConfig)
 		if err != nil {
 			c.logger.Error("Cannot reconnect", err, c.fields)
+			c.health.Lost(err)
 		}
 
 		select {
@@ -130,6 +139,7 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 
 			if !errors.Is(err, context.Canceled) && !errors.Is(err, errRecreated) {
 				c.logger.Error("Group consume error", err, c.fields)
+				c.health.Lost(c.explain(err))
 			}
 
 			return
@@ -152,7 +162,13 @@ func (c *consumer) runSession(ctx context.Context, client sarama.Client, group s
 	return group.Consume(sessionCtx, []string{c.topic}, revocationWatcher{handler, c.logClientError})
 }
 
-func (c *consumer) logClientError(err error) { c.logger.Error("Sarama internal error", err, c.fields) }
+func (c *consumer) logClientError(err error) {
+	if forGood(err) {
+		c.refusal.Store(&err)
+	}
+
+	c.logger.Error("Sarama internal error", err, c.fields)
+}
 
 // handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time that
 // the group waits for this member, and that members which are joining wait for the group's answer. The rest is for noticing

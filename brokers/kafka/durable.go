@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/IBM/sarama"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
@@ -12,13 +13,20 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
+// partitionCheckInterval is how often a preset subscriber refreshes its metadata, and how often the group's leader looks for
+// new partitions in it. A new partition is assigned within two intervals.
+const partitionCheckInterval = 10 * time.Second
+
 // NewDurableSubscriber returns a subscriber that needs no further configuration. url lists the brokers, as
 // "host:port,host:port" with an optional "kafka://" in front. Give each handler its own consumer name. Instances of a
 // service use the same name, and share the partitions.
 //
 // The consumer name is the consumer group. A new group starts at the oldest record, and only committed records are
 // delivered. Subscribe connects, and creates a missing topic with the cluster's default partition count and replication
-// factor. A second subscription to a topic is an error, because the two would split the records.
+// factor. If the topic exists, the user needs only the Read permission on the topic and the group. A second subscription to
+// a topic is an error, because the two would split the records.
+//
+// New partitions are read within half a minute. A topic that is deleted after Subscribe is not created again.
 //
 // The subscriber keeps 16 messages in flight ([WithPrefetch]), reads records from any producer ([Unmarshaler]),
 // reconnects without limit, and logs errors to slog.Default ([WithLogger]).
@@ -35,13 +43,15 @@ func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subs
 
 	client := wmkafka.DefaultSaramaSubscriberConfig()
 	client.Consumer.Offsets.Initial = sarama.OffsetOldest
+	client.Metadata.RefreshFrequency = partitionCheckInterval
+	client.Metadata.Full = false // so that the frequent refreshes cover only the group's topics
+	setPresetDefaults(client)
 
 	s, err := NewSubscriber(wmkafka.SubscriberConfig{
-		Brokers:                brokers,
-		ConsumerGroup:          consumer,
-		Unmarshaler:            Unmarshaler{},
-		OverwriteSaramaConfig:  client,
-		InitializeTopicDetails: clusterDefaults(),
+		Brokers:               brokers,
+		ConsumerGroup:         consumer,
+		Unmarshaler:           Unmarshaler{},
+		OverwriteSaramaConfig: client,
 	}, preset.Logger(), append([]SubscriberOption{WithPrefetch(preset.Prefetch)}, opts...)...)
 	if err != nil {
 		return nil, err
@@ -69,25 +79,8 @@ func parseBrokers(url string) ([]string, error) {
 	return brokers, nil
 }
 
-func clusterDefaults() *sarama.TopicDetail {
-	return &sarama.TopicDetail{NumPartitions: -1, ReplicationFactor: -1}
-}
-
-// ensureTopic creates a topic that the cluster reports as unknown. It sends no request for a topic in the client's cache.
-// Other lookup errors are left to the consumer or producer, which retries them.
-func ensureTopic(client sarama.Client, topic string) error {
-	if _, err := client.Partitions(topic); !errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
-		return nil
-	}
-
-	admin, err := sarama.NewClusterAdminFromClient(client) // not closed, since that would close the client
-	if err == nil {
-		err = admin.CreateTopic(topic, clusterDefaults(), false)
-	}
-
-	if err != nil && !errors.Is(err, sarama.ErrTopicAlreadyExists) {
-		return fmt.Errorf("creating topic %q: %w", topic, err)
-	}
-
-	return nil
+// setPresetDefaults changes the defaults that the preset subscriber and publisher share.
+func setPresetDefaults(config *sarama.Config) {
+	config.Net.DialTimeout = minHandshakeTimeout
+	config.Metadata.AllowAutoTopicCreation = false // a lookup would silently replace a deleted topic
 }

@@ -88,18 +88,24 @@ func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements 
 }
 
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL.
-// fn runs once, after the defaults are set. A nil fn is an error.
+// fn runs once, after the defaults are set. A nil fn is an error, and so is setting Net.TLS.Config without Net.TLS.Enable.
 func WithClientConfig(fn func(*sarama.Config)) ClientOption {
 	return ClientOption{configure: fn}
 }
 
 func configureClient(config *sarama.Config, opts []ClientOption) error {
+	tlsBefore := config.Net.TLS.Config
+
 	for _, opt := range opts {
 		if opt.configure == nil {
 			return errors.New("WithClientConfig: the function is nil")
 		}
 
 		opt.configure(config)
+	}
+
+	if config.Net.TLS.Config != tlsBefore && config.Net.TLS.Config != nil && !config.Net.TLS.Enable {
+		return errors.New("WithClientConfig: Net.TLS.Config is set without Net.TLS.Enable, which would leave the connection unencrypted")
 	}
 
 	return nil

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -16,6 +17,7 @@ import (
 type Publisher struct {
 	client   sarama.Client
 	producer sarama.SyncProducer
+	existed  sync.Map // the names of topics that have existed
 
 	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
 }
@@ -23,7 +25,8 @@ type Publisher struct {
 var _ message.Publisher = (*Publisher)(nil)
 
 // NewDurablePublisher connects to the brokers in url and returns the publisher that matches [NewDurableSubscriber]. It
-// sends records in Watermill's format, creates missing topics, and reconnects by itself.
+// sends records in Watermill's format, and reconnects by itself. It creates a topic that is missing at the first Publish;
+// if the topic is deleted later, Publish fails. If the topic exists, the user needs only the Write permission on it.
 //
 // A message's metadata [MetadataRecordKey] becomes the record's key, so that messages with the same key stay in order.
 // Messages without it go to random partitions.
@@ -37,6 +40,8 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	config.Producer.RequiredAcks = sarama.WaitForAll
 	config.Producer.Retry.Backoff = time.Second / 2 // so that the ten retries outlast a leader election
 	config.Metadata.Retry.Backoff = time.Second / 2
+	config.Metadata.RefreshFrequency = time.Minute // so that all publishers soon agree on a key's partition
+	setPresetDefaults(config)
 
 	if err := configureClient(config, opts); err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
@@ -65,7 +70,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		return errors.New("kafka: the publisher is closed")
 	}
 
-	if err := ensureTopic(p.client, topic); err != nil {
+	if err := p.ensureTopic(topic); err != nil {
 		return fmt.Errorf("kafka: %w", err)
 	}
 
@@ -73,6 +78,27 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		if err := p.send(topic, msg); err != nil {
 			return fmt.Errorf("kafka: publishing to %q: %w", topic, err)
 		}
+	}
+
+	return nil
+}
+
+// ensureTopic sends no request for a topic in the client's cache. Other lookup errors are left to the producer, which retries them.
+func (p *Publisher) ensureTopic(topic string) error {
+	_, err := p.client.Partitions(topic)
+	_, existed := p.existed.Load(topic)
+
+	switch {
+	case isUnknownTopic(err) && existed:
+		return fmt.Errorf("publishing to %q: %w", topic, errDeleted)
+	case isUnknownTopic(err):
+		if err := createTopic(context.Background(), p.client, topic); err != nil {
+			return err
+		}
+
+		p.existed.Store(topic, nil)
+	case err == nil && !existed:
+		p.existed.Store(topic, nil)
 	}
 
 	return nil

@@ -1,18 +1,13 @@
 package kafka
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 )
-
-// stampCheckInterval is how often a session checks whether its topic was recreated.
-const stampCheckInterval = 5 * time.Second
 
 var errRecreated = errors.New("kafka: the topic was deleted and created again")
 
@@ -32,57 +27,29 @@ func (s topicStamp) replaces(committed topicStamp) bool {
 	return stamped && committed != s && strings.HasPrefix(string(committed), name+"#")
 }
 
-func (a *assignment) fetchStamp() (topicStamp, error) {
-	coordinator, err := a.client.Coordinator(a.config.ConsumerGroup) // the one broker that a session needs anyway
-	if err != nil {
-		return "", err
+func newStamp(clusterID *string, topic *sarama.TopicMetadata) topicStamp {
+	if clusterID == nil || topic.Uuid == (sarama.Uuid{}) {
+		return ""
 	}
 
-	metadata, err := coordinator.GetMetadata(sarama.NewMetadataRequest(a.client.Config().Version, []string{a.topic}))
-	if err != nil {
-		return "", err
-	}
-
-	if metadata.ClusterID == nil || len(metadata.Topics) != 1 || metadata.Topics[0].Uuid == (sarama.Uuid{}) {
-		return "", nil
-	}
-
-	return topicStamp(fmt.Sprintf("%s/%s#%s", *metadata.ClusterID, a.topic, metadata.Topics[0].Uuid)), nil
+	return topicStamp(fmt.Sprintf("%s/%s#%s", *clusterID, topic.Name, topic.Uuid))
 }
 
-// watchStamp ends the session when the topic has a new stamp. The next session rewinds the offsets.
-func (a *assignment) watchStamp(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(stampCheckInterval):
-		}
+func (s topicStamp) valid() bool { return strings.Contains(string(s), "#") }
 
-		if current, err := a.fetchStamp(); err == nil && current != "" && current != a.stamp {
-			a.endSession()
-
-			return
-		}
-	}
-}
-
-// rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. It returns errRecreated if
-// there were any, because a claim that has already started keeps its position until the session ends.
-func (a *assignment) rewindRecreated(session sarama.ConsumerGroupSession, partitions ...int32) error {
-	if a.stamp == "" || len(partitions) == 0 {
-		return nil
-	}
-
-	offsets, err := a.fetchOffsets(partitions...)
-	if err != nil {
-		return fmt.Errorf("reading the group's offsets: %w", err)
-	}
-
+// rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's offsets
+// with the topic, so partitions without an offset are rewound too if the previous session had another stamp. It returns
+// errRecreated if there were any, because a claim that has already started keeps its position until the session ends.
+func (a *assignment) rewindRecreated(session sarama.ConsumerGroupSession, offsets groupOffsets, partitions ...int32) error {
 	var rewound []int32
 
 	for _, partition := range partitions {
-		if committed := offsets.GetBlock(a.topic, partition); committed == nil || !a.stamp.replaces(topicStamp(committed.Metadata)) {
+		previous := a.previousStamp
+		if committed := offsets[partition]; committed != nil {
+			previous = topicStamp(committed.Metadata)
+		}
+
+		if !a.stamp.replaces(previous) {
 			continue
 		}
 

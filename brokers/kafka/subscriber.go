@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -13,6 +14,7 @@ import (
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
@@ -31,6 +33,9 @@ type Subscriber struct {
 	lifetime *prefetch.Lifetime
 	durable  *preset.Consumer // set by NewDurableSubscriber
 	member   sync.Mutex       // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set
+
+	monitor    health.Monitor
+	subscribed atomic.Bool // a Subscribe has succeeded
 }
 
 type keyed = prefetch.Keyed
@@ -171,7 +176,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	}
 
 	if s.durable != nil {
-		if err := ensureTopic(client, topic); err != nil {
+		if err := ensureTopic(ctx, client, topic); err != nil {
 			return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 		}
 	}
@@ -187,9 +192,13 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	}
 
 	c := s.newConsumer(ctx, topic, fields)
+	c.health = s.monitor.Add(topic, s.logger, fields)
+	s.subscribed.Store(true)
 
 	run := func(ctx context.Context) {
+		context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
 		c.run(ctx, client)
+		c.health.End()
 
 		if static != "" { // before the channel of messages is closed: after that, another Subscribe may follow
 			s.member.Unlock()
@@ -199,6 +208,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	}
 
 	if !s.lifetime.Go(ctx, run) {
+		c.health.End()
 		c.subscription.Close()
 
 		return nil, errors.Join(errClosed, client.Close())
@@ -207,14 +217,75 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	return c.subscription.Messages(), nil
 }
 
-// SubscribeInitialize creates the topic if it is missing, with InitializeTopicDetails from the configuration.
+// SubscribeInitialize creates the topic if it is missing, with InitializeTopicDetails from the configuration. A
+// preset uses the cluster's defaults. An existing topic needs no permission to create topics.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
-	return s.plain.SubscribeInitialize(topic)
+	return s.SubscribeInitializeWithContext(context.Background(), topic)
 }
 
 // SubscribeInitializeWithContext is SubscribeInitialize, but stops waiting for the topic when ctx ends.
 func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic string) error {
-	return s.plain.SubscribeInitializeWithContext(ctx, topic)
+	if s.durable == nil {
+		if s.config.InitializeTopicDetails != nil && topicExists(s.config.Brokers, s.config.OverwriteSaramaConfig, topic) {
+			return nil
+		}
+
+		return s.plain.SubscribeInitializeWithContext(ctx, topic)
+	}
+
+	client, err := newClient(s.config.Brokers, s.config.OverwriteSaramaConfig)
+	if err != nil {
+		return fmt.Errorf("kafka: cannot connect: %w", err)
+	}
+
+	if err := errors.Join(ensureTopic(ctx, client, topic), client.Close()); err != nil {
+		return fmt.Errorf("kafka: %w", err)
+	}
+
+	return nil
+}
+
+// Ready returns nil if every subscription can read its partitions. Use it in a readiness probe, with a deadline in ctx. It
+// returns an error while a subscription cannot reach its group, while its topic is missing or forbidden, while one of its
+// partitions has no leader, after the last subscription has ended, and after Close. A rebalance is no error.
+//
+// Subscriptions check their topic every 5 s, and notice a frozen broker after Net.ReadTimeout. Before the first Subscribe,
+// Ready connects to a broker.
+func (s *Subscriber) Ready(ctx context.Context) error {
+	if s.lifetime.Closed() {
+		return errClosed
+	}
+
+	if s.subscribed.Load() {
+		if err := s.monitor.Err(); err != nil {
+			return fmt.Errorf("kafka: %w", err)
+		}
+
+		return nil
+	}
+
+	answer := make(chan error, 1)
+
+	go func() { answer <- s.ping() }() // sarama's calls take no context
+
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("kafka: no broker answers: %w", ctx.Err())
+	}
+}
+
+func (s *Subscriber) ping() error {
+	config := *s.config.OverwriteSaramaConfig
+	config.Metadata.Full, config.Metadata.Retry.Max = true, 0
+
+	client, err := newClient(s.config.Brokers, &config)
+	if err != nil {
+		return fmt.Errorf("kafka: cannot connect: %w", err)
+	}
+
+	return client.Close()
 }
 
 // PartitionOffset returns the newest offset of each partition.

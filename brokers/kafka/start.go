@@ -1,0 +1,110 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+)
+
+var (
+	errExpired   = errors.New("kafka: records were deleted before the group read them")
+	errTruncated = errors.New("kafka: the group's offset is beyond the end of the partition")
+	errNoOffset  = errors.New("kafka: the group's previous consumer committed no offset for the partition")
+)
+
+// groupOffsets has the group's committed offsets for a topic, by partition. Partitions without an offset are absent.
+type groupOffsets map[int32]*sarama.OffsetFetchResponseBlock
+
+// inherited reports whether another kind of consumer has committed offsets. This package's commits carry a stamp.
+func (o groupOffsets) inherited() bool {
+	for _, block := range o {
+		if !topicStamp(block.Metadata).valid() {
+			return true
+		}
+	}
+
+	return false
+}
+
+// fetchOffsets returns the offsets of these partitions, and of the topic's other known partitions.
+func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
+	admin, err := sarama.NewClusterAdminFromClient(a.client) // not closed, since that would close the client
+	if err != nil {
+		return nil, err
+	}
+
+	others, _ := a.client.Partitions(a.topic) // from the client's cache
+	all := slices.Concat(partitions, others)
+	slices.Sort(all)
+	all = slices.Compact(all)
+
+	answer, err := admin.ListConsumerGroupOffsets(a.config.ConsumerGroup, map[string][]int32{a.topic: all})
+	if err != nil {
+		return nil, err
+	}
+
+	offsets := make(groupOffsets)
+
+	for _, partition := range all {
+		if block := answer.GetBlock(a.topic, partition); block != nil && block.Offset >= 0 {
+			offsets[partition] = block
+		}
+	}
+
+	return offsets, nil
+}
+
+// start handles a claim for which the group has no offset, or an offset that is out of range. sarama then starts at
+// Consumer.Offsets.Initial without a word, so start logs which records are skipped or repeated. It returns the first offset
+// to deliver.
+func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
+	partition, end := claim.Partition(), claim.HighWaterMarkOffset()
+	committed := offsets[partition]
+
+	var first int64
+
+	switch {
+	case claim.InitialOffset() == sarama.OffsetNewest:
+		first = a.begin(session, claim)
+	case committed == nil && !a.preset:
+		return 0, nil
+	default:
+		if end > 0 {
+			var err error
+			if first, err = a.client.GetOffset(a.topic, partition, sarama.OffsetOldest); err != nil {
+				return 0, fmt.Errorf("reading the oldest offset: %w", err)
+			}
+		}
+
+		a.setOffset(session, partition, first) // so that the next owner notices if retention passes this offset
+	}
+
+	fields := a.fields.Add(watermill.LogFields{"kafka_partition": partition, "kafka_start_offset": first})
+
+	switch {
+	case committed != nil && committed.Offset < first:
+		a.logger.Error("Skipping records that retention or an operator has deleted; republish their events, and raise the topic's retention",
+			errExpired, fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset, "skipped_offsets": first - committed.Offset}))
+	case committed != nil:
+		a.logger.Error("The partition has lost records, so the group's offset is reset; check for an unclean leader election or a "+
+			"recreated topic", errTruncated, fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
+	case first >= end:
+	case offsets.inherited():
+		a.logger.Error("Replaying a partition without a committed offset from its oldest record; if these records must not be "+
+			"handled, stop the service and set the group's offset", errNoOffset, fields.Add(watermill.LogFields{"records": end - first}))
+	default:
+		preset.Notice(a.logger, "Reading a partition without a committed offset from its oldest record",
+			fields.Add(watermill.LogFields{"records": end - first}))
+	}
+
+	if claim.InitialOffset() == sarama.OffsetOldest {
+		return 0, nil // deliver all fetched records, even if retention has just passed them
+	}
+
+	return first, nil
+}
