@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
+	"strings"
 )
 
 // Kafka is an Apache Kafka broker that is its own KRaft controller. It creates
@@ -15,19 +17,31 @@ import (
 // lets everyone do everything that no ACL speaks of.
 type Kafka struct {
 	instance
-	controllerPort int
-	nodeID         int
+	controllerPorts []int // of the nodes 1, 2 and so on; later nodes are only brokers
+	nodeID          int
 }
 
 // NewKafka returns a Kafka broker which keeps its data below dir.
 func NewKafka(dir string) *Kafka {
-	return &Kafka{instance: newInstance("kafka", dir), controllerPort: reservePort(), nodeID: 1}
+	return &Kafka{instance: newInstance("kafka", dir), controllerPorts: []int{reservePort()}, nodeID: 1}
+}
+
+// NewKafkaCluster returns three nodes that are brokers and controllers, and keep
+// their data below dir. Topics have three replicas, of which two must be in sync.
+// Start the nodes at the same time: each waits for a quorum.
+func NewKafkaCluster(dir string) []*Kafka {
+	ports := []int{reservePort(), reservePort(), reservePort()}
+	nodes := make([]*Kafka, len(ports))
+	for i := range nodes {
+		nodes[i] = &Kafka{instance: newInstance("kafka", filepath.Join(dir, strconv.Itoa(i+1))), controllerPorts: ports, nodeID: i + 1}
+	}
+	return nodes
 }
 
 // Join returns a second broker for the cluster of k, which keeps its data below
 // dir and leaves it to k to be the controller.
 func (k *Kafka) Join(dir string) *Kafka {
-	return &Kafka{instance: newInstance("kafka", dir), controllerPort: k.controllerPort, nodeID: k.nodeID + 1}
+	return &Kafka{instance: newInstance("kafka", dir), controllerPorts: k.controllerPorts, nodeID: k.nodeID + 1}
 }
 
 // Addr returns host:port.
@@ -73,13 +87,18 @@ func javaFlags(jars string) []string {
 }
 
 func (k *Kafka) properties() []byte {
-	roles, controller := "broker,controller", fmt.Sprintf(",CONTROLLER://127.0.0.1:%d", k.controllerPort)
-	if k.nodeID > 1 {
-		roles, controller = "broker", ""
+	roles, controller := "broker", ""
+	if k.nodeID <= len(k.controllerPorts) {
+		roles, controller = "broker,controller", ",CONTROLLER://"+loopback(k.controllerPorts[k.nodeID-1])
 	}
+	voters := make([]string, len(k.controllerPorts))
+	for i, port := range k.controllerPorts {
+		voters[i] = fmt.Sprintf("%d@%s", i+1, loopback(port))
+	}
+	replicas := len(voters)
 	return fmt.Appendf(nil, `process.roles=%[4]s
 node.id=%[5]d
-controller.quorum.voters=1@127.0.0.1:%[2]d
+controller.quorum.voters=%[2]s
 controller.listener.names=CONTROLLER
 listeners=PLAINTEXT://127.0.0.1:%[1]d%[6]s
 advertised.listeners=PLAINTEXT://127.0.0.1:%[1]d
@@ -88,9 +107,9 @@ log.dirs=%[3]s
 
 auto.create.topics.enable=true
 num.partitions=3
-default.replication.factor=1
-min.insync.replicas=1
-offsets.topic.replication.factor=1
+default.replication.factor=%[7]d
+min.insync.replicas=%[8]d
+offsets.topic.replication.factor=%[7]d
 offsets.topic.num.partitions=3
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
@@ -107,7 +126,7 @@ log.cleaner.backoff.ms=500
 
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 allow.everyone.if.no.acl.found=true
-`, k.port, k.controllerPort, k.path("data"), roles, k.nodeID, controller)
+`, k.port, strings.Join(voters, ","), k.path("data"), roles, k.nodeID, controller, replicas, replicas/2+1)
 }
 
 // ping asks for the metadata of the cluster (Metadata request, version 1,

@@ -19,8 +19,13 @@ const rabbitmqScript = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 // knows nothing of other nodes on the machine.
 type RabbitMQ struct {
 	instance
-	epmdPort int
-	distPort int
+
+	// Config is the content of rabbitmq.conf. Set it before Start.
+	Config string
+
+	epmdPort   int
+	distPort   int
+	sharedEPMD bool // the port mapper belongs to a cluster
 }
 
 // NewRabbitMQ returns a RabbitMQ server which keeps its data below dir.
@@ -43,17 +48,12 @@ func (r *RabbitMQ) launch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The Erlang VM would start an epmd itself, as a daemon that outlives
-	// everything. It does not when one answers on the port.
-	err = r.run(ctx, command{
-		path: epmd,
-		args: []string{"-address", "127.0.0.1", "-port", strconv.Itoa(r.epmdPort)},
-		ready: func(ctx context.Context) error {
-			namesRequest := []byte{0, 1, 'n'}
-			return exchange(ctx, r.epmdPort, namesRequest, make([]byte, 4))
-		},
-	})
-	if err != nil {
+	if !r.sharedEPMD {
+		if err := r.run(ctx, epmdCommand(epmd, r.epmdPort)); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(r.path("rabbitmq.conf"), []byte(r.Config+"\n"), 0o600); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(r.path("home"), 0o700); err != nil {
@@ -63,16 +63,35 @@ func (r *RabbitMQ) launch(ctx context.Context) error {
 	return r.run(ctx, command{path: script, env: append(r.environ(), erlangFirst), ready: r.ping})
 }
 
+// epmdCommand starts Erlang's port mapper. The Erlang VM would start one itself,
+// as a daemon that outlives everything. It does not when one answers on the port.
+func epmdCommand(path string, port int) command {
+	return command{
+		path: path,
+		args: []string{"-address", "127.0.0.1", "-port", strconv.Itoa(port)},
+		ready: func(ctx context.Context) error {
+			namesRequest := []byte{0, 1, 'n'}
+			return exchange(ctx, port, namesRequest, make([]byte, 4))
+		},
+	}
+}
+
+func (r *RabbitMQ) nodeName() string { return fmt.Sprintf("inbox%d@localhost", r.port) }
+
 func (r *RabbitMQ) environ() []string {
+	erlangArgs := "-kernel inet_dist_use_interface {127,0,0,1}"
+	if r.sharedEPMD { // one scheduler that does not spin leaves the processors to the other nodes
+		erlangArgs += fmt.Sprintf(" -setcookie inbox%d +S 1:1 +sbwt none", r.epmdPort)
+	}
 	return []string{
 		"HOME=" + r.path("home"),
 		"ERL_EPMD_ADDRESS=127.0.0.1",
 		fmt.Sprintf("ERL_EPMD_PORT=%d", r.epmdPort),
-		fmt.Sprintf("RABBITMQ_NODENAME=inbox%d@localhost", r.port),
+		"RABBITMQ_NODENAME=" + r.nodeName(),
 		"RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
 		fmt.Sprintf("RABBITMQ_NODE_PORT=%d", r.port),
 		fmt.Sprintf("RABBITMQ_DIST_PORT=%d", r.distPort),
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=" + erlangArgs,
 		// Makes the script exec the Erlang VM instead of supervising it, so
 		// that signals reach the VM.
 		"RUNNING_UNDER_SYSTEMD=true",
