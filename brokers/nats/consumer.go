@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +28,6 @@ const (
 	returnDelay = 100 * time.Millisecond
 	// redeliveryTimeout is how long an ordering key waits for a message that is overdue. After that, another member probably has it.
 	redeliveryTimeout = 5 * time.Second
-	// reviveInterval is how often a subscription without messages checks whether its consumer still exists.
-	reviveInterval = 5 * time.Second
 	// flushTimeout limits how long Close waits for the server to receive the last acks.
 	flushTimeout = 5 * time.Second
 )
@@ -45,6 +44,7 @@ type consumer struct {
 
 	sub      *nats.Subscription // nil if subscribing failed
 	accepted nats.ConsumerInfo  // the server's consumer, when it was last accepted
+	bound    *nats.ConsumerInfo // a preset's consumer, just before the latest subscription
 
 	arrived chan struct{} // signals that a message was added to the backlog
 	drained chan struct{} // closed at the end
@@ -55,6 +55,7 @@ type consumer struct {
 	lost           map[*nats.Subscription]bool // those to consumers that the server has lost
 	held           map[uint64]*nats.Msg        // what is unfinished here, by its sequence in the stream
 	backlog        []*prefetch.Entry           // what the window has no room for yet
+	position       position                    // of a preset's consumer
 	ended          bool
 }
 
@@ -79,42 +80,41 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) (*consumer, 
 	})
 	c.source = c.subscription.Open(prefetch.SourceOptions{})[0]
 
-	if err := c.subscribe(); err != nil {
+	var (
+		info *nats.ConsumerInfo
+		err  error
+	)
+
+	if s.durable != nil {
+		info, err = s.ensureConsumer(topic)
+	}
+
+	if err == nil {
+		err = c.subscribe(info)
+	}
+
+	if err != nil {
 		c.abandon()
 
-		return nil, err
+		return nil, withRefusal(s.conn, err)
 	}
 
 	return c, nil
 }
 
-// subscribe subscribes to the consumer as Watermill's subscriber does, except that messages are acked manually.
-func (c *consumer) subscribe() error {
-	if c.config.JetStream.ShouldAutoProvision() {
-		if err := c.SubscribeInitialize(c.topic); err != nil {
-			return err
-		}
-	}
-
-	// A durable consumer that the server has lost is created again with the settings that it had, which may be others than those
-	// in SubscribeOptions. The other members notice it by the new DeliverSubject.
-	if config := c.accepted.Config; config.Durable != "" {
-		config.DeliverSubject = c.conn.NewInbox()
-		_, _ = c.js.AddConsumer(c.accepted.Stream, &config) // QueueSubscribe tells what is wrong
-	}
-
-	subject := c.config.SubjectCalculator(c.config.QueueGroupPrefix, c.topic)
-
-	group, binding, err := c.bindConsumer(subject)
+// subscribe subscribes as Watermill's subscriber does, except that messages are acked manually. A preset binds to the given
+// consumer; other subscribers select theirs by their configuration.
+func (c *consumer) subscribe(target *nats.ConsumerInfo) error {
+	subject, binding, err := c.bindConsumer(target)
 	if err != nil {
 		return err
 	}
 
 	opts := append(slices.Clone(c.config.JetStream.SubscribeOptions), binding, nats.ManualAck())
 
-	sub, err := c.js.QueueSubscribe(subject.Primary, group, c.receive, opts...)
+	sub, err := c.js.QueueSubscribe(subject.Primary, subject.QueueGroup, c.receive, opts...)
 	if err != nil {
-		return fmt.Errorf("cannot subscribe to %q: %w", subject.Primary, c.withRefusal(err))
+		return fmt.Errorf("cannot subscribe to %q: %w", c.topic, err)
 	}
 
 	c.sub = sub
@@ -126,7 +126,11 @@ func (c *consumer) subscribe() error {
 
 	info, err := sub.ConsumerInfo()
 	if err != nil {
-		return fmt.Errorf("cannot look up the consumer of %q: %w", subject.Primary, c.withRefusal(err))
+		return fmt.Errorf("cannot look up the consumer of %q: %w", subject.Primary, err)
+	}
+
+	if denial := denialOf(c.conn, sub.Subject); denial != nil && !info.PushBound { // the lookup has flushed the server's answer
+		return fmt.Errorf("cannot subscribe to the deliver subject of consumer %q: %w", info.Name, denial)
 	}
 
 	if err := c.accept(info); err != nil {
@@ -138,37 +142,53 @@ func (c *consumer) subscribe() error {
 	return nil
 }
 
-// bindConsumer returns the queue group, and the option that selects the server's consumer.
-func (c *consumer) bindConsumer(subject *wmnats.SubjectDetail) (group string, binding nats.SubOpt, err error) {
+// bindConsumer returns the subject and queue group, and the option that selects the server's consumer.
+func (c *consumer) bindConsumer(target *nats.ConsumerInfo) (*wmnats.SubjectDetail, nats.SubOpt, error) {
 	if c.durable != nil {
-		info, err := c.ensureConsumer(c.topic)
-		if err != nil {
-			return "", nil, c.withRefusal(err)
-		}
-
-		return info.Config.DeliverGroup, nats.Bind(info.Stream, info.Name), nil
+		return c.bindPreset(target), nats.Bind(target.Stream, target.Name), nil
 	}
+
+	if c.config.JetStream.ShouldAutoProvision() {
+		if err := c.SubscribeInitialize(c.topic); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	// A durable consumer that the server has lost is created again with the settings that it had, which may be others than those
+	// in SubscribeOptions. The other members notice it by the new DeliverSubject.
+	if config := c.accepted.Config; config.Durable != "" && target == nil {
+		config.DeliverSubject = c.conn.NewInbox()
+		_, _ = c.js.AddConsumer(c.accepted.Stream, &config) // QueueSubscribe tells what is wrong
+	}
+
+	subject := c.config.SubjectCalculator(c.config.QueueGroupPrefix, c.topic)
 
 	if durable := c.config.JetStream.CalculateDurableName(subject.Primary); durable != "" {
-		return subject.QueueGroup, nats.Durable(durable), nil
+		return subject, nats.Durable(durable), nil
 	}
 
-	return subject.QueueGroup, nats.BindStream(""), nil // the stream is found by its subject
+	return subject, nats.BindStream(""), nil // the stream is found by its subject
 }
 
-// withRefusal adds the server's last answer about permissions. Without it, the client's error only says that a request
-// got no answer.
-func (s *Subscriber) withRefusal(err error) error {
-	if last := s.conn.LastError(); errors.Is(last, nats.ErrPermissionViolation) {
-		return fmt.Errorf("%w: %w", err, last)
+// bindPreset notes the consumer's state before the server sends messages, and returns its subject and queue group.
+func (c *consumer) bindPreset(target *nats.ConsumerInfo) *wmnats.SubjectDetail {
+	c.bound = target
+
+	c.mu.Lock()
+	c.position = position{}
+	c.position.observe(target)
+	c.mu.Unlock()
+
+	subject := &wmnats.SubjectDetail{Primary: c.topic, QueueGroup: target.Config.DeliverGroup}
+	if target.Name != c.consumerName(c.topic) { // taken over; the client demands its filter, however that spells the topic
+		subject.Primary = cmp.Or(target.Config.FilterSubject, c.topic)
 	}
 
-	return err
+	return subject
 }
 
-// accept remembers the server's consumer, or returns an error for one that would lose or withhold messages. It also finds out the
-// deadline for acks.
-func (c *consumer) accept(info *nats.ConsumerInfo) error {
+// checkConsumer returns an error for a consumer that would lose or withhold messages.
+func (c *consumer) checkConsumer(info *nats.ConsumerInfo) error {
 	config := info.Config
 
 	if config.AckPolicy != nats.AckExplicitPolicy {
@@ -180,6 +200,17 @@ func (c *consumer) accept(info *nats.ConsumerInfo) error {
 		return fmt.Errorf("consumer %q has MaxAckPending %d: it needs a limit of at least WithPrefetch(%d)",
 			info.Name, most, c.settings.Prefetch)
 	}
+
+	return nil
+}
+
+// accept remembers the server's consumer unless checkConsumer refuses it. It also finds out the deadline for acks.
+func (c *consumer) accept(info *nats.ConsumerInfo) error {
+	if err := c.checkConsumer(info); err != nil {
+		return err
+	}
+
+	config := info.Config
 
 	deadline := c.config.AckWaitTimeout
 	for _, wait := range append(slices.Clone(config.BackOff), config.AckWait) {

@@ -18,13 +18,14 @@ type delivery struct {
 	msg          *nats.Msg
 	numDelivered uint64 // how often, including this time; 0: unknown
 	sequence     uint64 // in the stream
+	number       uint64 // among the consumer's deliveries
 }
 
 func (c *consumer) delivery(msg *nats.Msg) prefetch.Delivery {
 	d := delivery{consumer: c, msg: msg}
 
 	if meta, err := msg.Metadata(); err == nil {
-		d.numDelivered, d.sequence = meta.NumDelivered, meta.Sequence.Stream
+		d.numDelivered, d.sequence, d.number = meta.NumDelivered, meta.Sequence.Stream, meta.Sequence.Consumer
 	}
 
 	return prefetch.Delivery{
@@ -45,10 +46,22 @@ func (d delivery) Unmarshal() (*message.Message, error) {
 }
 
 func (d delivery) Ack() {
+	d.advancePosition()
+
 	if d.config.JetStream.AckAsync {
 		d.answer("ack", d.msg.Ack)
 	} else {
 		d.answer("ack", d.msg.AckSync)
+	}
+}
+
+// advancePosition counts the message as done, even if the server misses the ack.
+func (d delivery) advancePosition() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.numDelivered == 1 && !d.lost[d.msg.Sub] {
+		d.position.ack(nats.SequencePair{Consumer: d.number, Stream: d.sequence})
 	}
 }
 

@@ -34,11 +34,13 @@
 //
 // Handlers may run for longer than AckWait, which only determines how soon the messages of a crashed process are
 // redelivered. The subscriber reports all unacked messages as in progress three times per AckWait, AckWaitTimeout or
-// shortest BackOff, whichever is least. It picks up changes to the server's settings after 5 s without messages. If the
+// shortest BackOff, whichever is least. It picks up changes to the server's settings within 2 s. If the
 // server redelivers a message that is still in progress, for example after a lost connection, the subscriber does not
 // dispatch it again.
 //
 // # Lost connections
+//
+// A subscription logs when it loses and regains its server, and [Subscriber.Ready] returns an error meanwhile.
 //
 // Messages that were lost in transit are redelivered after AckWait, behind later messages with the same ordering key.
 // The server closes a connection whose pending data exceeds max_pending (64 MB by default), so keep MaxAckPending times
@@ -62,9 +64,9 @@
 // # Consumers
 //
 // The server deletes an ephemeral consumer after a few seconds without subscribers, and deletes any consumer together
-// with its stream. After 5 s without messages, the subscriber checks whether its consumer exists, and recreates it with
-// the same settings. The new consumer starts according to its DeliverPolicy. Acks and nacks for the old consumer's
-// messages are discarded.
+// with its stream. Every 2 s, the subscriber checks whether its consumer exists. If not, it logs an error and recreates the
+// consumer with the same settings. The new consumer starts according to its DeliverPolicy, or at the last acked position
+// with [NewDurableSubscriber]. Acks and nacks for the old consumer's messages are discarded.
 //
 // MaxAckPending limits the messages that the server sends to all subscribers of a consumer. It must be at least the
 // prefetch, and must not be -1 (unlimited). With several processes, it should be the sum of their prefetch limits.

@@ -1,10 +1,13 @@
 package nats
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/nats-io/nats.go"
 
@@ -18,11 +21,18 @@ const (
 	codeNotClustered nats.ErrorCode = 10074
 	// defaultMaxAckPending is the server's default.
 	defaultMaxAckPending = 1000
+	// presetAckWait is how long a message that went to a crashed process or a frozen server waits for its redelivery. It does
+	// not limit handlers. A frozen server gets its share of each redelivery until the cluster drops it, so the server's
+	// default of 30 s would add up to minutes.
+	presetAckWait = 10 * time.Second
 
 	wildcards = "*>"
 )
 
-var errInvalidURL = errors.New("the URL must have the form nats://host:port,nats://host:port")
+var (
+	errInvalidURL = errors.New("the URL must have the form nats://host:port,nats://host:port")
+	errEmptyTopic = errors.New("the topic is empty")
+)
 
 // NewDurableSubscriber connects to url, a comma-separated list of servers, and returns a subscriber that needs no further
 // configuration. Give each handler its own consumer name. Instances of a service use the same name, and share the messages.
@@ -30,18 +40,20 @@ var errInvalidURL = errors.New("the URL must have the form nats://host:port,nats
 // The topic is a subject. Subscribe uses the stream that stores it, or creates a stream on disk, without limits, and with
 // three replicas in a cluster. It then creates the durable consumer CONSUMER_TOPIC, which starts at the oldest message and
 // has no delivery limit. If the topic already has a durable consumer named CONSUMER, as with Watermill's DurablePrefix,
-// the subscriber continues with it. An existing consumer with a MaxDeliver is an error, because it would drop messages.
+// the subscriber continues with it. Subscribe returns an error if that consumer is a pull consumer or does not deliver
+// exactly the topic's subjects, and for any consumer with a MaxDeliver, which would drop messages.
 // A second subscription to a topic is an error too, because the two would split the messages.
 //
 // The subscriber keeps 16 messages in flight ([WithPrefetch]), reads messages from any producer ([Unmarshaler]),
-// reconnects without limit, and logs errors to slog.Default ([WithLogger]).
+// reconnects without limit, leaves a server that has not answered for 20 s, and logs to slog.Default ([WithLogger]). It
+// recreates a deleted consumer at its last acked position, and waits for a deleted stream to be restored.
 func NewDurableSubscriber(url, consumer string, opts ...SubscriberOption) (*Subscriber, error) {
 	durable, err := preset.NewConsumer(consumer)
 	if err := errors.Join(err, validateURL(url)); err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
 
-	s, err := NewSubscriber(wmnats.SubscriberConfig{URL: url, Unmarshaler: Unmarshaler{}},
+	s, err := NewSubscriber(wmnats.SubscriberConfig{URL: url, NatsOptions: presetOptions(), Unmarshaler: Unmarshaler{}},
 		preset.Logger(), append([]SubscriberOption{WithPrefetch(preset.Prefetch)}, opts...)...)
 	if err != nil {
 		return nil, err
@@ -64,7 +76,7 @@ func validateURL(url string) error {
 // ensureStream returns the name of the stream that stores the topic, and creates the stream if there is none.
 func ensureStream(js nats.JetStreamContext, topic string) (string, error) {
 	if topic == "" { // the lookup would match every stream
-		return "", errors.New("the topic is empty")
+		return "", errEmptyTopic
 	}
 
 	name, err := js.StreamNameBySubject(topic)
@@ -127,43 +139,46 @@ func (s *Subscriber) ensureConsumer(topic string) (*nats.ConsumerInfo, error) {
 		return nil, fmt.Errorf("consumer %q of stream %q: %w", s.durable.Name, stream, err)
 	}
 
+	return info, checkMaxDeliver(info)
+}
+
+func checkMaxDeliver(info *nats.ConsumerInfo) error {
 	if limit := info.Config.MaxDeliver; limit > 0 {
-		return nil, fmt.Errorf("consumer %q has MaxDeliver %d, so restarts and outages can drop messages: set it to -1, or use NewSubscriber",
+		return fmt.Errorf("consumer %q has MaxDeliver %d, so restarts and outages can drop messages: set it to -1, or use NewSubscriber",
 			info.Name, limit)
 	}
 
-	return info, nil
-}
-
-// findConsumer prefers a consumer under Watermill's name, because a new consumer would deliver the whole stream again.
-func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
-	info, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
-	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
-		return nil, err
-	}
-
-	if err == nil && (info.Config.FilterSubject == topic || info.Config.FilterSubject == "" && stream == topic) {
-		return info, nil
-	}
-
-	return s.js.ConsumerInfo(stream, s.consumerName(topic))
+	return nil
 }
 
 func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
 	name := s.consumerName(topic)
 
-	info, err := s.js.AddConsumer(stream, &nats.ConsumerConfig{
+	info, err := s.addConsumer(stream, &nats.ConsumerConfig{
 		Durable:        name,
 		DeliverGroup:   name,
 		DeliverSubject: s.conn.NewInbox(),
 		FilterSubject:  topic,
 		DeliverPolicy:  nats.DeliverAllPolicy,
 		AckPolicy:      nats.AckExplicitPolicy,
+		AckWait:        presetAckWait,
 		MaxDeliver:     -1,
 		MaxAckPending:  max(defaultMaxAckPending, s.settings.Prefetch),
 	})
+	if err == nil && info.NumPending > 0 {
+		preset.Notice(s.logger, "The consumer is new, and receives all messages that the stream already holds", watermill.LogFields{
+			"topic": topic, "nats_stream": stream, "nats_consumer": name, "messages": info.NumPending,
+		})
+	}
+
+	return info, err
+}
+
+// addConsumer creates a consumer, or returns the consumer that another instance has created first.
+func (s *Subscriber) addConsumer(stream string, config *nats.ConsumerConfig) (*nats.ConsumerInfo, error) {
+	info, err := s.js.AddConsumer(stream, config)
 	if err != nil {
-		if existing, lookupErr := s.js.ConsumerInfo(stream, name); lookupErr == nil { // another instance was faster
+		if existing, lookupErr := s.js.ConsumerInfo(stream, cmp.Or(config.Durable, config.Name)); lookupErr == nil {
 			return existing, nil
 		}
 	}

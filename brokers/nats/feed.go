@@ -84,37 +84,40 @@ func (c *consumer) extraDelay(numDelivered uint64) time.Duration {
 	return c.backOff[min(numDelivered, uint64(len(c.backOff)))-1] - c.backOff[0]
 }
 
-// run feeds the window until the Subscribe ends, and then ends the subscription.
-func (c *consumer) run(ctx context.Context) {
-	var reporting sync.WaitGroup
+// run feeds the window until the Subscribe ends or the client gives up reconnecting, and then ends the subscription.
+func (c *consumer) run(ctx context.Context, watch func(context.Context)) {
+	var reporting, watching sync.WaitGroup
 
 	if c.reportInterval > 0 {
 		reporting.Go(c.reportInProgress)
 	}
 
+	ctx, stop := context.WithCancel(ctx)
+
+	watching.Go(func() {
+		defer stop()
+
+		watch(ctx)
+	})
+
 	c.feed(ctx)
+	watching.Wait()
 	c.end()
 	close(c.drained)
 	reporting.Wait()
 	c.subscription.Close()
 }
 
-// feed moves the backlog into the window until the Subscribe ends or the client gives up reconnecting.
+// feed moves the backlog into the window until ctx ends.
 func (c *consumer) feed(ctx context.Context) {
 	unlink := context.AfterFunc(ctx, c.source.Stop)
 	defer unlink()
 
-	quiet := time.NewTicker(reviveInterval)
-	defer quiet.Stop()
-
-	for ctx.Err() == nil && !c.conn.IsClosed() {
+	for ctx.Err() == nil {
 		entry := c.first()
 		if entry == nil {
 			select {
 			case <-c.arrived:
-				quiet.Reset(reviveInterval)
-			case <-quiet.C:
-				c.revive(ctx)
 			case <-ctx.Done():
 			}
 
@@ -125,51 +128,13 @@ func (c *consumer) feed(ctx context.Context) {
 			c.removeFirst()
 		}
 	}
-
-	if ctx.Err() == nil {
-		c.logger.Error("The client has given up reconnecting, so the subscription ends", c.conn.LastError(), c.fields)
-	}
 }
 
 // abandon ends a consumer that was not run.
 func (c *consumer) abandon() {
 	ctx, end := context.WithCancel(context.Background())
 	end()
-	c.run(ctx)
-}
-
-// revive subscribes again if the server has lost the consumer. The server does not tell: it deletes a consumer that is
-// not durable when nobody has been connected for some seconds, and any consumer together with its stream. Another
-// member of the group may have created it again, without this subscription.
-func (c *consumer) revive(ctx context.Context) {
-	asking, cancel := context.WithTimeout(ctx, reviveInterval)
-	defer cancel()
-
-	info, err := c.js.ConsumerInfo(c.accepted.Stream, c.accepted.Name, nats.Context(asking))
-
-	switch {
-	case err == nil && c.sub.IsValid() && info.Config.DeliverSubject == c.sub.Subject:
-		_ = c.accept(info) // somebody may have edited it; if it does not fit any more, this goes on as before
-
-		return
-	case err != nil && !errors.Is(err, nats.ErrConsumerNotFound) && !errors.Is(err, nats.ErrStreamNotFound):
-		return
-	}
-
-	c.logger.Info("The server has lost the consumer, subscribing again", c.fields)
-	c.unsubscribe()
-
-	if err != nil || info.Config.DeliverSubject != c.sub.Subject { // otherwise it was only the subscription that ended
-		c.mu.Lock()
-		c.lost[c.sub] = true
-		clear(c.held)
-		c.mu.Unlock()
-	}
-
-	if err := c.subscribe(); err != nil {
-		c.unsubscribe() // the consumer may exist, but was not accepted
-		c.logger.Error("Cannot subscribe again", err, c.fields)
-	}
+	c.run(ctx, func(context.Context) {})
 }
 
 // first returns the first entry of the backlog, or nil.

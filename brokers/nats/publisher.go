@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 
@@ -12,16 +13,20 @@ import (
 // Publisher is a Watermill publisher that succeeds only when a JetStream stream has stored the message. It is safe for
 // concurrent use.
 type Publisher struct {
-	conn      *nats.Conn
-	js        nats.JetStreamContext
 	marshaler wmnats.NATSMarshaler
-	hasStream sync.Map // the set of topics whose stream is known to exist
+	streams   sync.Map // the name of the stream that last stored a message, by topic
+
+	mu     sync.Mutex // guards what follows
+	conn   *nats.Conn
+	js     nats.JetStreamContext
+	closed bool
 }
 
 var _ message.Publisher = (*Publisher)(nil)
 
 // NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber]. It sends messages in
-// Watermill's format, creates missing streams as the subscriber does, and reconnects without limit.
+// Watermill's format, and reconnects without limit. If no stream stores a topic's first message, it creates a stream as the
+// subscriber does. It does not replace a stream that is deleted later, because that would prevent the stream's restore.
 //
 // It does not set Nats-Msg-Id: the stream would silently drop a message that is published again on purpose, as from a
 // poison queue.
@@ -30,7 +35,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
 
-	conn, err := connect(url, nil, opts)
+	conn, err := connect(url, presetOptions(), opts)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
@@ -48,38 +53,107 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 // Publish sends the messages in order, and waits up to 5 s for each to be acknowledged. After an error, some of the
 // messages may have been published.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
-	if _, known := p.hasStream.Load(topic); !known {
-		if _, err := ensureStream(p.js, topic); err != nil {
-			return fmt.Errorf("nats: %w", err)
-		}
+	if topic == "" {
+		return fmt.Errorf("nats: %w", errEmptyTopic)
+	}
 
-		p.hasStream.Store(topic, struct{}{})
+	conn, js, err := p.connection()
+	if err != nil {
+		return fmt.Errorf("nats: %w", err)
 	}
 
 	for _, msg := range messages {
-		if err := p.send(topic, msg); err != nil {
-			p.hasStream.Delete(topic) // the stream may have been deleted
-
-			return fmt.Errorf("nats: publishing to %q: %w", topic, err)
+		if err := p.send(conn, js, topic, msg); err != nil {
+			return fmt.Errorf("nats: publishing to %q: %w", topic, withRefusal(conn, err))
 		}
 	}
 
 	return nil
 }
 
-func (p *Publisher) send(topic string, msg *message.Message) error {
+// connection replaces a connection that the client has closed for good. The client does so after a protocol error, such as
+// a subject longer than the server's max_control_line.
+func (p *Publisher) connection() (*nats.Conn, nats.JetStreamContext, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.closed || !p.conn.IsClosed() {
+		return p.conn, p.js, nil
+	}
+
+	conn, err := p.conn.Opts.Connect()
+	if err != nil {
+		return nil, nil, fmt.Errorf("cannot connect: %w", err)
+	}
+
+	js, err := conn.JetStream()
+	if err != nil {
+		conn.Close()
+
+		return nil, nil, err
+	}
+
+	p.conn, p.js = conn, js
+
+	return conn, js, nil
+}
+
+// send uses the JetStream API only if no stream answers, so a user who may only publish needs no other permission.
+func (p *Publisher) send(conn *nats.Conn, js nats.JetStreamContext, topic string, msg *message.Message) error {
 	marshaled, err := p.marshaler.Marshal(topic, msg)
 	if err != nil {
 		return err
 	}
 
-	_, err = p.js.PublishMsg(marshaled)
+	var ack *nats.PubAck
 
-	return err
+	stream, known := p.streams.Load(topic)
+	if known {
+		ack, err = js.PublishMsg(marshaled)
+	} else {
+		ack, err = sendFirst(conn, js, marshaled)
+	}
+
+	switch {
+	case known && errors.Is(err, nats.ErrNoStreamResponse):
+		return fmt.Errorf("stream %q is unavailable, was deleted, or no longer stores the topic: %w", stream, err)
+	case err != nil:
+		return err
+	case !known || stream != ack.Stream:
+		p.streams.Store(topic, ack.Stream)
+	}
+
+	return nil
+}
+
+// sendFirst sends the first message of a topic, and creates the topic's stream if there is none.
+func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.PubAck, error) {
+	ack, err := js.PublishMsg(msg, nats.RetryAttempts(0))
+
+	switch {
+	case errors.Is(err, nats.ErrNoStreamResponse):
+	case (isTimeout(err) || errors.Is(err, nats.ErrInvalidJSAck)) && conn.IsConnected() && denialOf(conn, `"`+msg.Subject) == nil:
+		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens.
+		if _, lookupErr := js.StreamNameBySubject(msg.Subject); !errors.Is(lookupErr, nats.ErrNoMatchingStream) {
+			return nil, err // the stream may have stored the message
+		}
+	default:
+		return ack, err
+	}
+
+	if _, err := ensureStream(js, msg.Subject); err != nil {
+		return nil, fmt.Errorf("no stream has answered: %w", err)
+	}
+
+	return js.PublishMsg(msg)
 }
 
 // Close closes the connection. Publish calls that are still waiting return an error.
 func (p *Publisher) Close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.closed = true
 	p.conn.Close()
 
 	return nil

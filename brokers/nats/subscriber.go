@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -13,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
@@ -28,6 +28,8 @@ type Subscriber struct {
 	settings prefetch.Settings
 	logger   watermill.LoggerAdapter
 	conn     *nats.Conn
+	events   *clientEvents
+	health   health.Monitor
 	js       nats.JetStreamContext
 	plain    *wmnats.Subscriber // creates streams
 	lifetime *prefetch.Lifetime
@@ -51,7 +53,8 @@ var (
 //   - A durable consumer remains when the subscription that created it ends, so a restart neither skips nor repeats
 //     messages. Watermill's subscriber deletes it.
 //   - A lost connection is re-established however long that takes, unless NatsOptions contain a MaxReconnects. Watermill's
-//     subscriber gives up after about two minutes. When the client has given up, subscriptions end.
+//     subscriber gives up after about two minutes, or when its credentials are refused twice. When the client has given up,
+//     subscriptions end.
 //
 // A nil logger disables logging. It returns an error if it cannot connect, if an option is invalid, or if
 // JetStream.Disabled is set: core NATS has no acks, so messages in flight would be lost with the process.
@@ -76,7 +79,9 @@ func NewSubscriber(
 
 	setDefaults(&config)
 
-	conn, err := connect(config.URL, config.NatsOptions, set.client)
+	events := newClientEvents(logger)
+
+	conn, err := connect(config.URL, config.NatsOptions, append(set.client, WithClientConfig(events.install)))
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
@@ -101,27 +106,11 @@ func NewSubscriber(
 		settings: set.Settings,
 		logger:   logger,
 		conn:     conn,
+		events:   events,
 		js:       js,
 		plain:    plain,
 		lifetime: prefetch.NewLifetime(),
 	}, nil
-}
-
-// connect returns a connection that reconnects without limit, unless an option sets MaxReconnects.
-func connect(servers string, opts []nats.Option, client []ClientOption) (*nats.Conn, error) {
-	opts = append([]nats.Option{nats.MaxReconnects(-1)}, opts...)
-	opts = append(opts, func(o *nats.Options) error { return configureClient(o, client) })
-
-	conn, err := nats.Connect(servers, opts...)
-	if invalid := new(url.Error); errors.As(err, &invalid) { // its text would show the password
-		return nil, errInvalidURL
-	}
-
-	if err != nil {
-		return nil, fmt.Errorf("cannot connect: %w", err)
-	}
-
-	return conn, nil
 }
 
 // setDefaults sets the defaults of Watermill's subscriber.
@@ -167,7 +156,9 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		return nil, fmt.Errorf("nats: %w", err)
 	}
 
-	if !s.lifetime.Go(ctx, c.run) {
+	w := c.newWatcher()
+
+	if !s.lifetime.Go(ctx, func(ctx context.Context) { c.run(ctx, w.watch) }) {
 		c.abandon()
 
 		return nil, errClosed
@@ -184,6 +175,26 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 	}
 
 	if _, err := s.ensureConsumer(topic); err != nil {
+		return fmt.Errorf("nats: %w", withRefusal(s.conn, err))
+	}
+
+	return nil
+}
+
+// Ready returns nil if the subscriber can receive messages. Use it in a readiness probe. It returns an error if the subscriber is
+// closed, if all of its subscriptions have ended, if the server does not answer within 5 s or before ctx ends, or if a
+// subscription's last check has failed. A subscription checks its consumer every 2 s.
+func (s *Subscriber) Ready(ctx context.Context) error {
+	if s.lifetime.Closed() {
+		return errClosed
+	}
+
+	err := s.health.Err()
+	if err == nil {
+		err = ping(ctx, s.conn)
+	}
+
+	if err != nil {
 		return fmt.Errorf("nats: %w", err)
 	}
 

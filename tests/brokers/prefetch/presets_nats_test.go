@@ -65,16 +65,3 @@ func TestNATSPresetReadsSeveralTopicsOfAnExistingStream(t *testing.T) {
 		requireInOrder(t, messagesOf(t, sub, stream+"."+event), []string{event})
 	}
 }
-
-func TestNATSPresetRecreatesADeletedStream(t *testing.T) {
-	t.Parallel()
-
-	p := directPreset(t, "nats")
-	pub, messages := p.publisher(t), messagesOf(t, p.subscriber(t, "billing"), p.topic)
-	require.OK(t, pub.Publish(p.topic, keyedMessages("before")...))
-	requireInOrder(t, messages, []string{"before"})
-
-	require.OK(t, (&route{addr: p.url}).jetStream(t).DeleteStream(strings.ReplaceAll(p.topic, ".", "~2E")))
-	require.Eventually(t, "publishing works again", func() bool { return pub.Publish(p.topic, keyedMessages("after")...) == nil })
-	requireInOrder(t, messages, []string{"after"})
-}

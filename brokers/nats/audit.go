@@ -1,0 +1,132 @@
+package nats
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+)
+
+// audit logs how a preset's stream and consumer skip messages, or may skip them. It covers the life of one consumer.
+type audit struct {
+	topic  string
+	logger watermill.LoggerAdapter
+	fields watermill.LogFields
+
+	filters []string // of the consumer at the start
+	skips   *skipDetector
+	warned  string // the hazards that were logged last
+}
+
+// newAudit returns the zero value unless the subscriber is a preset.
+func (c *consumer) newAudit() audit {
+	if c.durable == nil {
+		return audit{}
+	}
+
+	return audit{
+		topic:   c.topic,
+		logger:  c.logger,
+		fields:  c.fields.Add(watermill.LogFields{"nats_stream": c.bound.Stream, "nats_consumer": c.bound.Name}),
+		filters: filtersOf(c.bound.Config),
+		skips:   newSkipDetector(c.bound),
+	}
+}
+
+// review takes the server's latest reports, and why the subscription has refused the consumer's settings, if it has. stream
+// is nil if it cannot be looked up. review returns an error if no new message can arrive.
+func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unfit error) error {
+	var text string
+
+	hazards := errors.Join(unfit, a.findHazards(consumer))
+	if hazards != nil {
+		text = hazards.Error()
+	}
+
+	if text != "" && text != a.warned {
+		a.logger.Error("The consumer's settings can lose or withhold messages; edit the consumer", hazards, a.fields)
+	}
+
+	a.warned = text
+
+	if stream == nil {
+		return nil
+	}
+
+	a.reportSkips(a.skips.compare(stream, consumer), stream)
+
+	return checkRouting(stream.Config, consumer, a.topic)
+}
+
+func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
+	config, hazards := consumer.Config, []error{checkMaxDeliver(consumer)}
+
+	if config.HeadersOnly {
+		hazards = append(hazards, errors.New("HeadersOnly is set, so handlers get no payloads"))
+	}
+
+	if config.InactiveThreshold > 0 {
+		hazards = append(hazards, fmt.Errorf("InactiveThreshold is set, so the server deletes the consumer and its position when the "+
+			"service is down for %s", config.InactiveThreshold))
+	}
+
+	if filters := filtersOf(config); !slices.Equal(filters, a.filters) {
+		hazards = append(hazards, fmt.Errorf("the filter has changed from %q to %q", a.filters, filters))
+	}
+
+	return errors.Join(hazards...)
+}
+
+// checkRouting returns an error if messages that are published to the topic cannot reach the consumer.
+func checkRouting(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
+	if !overlapsAny(stream.Subjects, topic) {
+		return fmt.Errorf("stream %q no longer stores the topic: add it to the stream's subjects, or restart the service if it has moved",
+			stream.Name)
+	}
+
+	if filters, stored := filtersOf(consumer.Config), transformedTopic(stream, topic); !overlapsAny(filters, stored) && len(stream.Sources) == 0 {
+		return fmt.Errorf("stream %q stores the topic as %q, but consumer %q has the filter %q", stream.Name, stored, consumer.Name, filters)
+	}
+
+	return nil
+}
+
+func (a *audit) reportSkips(found skips, stream *nats.StreamInfo) {
+	const removed = "The stream has removed messages before the consumer read them; publish them again, and raise the stream's limits"
+
+	fields := a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq})
+
+	switch {
+	case found.atLeast > 0:
+		a.logger.Error(removed, fmt.Errorf("at least %d messages were skipped", found.atLeast), fields)
+	case found.possible && found.backlogged:
+		a.logger.Error(removed, errors.New("the stream's limits have overtaken the consumer's backlog"), fields)
+	case found.possible:
+		preset.Notice(a.logger, "The stream has removed messages beyond the consumer's position; any that had this topic were skipped", fields)
+	}
+}
+
+// reportRecreation logs where a recreated consumer starts. stream is nil if it is not known to be the former stream.
+func (a *audit) reportRecreation(cause error, stream *nats.StreamInfo, consumer *nats.ConsumerInfo) {
+	config := consumer.Config
+
+	if config.DeliverPolicy == nats.DeliverAllPolicy {
+		a.logger.Error("The consumer was deleted, and is recreated at the stream's oldest message; expect duplicates", cause, a.fields)
+	} else {
+		a.logger.Error("The consumer was deleted, and is recreated at its last acked position; expect this once when Watermill's "+
+			"subscriber stops, and otherwise find out who deletes it", cause, a.fields.Add(watermill.LogFields{"nats_start_sequence": config.OptStartSeq}))
+	}
+
+	if stream == nil || stream.Config.Retention == nats.WorkQueuePolicy {
+		return
+	}
+
+	if stream.Config.Retention == nats.InterestPolicy || config.OptStartSeq > 0 && stream.State.FirstSeq > config.OptStartSeq {
+		a.logger.Error("The stream may have removed messages while the consumer was missing; check for skipped events", cause,
+			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
+	}
+}

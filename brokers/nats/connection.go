@@ -1,0 +1,164 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/nats-io/nats.go"
+)
+
+const (
+	// The presets leave a server that has stopped answering after 15 to 20 s. The client's defaults take 4 to 6 minutes.
+	pingInterval = 5 * time.Second
+	maxPingsOut  = 3
+	// writeTimeout limits a write to such a server. The write holds the client's lock, and so delays the pings.
+	writeTimeout = 15 * time.Second
+
+	// requestTimeout is the client's default for JetStream requests.
+	requestTimeout = 5 * time.Second
+	// clientErrorInterval limits the logging of asynchronous errors, which can occur for every message.
+	clientErrorInterval = time.Minute
+)
+
+var errDisconnected = errors.New("not connected to a server")
+
+// connect returns a connection that reconnects without limit, unless an option sets MaxReconnects. It also keeps trying
+// while the server refuses its credentials, as during a rotation. The client options are applied in order, after opts.
+func connect(servers string, opts []nats.Option, client []ClientOption) (*nats.Conn, error) {
+	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
+	opts = append(opts, func(o *nats.Options) error { return configureClient(o, client) })
+
+	conn, err := nats.Connect(servers, opts...)
+	if invalid := new(url.Error); errors.As(err, &invalid) { // its text would show the password
+		return nil, errInvalidURL
+	}
+
+	if err != nil {
+		return nil, fmt.Errorf("cannot connect: %w", err)
+	}
+
+	return conn, nil
+}
+
+// presetOptions make the client leave a frozen or unreachable server.
+func presetOptions() []nats.Option {
+	return []nats.Option{
+		nats.PingInterval(pingInterval), nats.MaxPingsOutstanding(maxPingsOut),
+		nats.FlusherTimeout(writeTimeout), nats.ReconnectOnFlusherError(),
+	}
+}
+
+// clientEvents receives the callbacks of a subscriber's client, and passes them on to the user's callbacks.
+type clientEvents struct {
+	logger watermill.LoggerAdapter
+	next   atomic.Pointer[disconnect]
+	logged time.Time // of the last asynchronous error; the client runs all callbacks in one goroutine
+}
+
+// disconnect is the next loss of the connection.
+type disconnect struct {
+	happened chan struct{}
+	cause    error // set before happened is closed
+}
+
+func newClientEvents(logger watermill.LoggerAdapter) *clientEvents {
+	e := &clientEvents{logger: logger}
+	e.next.Store(&disconnect{happened: make(chan struct{})})
+
+	return e
+}
+
+// install must run after the user's options.
+func (e *clientEvents) install(o *nats.Options) {
+	onDisconnect, onError := o.DisconnectedErrCB, o.AsyncErrorCB
+	deprecated := o.DisconnectedCB //nolint:staticcheck // the client ignores it once DisconnectedErrCB is set
+
+	o.DisconnectedErrCB = func(conn *nats.Conn, err error) {
+		d := e.next.Swap(&disconnect{happened: make(chan struct{})})
+		d.cause = cmp.Or(err, errDisconnected)
+		close(d.happened)
+
+		if onDisconnect != nil {
+			onDisconnect(conn, err)
+		} else if deprecated != nil {
+			deprecated(conn)
+		}
+	}
+
+	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
+		if time.Since(e.logged) >= clientErrorInterval {
+			e.logged = time.Now()
+			e.logger.Error("The NATS client reports an error; check the user's credentials, permissions and limits", err, nil)
+		}
+
+		if onError != nil {
+			onError(conn, sub, err)
+		}
+	}
+}
+
+// checkConnected returns an error, with the last known cause, unless the client is connected.
+func checkConnected(conn *nats.Conn) error {
+	if conn.IsConnected() {
+		return nil
+	}
+
+	if last := conn.LastError(); last != nil {
+		return fmt.Errorf("%w: %w", errDisconnected, last)
+	}
+
+	return errDisconnected
+}
+
+// ping makes a round trip to the server. It returns when ctx ends, even if a dial or a write holds the client's lock.
+func ping(ctx context.Context, conn *nats.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	answer := make(chan error, 1)
+
+	go func() {
+		err := checkConnected(conn)
+		if err == nil {
+			err = conn.FlushWithContext(ctx)
+		}
+
+		answer <- err
+	}()
+
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("waiting for the server: %w", ctx.Err())
+	}
+}
+
+// withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied request.
+func withRefusal(conn *nats.Conn, err error) error {
+	if last := conn.LastError(); isTimeout(err) && errors.Is(last, nats.ErrPermissionViolation) && !errors.Is(err, last) {
+		return fmt.Errorf("%w: %w", err, last)
+	}
+
+	return err
+}
+
+// denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.
+func denialOf(conn *nats.Conn, suffix string) error {
+	if last := conn.LastError(); errors.Is(last, nats.ErrPermissionViolation) && strings.Contains(last.Error(), suffix+`"`) {
+		return last
+	}
+
+	return nil
+}
+
+func isTimeout(err error) bool {
+	return errors.Is(err, nats.ErrTimeout) || errors.Is(err, context.DeadlineExceeded)
+}

@@ -1,0 +1,103 @@
+package nats
+
+import (
+	"maps"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// maxEarlyAcks limits position.early. Deliveries to other members, and redeliveries, leave gaps that never close.
+const maxEarlyAcks = 4096
+
+// position is a lower bound of a consumer's ack floor, from which a deleted consumer is recreated. It follows the server's
+// reports. Between two reports, it advances over this process's acks as long as they follow a report without pending
+// acks, and leave no gap in the consumer's delivery sequence.
+type position struct {
+	floor    uint64 // all of the consumer's messages up to this stream sequence are acked; 0 if none is known
+	reported uint64 // the floor in the last report
+
+	next  uint64            // the delivery whose ack advances the floor; 0 until a report has no pending acks
+	early map[uint64]uint64 // the stream sequences of acked later deliveries
+}
+
+// ackFloorOf returns the stream sequence up to which all of the consumer's messages are acked, or precede its start.
+func ackFloorOf(info *nats.ConsumerInfo) uint64 {
+	if info.NumAckPending == 0 {
+		return max(info.AckFloor.Stream, info.Delivered.Stream)
+	}
+
+	return info.AckFloor.Stream
+}
+
+// observe takes a report of the server, which may be older than the latest acks.
+func (p *position) observe(info *nats.ConsumerInfo) {
+	floor := ackFloorOf(info)
+	if floor == 0 && info.AckFloor.Consumer == 0 && info.NumAckPending > 0 { // the first delivery is unacked
+		return
+	}
+
+	if floor < p.reported { // an operator has rewound the consumer
+		*p = position{}
+	}
+
+	p.floor, p.reported = max(p.floor, floor), floor
+
+	if next := info.Delivered.Consumer + 1; info.NumAckPending == 0 && next > p.next {
+		p.next = next
+		maps.DeleteFunc(p.early, func(delivery, _ uint64) bool { return delivery < next })
+		p.advance()
+	}
+}
+
+// ack takes the ack of a message's first delivery. First deliveries are in the order of the stream.
+func (p *position) ack(sequence nats.SequencePair) {
+	if p.next == 0 || sequence.Consumer < p.next {
+		return
+	}
+
+	if len(p.early) >= maxEarlyAcks {
+		p.next, p.early = 0, nil
+
+		return
+	}
+
+	if p.early == nil {
+		p.early = make(map[uint64]uint64)
+	}
+
+	p.early[sequence.Consumer] = sequence.Stream
+	p.advance()
+}
+
+func (p *position) advance() {
+	for ; p.early[p.next] != 0; p.next++ {
+		p.floor = max(p.floor, p.early[p.next])
+		delete(p.early, p.next)
+	}
+}
+
+// resumeConfig returns the configuration of a consumer that continues where a deleted consumer stopped. Without proof that
+// the stream's sequences still mean the same messages, the consumer starts at the oldest message: the inbox skips
+// duplicates, but cannot recover a skipped event. stream is nil if the old stream is gone or cannot be looked up.
+func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamInfo) nats.ConsumerConfig {
+	config := deleted.Config
+	start := func(policy nats.DeliverPolicy, sequence uint64, at *time.Time) {
+		config.DeliverPolicy, config.OptStartSeq, config.OptStartTime = policy, sequence, at
+	}
+
+	switch {
+	case stream == nil || stream.Created.After(deleted.Created) || stream.State.LastSeq < floor:
+		start(nats.DeliverAllPolicy, 0, nil)
+	case stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
+		start(nats.DeliverAllPolicy, 0, nil)
+	case floor > 0:
+		start(nats.DeliverByStartSequencePolicy, floor+1, nil)
+	case config.DeliverPolicy == nats.DeliverNewPolicy:
+		start(nats.DeliverByStartTimePolicy, 0, &deleted.Created)
+	case config.DeliverPolicy == nats.DeliverLastPolicy || config.DeliverPolicy == nats.DeliverLastPerSubjectPolicy:
+		start(nats.DeliverAllPolicy, 0, nil)
+	}
+
+	return config
+}

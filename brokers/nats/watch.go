@@ -1,0 +1,280 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/health"
+)
+
+const (
+	// checkInterval is how often a subscription looks up its consumer. It also limits how many seconds of other members'
+	// acks a recreated consumer repeats.
+	checkInterval = 2 * time.Second
+	// restoreGrace is how long a stream must be back before its consumer is recreated. A restore adds the consumers last.
+	restoreGrace = 2 * checkInterval
+	// creationTolerance is by how much a server's restart may change the creation time of a consumer.
+	creationTolerance = time.Second
+)
+
+var errUnbound = errors.New("the server sees no subscriber of the consumer")
+
+// watcher checks and repairs the server's side of a subscription. The server tells a subscriber nothing when its consumer
+// or stream is deleted or edited. While the watcher runs, it owns consumer.sub and consumer.accepted.
+type watcher struct {
+	*consumer
+	status *health.Subscription
+	audit  audit // of a preset
+
+	detached        bool      // the accepted consumer is gone, and no other consumer was accepted yet
+	streamMissingAt time.Time // when the stream was last found missing, since the consumer was accepted
+	streamDenied    bool      // the user may not look up the stream
+}
+
+func (c *consumer) newWatcher() *watcher {
+	return &watcher{consumer: c, status: c.health.Add(c.topic, c.logger, c.fields), audit: c.newAudit()}
+}
+
+// watch returns when ctx ends or the client gives up reconnecting.
+func (w *watcher) watch(ctx context.Context) {
+	defer w.status.End()
+
+	for next := w.events.next.Load(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-next.happened:
+			w.status.Lost(next.cause)
+			next = w.events.next.Load()
+		case <-time.After(checkInterval):
+		}
+
+		if w.conn.IsClosed() {
+			w.logger.Error("The client has given up reconnecting, so the subscription ends", w.conn.LastError(), w.fields)
+			w.status.Abort(checkConnected(w.conn))
+
+			return
+		}
+
+		before, _ := w.sub.Delivered()
+		err := w.check(ctx)
+		after, _ := w.sub.Delivered()
+
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err == nil || isTimeout(err) && after > before: // the answer was queued behind messages
+			w.status.Regained()
+		default:
+			w.status.Lost(withRefusal(w.conn, err))
+		}
+	}
+}
+
+// check returns nil if the subscription can receive messages, possibly after a repair.
+func (w *watcher) check(ctx context.Context) error {
+	if err := checkConnected(w.conn); err != nil {
+		return err
+	}
+
+	stream, info, err := w.lookUp(ctx)
+
+	switch {
+	case errors.Is(err, nats.ErrStreamNotFound) && w.durable != nil:
+		return w.awaitStream()
+	case errors.Is(err, nats.ErrStreamNotFound) || errors.Is(err, nats.ErrConsumerNotFound):
+		return w.recreate(stream)
+	case err != nil:
+		return fmt.Errorf("looking up consumer %q of stream %q: %w", w.accepted.Name, w.accepted.Stream, err)
+	case w.detached || w.isReplacedBy(info):
+		return w.follow(info)
+	case !w.sub.IsValid():
+		return w.resubscribe(info)
+	case !info.PushBound: // the server has dropped the subscription, for example when it reloaded the permissions
+		return errors.Join(errUnbound, denialOf(w.conn, info.Config.DeliverSubject), w.resubscribe(info))
+	}
+
+	w.mu.Lock()
+	w.position.observe(info)
+	w.mu.Unlock()
+
+	unfit := w.accept(info) // after an edit that does not fit, the subscription goes on with the former settings
+	if w.durable == nil {
+		return nil
+	}
+
+	return w.audit.review(stream, info, errors.Join(unfit, w.checkPause(ctx, info)))
+}
+
+// checkPause returns an error if a pause withholds messages. The client's ConsumerInfo lacks that field, so checkPause
+// repeats the request, but only for a consumer that has a backlog and nothing in flight.
+func (w *watcher) checkPause(ctx context.Context, info *nats.ConsumerInfo) error {
+	if info.NumPending == 0 || info.NumAckPending > 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var state struct {
+		Paused bool `json:"paused"`
+	}
+
+	reply, err := w.conn.RequestWithContext(ctx, "$JS.API.CONSUMER.INFO."+info.Stream+"."+info.Name, nil)
+	if err == nil && json.Unmarshal(reply.Data, &state) == nil && state.Paused {
+		return errors.New("the consumer is paused")
+	}
+
+	return nil
+}
+
+// lookUp returns the stream and then the consumer. The stream is nil unless a preset has permission to look it up.
+func (w *watcher) lookUp(ctx context.Context) (*nats.StreamInfo, *nats.ConsumerInfo, error) {
+	stream, err := w.lookUpStream(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	info, err := w.js.ConsumerInfo(w.accepted.Stream, w.accepted.Name, nats.Context(ctx))
+
+	return stream, info, err
+}
+
+func (w *watcher) lookUpStream(ctx context.Context) (*nats.StreamInfo, error) {
+	if w.durable == nil || w.streamDenied {
+		return nil, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	stream, err := w.js.StreamInfo(w.accepted.Stream, nats.Context(ctx))
+	if denial := denialOf(w.conn, "STREAM.INFO."+w.accepted.Stream); isTimeout(err) && denial != nil {
+		w.streamDenied = true
+		w.logger.Error("The subscriber cannot detect messages that the stream removes unread; let its user look up the stream", denial, w.fields)
+
+		return nil, nil
+	}
+
+	return stream, err
+}
+
+func (w *watcher) isReplacedBy(info *nats.ConsumerInfo) bool {
+	return info.Config.DeliverSubject != w.accepted.Config.DeliverSubject || info.Created.Sub(w.accepted.Created).Abs() > creationTolerance
+}
+
+// awaitStream leaves a deleted stream to the operator: a new stream would take its subjects, and prevent its restore.
+func (w *watcher) awaitStream() error {
+	err := fmt.Errorf("stream %q was deleted", w.accepted.Stream)
+
+	if w.streamMissingAt.IsZero() {
+		w.detach()
+		w.logger.Error("The stream is gone, and the subscriber waits for it; restore or create it, or restart the service to "+
+			"create an empty stream", err, w.fields)
+	}
+
+	w.streamMissingAt = time.Now()
+
+	return err
+}
+
+// recreate creates a deleted consumer again with the settings that it had, which may differ from SubscribeOptions. The
+// other members notice the new DeliverSubject.
+func (w *watcher) recreate(stream *nats.StreamInfo) error {
+	deleted := fmt.Errorf("consumer %q of stream %q was deleted", w.accepted.Name, w.accepted.Stream)
+	first := w.detach()
+
+	if w.durable == nil {
+		if first {
+			w.logger.Error("The consumer is gone, and its successor starts according to its DeliverPolicy; check for skipped "+
+				"messages unless that is DeliverAll", deleted, w.fields)
+		}
+
+		return w.resubscribe(nil)
+	}
+
+	if !w.streamMissingAt.IsZero() {
+		if time.Since(w.streamMissingAt) < restoreGrace {
+			return deleted
+		}
+
+		stream = nil // even a restored stream may reuse sequences
+	}
+
+	w.mu.Lock()
+	config := resumeConfig(&w.accepted, w.position.floor, stream)
+	w.mu.Unlock()
+
+	config.DeliverSubject = w.conn.NewInbox()
+
+	info, err := w.addConsumer(w.accepted.Stream, &config)
+	if err != nil {
+		return fmt.Errorf("%w, and recreating it failed: %w", deleted, err)
+	}
+
+	w.audit.reportRecreation(deleted, stream, info)
+
+	return w.resubscribe(info)
+}
+
+// follow subscribes to a consumer that another member or an operator has created under the same name.
+func (w *watcher) follow(info *nats.ConsumerInfo) error {
+	if w.detach() {
+		w.mu.Lock()
+		floor := w.position.floor
+		w.mu.Unlock()
+
+		w.logger.Error("The consumer was replaced; unless an instance of this service did that, check that it skips no messages",
+			fmt.Errorf("consumer %q of stream %q is new", info.Name, info.Stream), w.fields.Add(watermill.LogFields{"former_ack_floor": floor}))
+	}
+
+	if err := w.checkConsumer(info); err != nil { // before the server sends anything
+		return err
+	}
+
+	return w.resubscribe(info)
+}
+
+// detach ends the subscription to a consumer that is gone. It returns false if that has happened before.
+func (w *watcher) detach() bool {
+	if w.detached {
+		return false
+	}
+
+	w.detached = true
+	w.unsubscribe()
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	w.lost[w.sub] = true
+	clear(w.held)
+
+	return true
+}
+
+// resubscribe replaces the subscription. A preset binds it to the given consumer.
+func (w *watcher) resubscribe(info *nats.ConsumerInfo) error {
+	w.unsubscribe()
+
+	if err := w.subscribe(info); err != nil {
+		w.unsubscribe() // the consumer may exist, but was not accepted
+
+		return err
+	}
+
+	if w.detached {
+		w.detached, w.streamMissingAt, w.audit = false, time.Time{}, w.newAudit()
+	}
+
+	return nil
+}

@@ -1,0 +1,223 @@
+// Package natspreset_test tests the NATS presets on a server with a history: existing consumers, users with few
+// permissions, and operators who delete or edit streams and consumers.
+package natspreset_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+func TestMain(m *testing.M) {
+	running.SetParallel(16) // the tests mostly wait for a subscription's next check
+	leaks.Verify(m)
+}
+
+// scene is a test's stream and topic, with an operator's connection to their server.
+type scene struct {
+	t                  *testing.T
+	url, stream, topic string
+	conn               *natsgo.Conn
+	js                 natsgo.JetStreamContext
+}
+
+// newScene uses the shared server. The stream does not exist yet.
+func newScene(t *testing.T) *scene {
+	t.Helper()
+
+	return sceneOn(t, servers.Addr(t, "nats"))
+}
+
+func sceneOn(t *testing.T, url string) *scene {
+	t.Helper()
+
+	conn, err := natsgo.Connect(url, natsgo.Timeout(require.Patience), natsgo.MaxReconnects(-1))
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	js, err := conn.JetStream(natsgo.MaxWait(require.Patience))
+	require.OK(t, err)
+
+	stream := "ORDERS_" + watermill.NewShortUUID()
+
+	return &scene{t: t, url: url, stream: stream, topic: stream + ".placed", conn: conn, js: js}
+}
+
+// addStream creates the stream. By default, it stores only the topic.
+func (s *scene) addStream(config natsgo.StreamConfig) {
+	s.t.Helper()
+
+	config.Name = s.stream
+	if config.Subjects == nil {
+		config.Subjects = []string{s.topic}
+	}
+
+	_, err := s.js.AddStream(&config)
+	require.OK(s.t, err)
+}
+
+// addConsumer creates a durable push consumer with a deliver group.
+func (s *scene) addConsumer(name, filter string) {
+	s.t.Helper()
+
+	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+		Durable: name, DeliverGroup: name, DeliverSubject: "deliver." + s.stream, FilterSubject: filter, AckPolicy: natsgo.AckExplicitPolicy,
+	})
+	require.OK(s.t, err)
+}
+
+// presetConsumer is the name of the consumer that the preset creates.
+func (s *scene) presetConsumer() string { return "billing_" + strings.ReplaceAll(s.topic, ".", "~2E") }
+
+func (s *scene) consumer(name string) *natsgo.ConsumerInfo {
+	s.t.Helper()
+
+	info, err := s.js.ConsumerInfo(s.stream, name)
+	require.OK(s.t, err)
+
+	return info
+}
+
+func (s *scene) awaitAcks(consumer string) {
+	s.t.Helper()
+	require.Eventually(s.t, "the server has all acks", func() bool { return s.consumer(consumer).NumAckPending == 0 })
+}
+
+func (s *scene) publish(ids ...string) {
+	s.t.Helper()
+
+	for _, id := range ids {
+		_, err := s.js.Publish(s.topic, nil, natsgo.MsgId(id))
+		require.OK(s.t, err)
+	}
+}
+
+func (s *scene) publisher(url string) *nats.Publisher {
+	s.t.Helper()
+
+	pub, err := nats.NewDurablePublisher(url)
+	require.OK(s.t, err)
+	s.t.Cleanup(func() { require.OK(s.t, pub.Close()) })
+
+	return pub
+}
+
+// service is a preset subscriber for the consumer "billing".
+type service struct {
+	*nats.Subscriber
+	t        *testing.T
+	logger   *watermill.CaptureLoggerAdapter
+	messages <-chan *message.Message
+}
+
+func (s *scene) newService(url string, opts ...nats.SubscriberOption) *service {
+	s.t.Helper()
+
+	logger := watermill.NewCaptureLogger()
+	sub, err := nats.NewDurableSubscriber(url, "billing", append(opts, nats.WithLogger(logger))...)
+	require.OK(s.t, err)
+
+	v := &service{Subscriber: sub, t: s.t, logger: logger}
+
+	s.t.Cleanup(func() {
+		require.OK(s.t, sub.Close())
+
+		if s.t.Failed() {
+			s.t.Logf("errors: %q\ninfos: %q", v.lines(watermill.ErrorLogLevel), v.lines(watermill.InfoLogLevel))
+		}
+	})
+
+	return v
+}
+
+func (s *scene) start(opts ...nats.SubscriberOption) *service {
+	s.t.Helper()
+
+	return s.newService(s.url, opts...).subscribe(s.topic)
+}
+
+func (v *service) subscribe(topic string) *service {
+	v.t.Helper()
+
+	var err error
+
+	v.messages, err = v.Subscribe(context.Background(), topic)
+	require.OK(v.t, err)
+
+	return v
+}
+
+// handle acks these messages, and fails the test if another message comes first.
+func (v *service) handle(ids ...string) {
+	v.t.Helper()
+	handle(v.t, v.messages, ids...)
+}
+
+func handle(t *testing.T, messages <-chan *message.Message, ids ...string) {
+	t.Helper()
+
+	for _, id := range ids {
+		msg := require.Await(t, "message "+id, messages)
+		if msg == nil {
+			t.Fatalf("the subscription has ended before message %s", id)
+		}
+
+		msg.Ack()
+		require.Equal(t, "the next message", msg.UUID, id)
+	}
+}
+
+func (v *service) lines(level watermill.LogLevel) (lines []string) {
+	for _, line := range v.logger.Captured()[level] {
+		lines = append(lines, fmt.Sprint(line.Msg, ": ", line.Err, " ", line.Fields))
+	}
+
+	return lines
+}
+
+func (v *service) awaitLog(level watermill.LogLevel, text string) {
+	v.t.Helper()
+	require.Eventually(v.t, "the log has "+text, func() bool {
+		return slices.ContainsFunc(v.lines(level), func(line string) bool { return strings.Contains(line, text) })
+	})
+}
+
+func (v *service) requireNoErrors() {
+	v.t.Helper()
+	require.Equal(v.t, "logged errors", v.lines(watermill.ErrorLogLevel), nil)
+}
+
+func (v *service) awaitReady() {
+	v.t.Helper()
+	require.Eventually(v.t, "the subscriber is ready", func() bool { return v.Ready(v.t.Context()) == nil })
+}
+
+func (v *service) awaitNotReady(cause string) {
+	v.t.Helper()
+	require.Eventually(v.t, "Ready names "+cause, func() bool {
+		err := v.Ready(v.t.Context())
+
+		return err != nil && strings.Contains(err.Error(), cause)
+	})
+}
+
+func ids(prefix string, n int) []string {
+	all := make([]string, n)
+	for i := range all {
+		all[i] = fmt.Sprintf("%s-%d", prefix, i)
+	}
+
+	return all
+}

@@ -1,0 +1,196 @@
+//go:build linux && !sharedservers
+
+package natspreset_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+)
+
+// ownServer has the users "operator", who may do anything, and "service".
+type ownServer struct {
+	*servers.NATS
+	*scene
+	serviceURL string
+}
+
+func newOwnServer(t *testing.T) *ownServer {
+	t.Helper()
+
+	o := &ownServer{NATS: servers.NewNATS(t.TempDir())}
+	o.configure("password: secret")
+	t.Cleanup(func() { require.OK(t, o.Kill()) })
+	require.OK(t, o.Start(t.Context()))
+
+	o.scene = sceneOn(t, strings.Replace(o.Addr(), "//", "//operator:secret@", 1))
+	o.serviceURL = strings.Replace(o.Addr(), "//", "//service:secret@", 1)
+	o.addStream(natsgo.StreamConfig{})
+
+	return o
+}
+
+func (o *ownServer) configure(service string) {
+	o.Config = fmt.Sprintf("authorization { users: [{user: operator, password: secret}, {user: service, %s}] }", service)
+}
+
+func (o *ownServer) permit(publish, subscribe []string) {
+	o.t.Helper()
+
+	list := func(subjects []string) string { return `["` + strings.Join(subjects, `", "`) + `"]` }
+	o.restart(fmt.Sprintf("password: secret, permissions: {publish: %s, subscribe: %s}", list(publish), list(subscribe)))
+}
+
+func (o *ownServer) restart(service string) {
+	o.t.Helper()
+	require.OK(o.t, o.Stop(o.t.Context()))
+	o.configure(service)
+	require.OK(o.t, o.Start(o.t.Context()))
+	require.Eventually(o.t, "the operator has reconnected", func() bool { return o.conn.FlushTimeout(time.Second) == nil })
+}
+
+// subscriberPermissions are the subjects that docs/brokers.md lists for a subscriber that creates nothing.
+func (o *ownServer) subscriberPermissions() []string {
+	return []string{"$JS.API.STREAM.NAMES", "$JS.API.CONSUMER.INFO." + o.stream + ".*", "$JS.ACK.>", "$JS.API.STREAM.INFO." + o.stream}
+}
+
+func TestAPublisherNeedsOnlyItsTopic(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.permit([]string{o.topic, "unstored"}, []string{"_INBOX.>"})
+
+	pub := o.publisher(o.serviceURL)
+	require.OK(t, pub.Publish(o.topic, message.NewMessage("m", nil)))
+	o.start().handle("m")
+
+	require.ErrorNames(t, pub.Publish("unstored", message.NewMessage("m", nil)), "no stream", "Permissions Violation")
+	require.ErrorNames(t, pub.Publish("denied", message.NewMessage("m", nil)), `Permissions Violation for Publish to "denied"`)
+}
+
+func TestASubscriberNeedsNoPermissionToCreate(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.addConsumer(o.presetConsumer(), o.topic)
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
+
+	v := o.newService(o.serviceURL)
+	require.OK(t, v.SubscribeInitialize(o.topic))
+	o.publish("m")
+	v.subscribe(o.topic).handle("m")
+	o.awaitAcks(o.presetConsumer())
+	require.OK(t, v.Ready(t.Context()))
+	v.requireNoErrors()
+
+	require.OK(t, o.js.DeleteConsumer(o.stream, o.presetConsumer()))
+	v.awaitNotReady("CONSUMER.CREATE")
+}
+
+func TestASubscriberWithTheCreatePermissionsCreatesAndRecreates(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	require.OK(t, o.js.DeleteStream(o.stream))
+
+	o.topic = o.stream
+	o.permit(append(o.subscriberPermissions(), "$JS.API.STREAM.CREATE.*", "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
+
+	v := o.newService(o.serviceURL).subscribe(o.topic)
+	require.OK(t, o.js.DeleteConsumer(o.stream, o.presetConsumer()))
+	o.publish("m")
+	v.handle("m")
+}
+
+// Earlier versions did not look up the stream.
+func TestASubscriberThatMayNotLookUpItsStreamWorksAndSaysWhatItMisses(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.addConsumer(o.presetConsumer(), o.topic)
+	o.permit(o.subscriberPermissions()[:3], []string{"_INBOX.>", "deliver." + o.stream})
+
+	v := o.newService(o.serviceURL).subscribe(o.topic)
+	v.awaitLog(watermill.ErrorLogLevel, "cannot detect messages that the stream removes")
+	o.publish("m")
+	v.handle("m")
+	require.OK(t, v.Ready(t.Context()))
+}
+
+func TestADeniedDeliverSubjectIsAnError(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.addConsumer(o.presetConsumer(), o.topic)
+
+	v := o.newService(o.serviceURL).subscribe(o.topic)
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
+	v.awaitNotReady("deliver." + o.stream)
+
+	_, err := o.newService(o.serviceURL).Subscribe(t.Context(), o.topic)
+	require.ErrorNames(t, err, "Permissions Violation", "deliver."+o.stream)
+}
+
+func TestAnOutageIsLoggedAndEndsReadiness(t *testing.T) {
+	t.Parallel()
+
+	var disconnects atomic.Int64
+
+	o := newOwnServer(t)
+	v := o.start(nats.WithClientConfig(func(c *natsgo.Options) {
+		c.DisconnectedErrCB = func(*natsgo.Conn, error) { disconnects.Add(1) }
+	}))
+	require.OK(t, v.Ready(t.Context()))
+
+	require.OK(t, o.Kill())
+	v.awaitNotReady("nats: ")
+	v.awaitLog(watermill.ErrorLogLevel, "lost its broker")
+
+	o.restart("password: secret")
+	v.awaitReady()
+	v.awaitLog(watermill.InfoLogLevel, "regained its broker")
+	o.publish("m")
+	v.handle("m")
+
+	require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
+	require.Equal(t, "calls of the user's callback", disconnects.Load(), 1)
+}
+
+func TestThePresetsOutlastRefusedCredentials(t *testing.T) {
+	t.Parallel()
+
+	var refusals [2]atomic.Int64
+
+	counting := func(n *atomic.Int64) nats.ClientOption {
+		return nats.WithClientConfig(func(c *natsgo.Options) {
+			c.ReconnectWait = 50 * time.Millisecond
+			c.AsyncErrorCB = func(*natsgo.Conn, *natsgo.Subscription, error) { n.Add(1) }
+		})
+	}
+
+	o := newOwnServer(t)
+	v := o.newService(o.serviceURL, counting(&refusals[0])).subscribe(o.topic)
+
+	pub, err := nats.NewDurablePublisher(o.serviceURL, counting(&refusals[1]))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, pub.Close()) })
+
+	o.restart("password: rotated")
+	require.Eventually(t, "both clients were refused five times", func() bool { return min(refusals[0].Load(), refusals[1].Load()) >= 5 })
+	v.awaitLog(watermill.ErrorLogLevel, "authorization violation")
+
+	o.restart("password: secret")
+	require.Eventually(t, "publishing works again", func() bool { return pub.Publish(o.topic, message.NewMessage("m", nil)) == nil })
+	v.handle("m")
+	v.awaitReady()
+}

@@ -1,0 +1,168 @@
+package natspreset_test
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// runWatermill lets Watermill's subscriber handle 20 events as the durable "billing", and leaves it running.
+func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscriber {
+	s.t.Helper()
+
+	old, err := wmnats.NewSubscriber(wmnats.SubscriberConfig{
+		URL: s.url, QueueGroupPrefix: "billing", Unmarshaler: nats.Unmarshaler{},
+		JetStream: wmnats.JetStreamConfig{DurablePrefix: "billing", SubscribeOptions: opts},
+	}, nil)
+	require.OK(s.t, err)
+	s.t.Cleanup(func() { _ = old.Close() })
+
+	messages, err := old.Subscribe(s.t.Context(), topic)
+	require.OK(s.t, err)
+
+	s.publish(ids("old", 20)...)
+	handle(s.t, messages, ids("old", 20)...)
+	s.awaitAcks("billing")
+
+	return old
+}
+
+func (s *scene) stopWatermill(old *wmnats.Subscriber) {
+	s.t.Helper()
+	require.OK(s.t, old.Close())
+	require.Eventually(s.t, "the old version has left", func() bool {
+		info, err := s.js.ConsumerInfo(s.stream, "billing")
+
+		return err != nil || !info.PushBound
+	})
+}
+
+func TestADurableThatDeliversExactlyTheTopicIsAdopted(t *testing.T) {
+	t.Parallel()
+
+	for name, filter := range map[string]string{"without a filter": "", "with a wildcard filter": ".*"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newScene(t)
+			s.addStream(natsgo.StreamConfig{})
+
+			oldTopic := s.topic
+			if filter != "" {
+				filter = s.stream + filter
+				oldTopic = filter
+			}
+
+			s.addConsumer("billing", filter)
+			s.stopWatermill(s.runWatermill(oldTopic))
+			s.publish("during the deploy")
+
+			v := s.start()
+			v.handle("during the deploy")
+			v.requireNoErrors()
+		})
+	}
+}
+
+func TestADurableThatCannotBeAdoptedIsRefusedWithAWayOut(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{Subjects: []string{s.stream + ".>"}})
+	s.addConsumer("billing", "")
+	s.stopWatermill(s.runWatermill(s.topic))
+	s.publish("during the deploy")
+
+	v := s.newService(s.url)
+	_, err := v.Subscribe(t.Context(), s.topic)
+	require.ErrorNames(t, err, `consumer "billing"`, s.stream+".>", s.presetConsumer(), "start sequence 21")
+
+	_, err = s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+		Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
+		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 21, AckPolicy: natsgo.AckExplicitPolicy,
+	})
+	require.OK(t, err)
+	v.subscribe(s.topic).handle("during the deploy")
+}
+
+func TestAPullConsumerIsRefused(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+
+	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{Durable: "billing", AckPolicy: natsgo.AckExplicitPolicy})
+	require.OK(t, err)
+
+	_, err = s.newService(s.url).Subscribe(t.Context(), s.topic)
+	require.ErrorNames(t, err, "pull consumer", s.presetConsumer())
+}
+
+// Earlier versions ignored a durable without a filter, and created their own consumer beside it.
+func TestTheConsumerOfAnEarlierPresetKeepsItsPosition(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	s.publish("handled")
+
+	earlier := s.start()
+	earlier.handle("handled")
+	require.OK(t, earlier.Close())
+
+	s.addConsumer("billing", "")
+	s.publish("new")
+	s.start().handle("new")
+}
+
+func TestADurableOfAnotherTopicIsLeftAlone(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{Subjects: []string{s.stream + ".>"}})
+	s.addConsumer("billing", s.stream+".paid")
+	s.publish("first", "second")
+
+	v := s.start()
+	v.handle("first", "second")
+	v.awaitLog(watermill.InfoLogLevel, "messages:2")
+	v.requireNoErrors()
+}
+
+// Watermill's subscriber deletes the durable that it has created when it stops.
+func TestARollingDeployFromWatermillNeitherRepeatsNorLosesEvents(t *testing.T) {
+	t.Parallel()
+
+	for name, policy := range map[string]natsgo.SubOpt{"DeliverAll": natsgo.DeliverAll(), "DeliverNew": natsgo.DeliverNew()} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s := newScene(t)
+			s.addStream(natsgo.StreamConfig{})
+
+			old := s.runWatermill(s.topic, policy)
+			v := s.start()
+			created := s.consumer("billing").Created
+
+			require.OK(t, old.Close())
+			require.Eventually(t, "the old version has deleted the durable", func() bool {
+				info, err := s.js.ConsumerInfo(s.stream, "billing")
+
+				return err != nil || info.Created.After(created)
+			})
+
+			s.publish("during the deploy")
+			v.handle("during the deploy")
+			v.awaitLog(watermill.ErrorLogLevel, "last acked position")
+			require.OK(t, v.Close())
+
+			s.publish("after a restart")
+			s.start().handle("after a restart")
+		})
+	}
+}
