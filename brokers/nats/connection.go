@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -93,7 +95,8 @@ func (e *clientEvents) install(o *nats.Options) {
 	}
 
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
-		if time.Since(e.logged) >= clientErrorInterval {
+		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
+		if !broken && time.Since(e.logged) >= clientErrorInterval {
 			e.logged = time.Now()
 			e.logger.Error("The NATS client reports an error; check the user's credentials, permissions and limits", err, nil)
 		}
