@@ -22,10 +22,13 @@ type gauges struct {
 	queries singleflight.Group // concurrent scrapes share a query
 }
 
+// desc describes a metric that a collector computes on each scrape.
+func (c config) desc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(prometheus.BuildFQName(c.namespace, "inbox", name), help, labels, prometheus.Labels{"inbox": c.name})
+}
+
 func newGauges(c config) *gauges {
-	desc := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc(prometheus.BuildFQName(c.namespace, "inbox", name), help, labels, prometheus.Labels{"inbox": c.name})
-	}
+	desc := c.desc
 
 	return &gauges{
 		timeout: c.timeout,

@@ -17,9 +17,10 @@ import (
 type Metrics struct {
 	config
 
-	labels   consumerLabels
-	counters counters
-	gauges   *gauges
+	labels      consumerLabels
+	counters    counters
+	gauges      *gauges
+	subscribers *subscribers
 }
 
 // New registers the metrics of one inbox. It returns an error if an option is invalid, or if another inbox in this
@@ -34,11 +35,11 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
 
-	m := &Metrics{config: c, counters: newCounters(c), gauges: newGauges(c)}
+	m := &Metrics{config: c, counters: newCounters(c), gauges: newGauges(c), subscribers: newSubscribers(c)}
 	m.labels = consumerLabels{max: c.maxConsumers, onNew: m.counters.startAtZero}
 	m.gauges.label = m.labels.of
 
-	all := append(m.counters.all(), m.gauges)
+	all := append(m.counters.all(), m.gauges, m.subscribers)
 	for i, collector := range all {
 		if err := registerer.Register(collector); err != nil {
 			for _, registered := range all[:i] {

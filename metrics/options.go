@@ -72,7 +72,8 @@ func WithNamespace(namespace string) Option {
 }
 
 // WithScrapeTimeout sets how long a scrape waits for the database. After that, inbox_up is 0 and the other gauges are
-// missing. d must be positive, and defaults to 2 s.
+// missing. It also limits the wait for a watched subscriber, which then counts as not ready. d must be positive, and
+// defaults to 2 s.
 func WithScrapeTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) error {
 		if d <= 0 {

@@ -59,6 +59,15 @@ var problems = []problem{
 		fix:    func(_ context.Context, s *service) error { s.second.Watch(s.inbox); return nil },
 	},
 	{
+		alert: "InboxSubscriberNotReady",
+		cause: func(_ context.Context, s *service) error {
+			s.metrics.WatchSubscriber("billing", disconnectedSubscriber{s})
+
+			return nil
+		},
+		remedy: "the broker is back",
+	},
+	{
 		alert:  "InboxEventsUnprocessed",
 		stored: true,
 		handle: hang,
@@ -208,6 +217,18 @@ var problems = []problem{
 		remedy: "rows are kept for a month",
 		fix:    redeploy,
 	},
+}
+
+// disconnectedSubscriber stands in for a preset whose broker is down, because the in-memory broker cannot fail.
+type disconnectedSubscriber struct{ service *service }
+
+// Ready fails until the problem is resolved.
+func (d disconnectedSubscriber) Ready(context.Context) error {
+	if d.service.isResolved() {
+		return nil
+	}
+
+	return errors.New("connection refused")
 }
 
 // publishSteadily publishes events until the problem is resolved.

@@ -26,6 +26,10 @@ import (
 	"github.com/watermill-inbox/inbox/metrics"
 )
 
+type readySubscriber struct{}
+
+func (readySubscriber) Ready(context.Context) error { return nil }
+
 // exposed returns the labels of the series that a service has exposed after a while, by name: one that handled events, well and
 // badly. It also returns the series, growing by one a minute, in the notation of promtool's unit tests.
 func exposed(t *testing.T) (labels map[string][]string, series string) {
@@ -47,6 +51,7 @@ func exposed(t *testing.T) (labels map[string][]string, series string) {
 	requireOK(t, err)
 	requireOK(t, ib.Migrate(t.Context()))
 	m.Watch(ib)
+	m.WatchSubscriber("billing", readySubscriber{})
 
 	handler := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 	for _, payload := range []string{"placed", "paid"} {

@@ -31,6 +31,15 @@ groups:
           description: Messages assigned to these processes, such as whole Kafka partitions, are blocked. Check their network, or restart them.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxdatabasenotreachedbysome
 
+      - alert: InboxSubscriberNotReady
+        expr: count without (instance, pod) (inbox_subscriber_ready == 0)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} cannot receive messages in {{ $value }} of its processes."
+          description: The subscriber has lost its broker, queue or stream, or its subscription has ended. The service's log names the cause.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxsubscribernotready
+
       - alert: InboxEventsUnprocessed
         expr: |
           max without (instance, pod) (inbox_oldest_unprocessed_seconds) > 600

@@ -92,6 +92,12 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			`inbox_up{inbox="i"} 1x40`,
 			[]at{{9, ""}, {14, ""}, {16, `{inbox="i"}`}, {25, ""}},
 		},
+		"InboxSubscriberNotReady": {
+			`inbox_subscriber_ready{inbox="i", consumer="c", instance="a"} 1x9 0x10 1x20
+			inbox_subscriber_ready{inbox="i", consumer="c", instance="b"} 1x40`,
+			`inbox_subscriber_ready{inbox="i", consumer="c"} 1x12 0x2 1x25`,
+			[]at{{9, ""}, {14, ""}, {16, `{consumer="c", inbox="i"}`}, {22, ""}},
+		},
 		"InboxEventsUnprocessed": {
 			`inbox_oldest_unprocessed_seconds{inbox="i", consumer="c"} 0+60x30`,
 			`inbox_oldest_unprocessed_seconds{inbox="i", consumer="c"} 0x30`,

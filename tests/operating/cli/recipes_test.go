@@ -40,9 +40,10 @@ type scene struct {
 
 // shownElsewhere has the sections without commands, and the tests that do what they say.
 var shownElsewhere = map[string]string{
-	"Failover":               "tests/operating/cli/recipes_test.go requireReplayed",
-	"InboxDuplicatesJumping": "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
-	"InboxRetentionTooShort": "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
+	"Failover":                "tests/operating/cli/recipes_test.go requireReplayed",
+	"InboxDuplicatesJumping":  "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
+	"InboxSubscriberNotReady": "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
+	"InboxRetentionTooShort":  "_examples/monitoring/monitoring_test.go TestEveryAlertFires",
 }
 
 var recipes = map[string]recipe{
