@@ -12,12 +12,7 @@ import (
 )
 
 // addBilling adds a handler that only writes to the database, and so runs in the inbox's transaction.
-func addBilling(ib *inbox.Inbox, router *message.Router, cfg config) error {
-	orders, err := newSubscriber(cfg.brokerURL, "billing")
-	if err != nil {
-		return err
-	}
-
+func addBilling(ib *inbox.Inbox, router *message.Router, orders message.Subscriber, cfg config) error {
 	publisher, err := newPublisher(cfg.brokerURL)
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -10,8 +11,14 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/nats"
 )
 
+// subscriber is what the subscribers of all three presets have in common.
+type subscriber interface {
+	message.Subscriber
+	Ready(ctx context.Context) error
+}
+
 // newSubscriber selects the broker by its URL. In your own service, keep only the line for your broker.
-func newSubscriber(url, consumer string) (message.Subscriber, error) {
+func newSubscriber(url, consumer string) (subscriber, error) {
 	switch {
 	case strings.HasPrefix(url, "amqp"):
 		return amqp.NewDurableSubscriber(url, consumer)

@@ -16,12 +16,7 @@ import (
 )
 
 // addMailer adds a handler that calls a slow service. Its messages are stored first, and no transaction is open meanwhile.
-func addMailer(ib *inbox.Inbox, router *message.Router, cfg config) error {
-	orders, err := newSubscriber(cfg.brokerURL, "mailer")
-	if err != nil {
-		return err
-	}
-
+func addMailer(ib *inbox.Inbox, router *message.Router, orders message.Subscriber, cfg config) error {
 	stored, err := ib.Subscriber("mailer", orders, inbox.WithConcurrency(8))
 	if err != nil {
 		return err

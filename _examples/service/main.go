@@ -111,14 +111,24 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 		return err
 	}
 
-	if err := errors.Join(addBilling(ib, router, cfg), addMailer(ib, router, cfg)); err != nil {
+	subscribers := make(map[string]subscriber)
+
+	for _, consumer := range []string{"billing", "mailer"} {
+		if subscribers[consumer], err = newSubscriber(cfg.brokerURL, consumer); err != nil {
+			return err
+		}
+
+		m.WatchSubscriber(consumer, subscribers[consumer])
+	}
+
+	if err := errors.Join(addBilling(ib, router, subscribers["billing"], cfg), addMailer(ib, router, subscribers["mailer"], cfg)); err != nil {
 		return err
 	}
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return consume(ctx, router) })
 	group.Go(func() error { return ib.Run(ctx) }) // deletes old events
-	group.Go(func() error { return serveHTTP(ctx, listener, ib, router, registry) })
+	group.Go(func() error { return serveHTTP(ctx, listener, readiness{ib, router, subscribers}, registry) })
 
 	return group.Wait()
 }

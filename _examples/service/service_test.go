@@ -56,7 +56,8 @@ func requireOrdersHandledOnce(t *testing.T, brokerURL string) {
 
 	for _, consumer := range []string{"billing", "mailer"} {
 		service.await(ctx, t, "/metrics", func(body string) bool {
-			return metric(body, "inbox_processed_total", consumer) == orders &&
+			return metric(body, "inbox_subscriber_ready", consumer) == 1 &&
+				metric(body, "inbox_processed_total", consumer) == orders &&
 				metric(body, "inbox_duplicates_total", consumer) >= orders // more if the broker delivers something again
 		})
 	}
