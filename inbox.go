@@ -154,7 +154,7 @@ func newConfig(d Dialect, opts []Option) (*config, error) {
 		source:    defaultSource,
 		eventType: defaultEventType,
 		consumer:  defaultConsumer,
-		logger:    defaultLogger{},
+		logger:    printableLogger{defaultLogger{}},
 	}
 
 	opts = append([]Option{WithTable("inbox")}, opts...)

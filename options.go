@@ -258,5 +258,5 @@ func WithHooks(h Hooks) Option {
 // WithLogger sets the logger. By default, warnings and errors go to [log/slog.Default], and nothing else is logged. Log
 // lines identify events by id, source and consumer, and never contain payloads.
 func WithLogger(l watermill.LoggerAdapter) Option {
-	return optionFunc(checked(l != nil, func(c *config) { c.logger = l }, "WithLogger: logger is nil"))
+	return optionFunc(checked(l != nil, func(c *config) { c.logger = printableLogger{l} }, "WithLogger: logger is nil"))
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -13,7 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/publish"
-	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
@@ -26,7 +24,7 @@ const (
 	StateLeased    State = "leased"    // being handled by a worker
 	StateWaiting   State = "waiting"   // waiting for its next attempt
 	StateDead      State = "dead"      // out of attempts, see WithMaxAttempts
-	StateProcessed State = "processed" // done, or discarded
+	StateProcessed State = "processed" // handled, or given up: see Entry.Resolution
 
 	StateUnprocessed State = "unprocessed" // only in a [Filter]: received, leased or waiting
 )
@@ -68,6 +66,12 @@ type Entry struct {
 	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
 	Revision string
 	Original *message.Message
+	// Resolution is set if a processed event was given up instead of handled: discarded, cancelled, expired, or erased while it was
+	// unfinished. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions of
+	// the library record no resolution.
+	Resolution *Resolution
+	// Erasure is set if the event's data was erased, whether or not the event had been handled.
+	Erasure *Resolution
 }
 
 // HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
@@ -241,6 +245,7 @@ func entryOf(f operator.Entry) Entry {
 		Key: Key(f.Key), Event: Event(f.Event), State: State(f.State), Topic: f.Topic,
 		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
 		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message, Blocking: f.Blocking,
+		Resolution: resolutionOf(f.Resolution), Erasure: resolutionOf(f.Erasure),
 	}
 
 	if e.State == StateWaiting || e.State == StateReceived {
@@ -273,11 +278,14 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
 	}
 
-	for _, s := range slices.DeleteFunc(steps, store.Step.IsLink) {
-		if s.Name != operator.OriginalStep {
+	for _, s := range steps {
+		switch {
+		case !operator.IsInternal(s):
 			e.Steps = append(e.Steps, s.Name)
-		} else if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 && !filter.Brief {
-			e.Original = original[0]
+		case s.Name == operator.OriginalStep && !filter.Brief:
+			if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 {
+				e.Original = original[0]
+			}
 		}
 	}
 

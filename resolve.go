@@ -52,41 +52,36 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 }
 
 // Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
-// recorded as processed, so a redelivery is a duplicate.
+// recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from handled events. [Inbox.Resolve] also
+// records a name and a reason.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := operator.For(ib.db).DiscardAll(ctx, identityKeys(keys))
-	if err != nil {
-		return 0, fmt.Errorf("inbox: discarding: %w", err)
-	}
+	return ib.Resolve(ctx, Resolution{Kind: ResolutionDiscarded}, keys...)
+}
 
-	ib.workers.Wake()
-
-	return n, nil
+func (ib *Inbox) discard(ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error) {
+	return operator.For(ib.db).DiscardAll(ctx, keys, d)
 }
 
 // Cancel abandons stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
 // number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next
-// message of an ordering key can run.
+// message of an ordering key can run. [Entry].Resolution tells them from handled events.
 //
 // It skips events that are being handled, processed events whose outputs are not published yet, and dead letters (see
 // [Inbox.Discard]).
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
-	n, err := operator.For(ib.db).CancelAll(ctx, identityKeys(keys))
-	if err != nil {
-		return 0, fmt.Errorf("inbox: cancelling: %w", err)
-	}
+	return ib.Resolve(ctx, Resolution{Kind: ResolutionCancelled}, keys...)
+}
 
-	ib.workers.Wake()
-
-	return n, nil
+func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error) {
+	return operator.For(ib.db).CancelAll(ctx, keys, d)
 }
 
 // Erase deletes the stored message, history, original, outputs and step results of events, for erasure requests, and
 // returns how many of the events had a record. An unfinished event is abandoned, and unpublished outputs are never
 // published.
 //
-// The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, and a 32-bit checksum
-// of the payload. Archives and backups are not changed.
+// The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, a 32-bit checksum
+// of the payload, and [Entry].Resolution and Erasure. Archives and backups are not changed.
 //
 // A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. A dead letter of
 // [WithCollisionDeadLetters] may be another person's event, so only its own key erases it. With [WithFormerIdentity], the current key
@@ -95,23 +90,25 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {
+	return ib.Resolve(ctx, Resolution{Kind: ResolutionErased}, keys...)
+}
+
+func (ib *Inbox) erase(ctx context.Context, keys []identity.Key, d operator.Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 
-	defer ib.workers.Wake()
-
-	for start, remaining := time.Now(), identityKeys(keys); ; store.Sleep(ctx, pause) {
+	for start, remaining := time.Now(), keys; ; store.Sleep(ctx, pause) {
 		var n int64
 
-		n, remaining, err = operator.For(ib.db).EraseAll(ctx, remaining)
+		n, remaining, err = operator.For(ib.db).EraseAll(ctx, remaining, d)
 		erased += n
 
 		switch {
 		case err != nil:
-			return erased, fmt.Errorf("inbox: erasing: %w", err)
+			return erased, err
 		case len(remaining) == 0:
 			return erased, nil
 		case time.Since(start) > ib.db.Timing.Erase:
-			return erased, fmt.Errorf("inbox: erasing: %w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
+			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
 				ErrInFlight, len(remaining), remaining[0])
 		}
 	}
@@ -166,7 +163,7 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error 
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
 	}
 
-	if err := ib.db.Write(ctx, func(tx *store.Tx) error { return operator.For(ib.db).Pause(ctx, tx, consumer, paused) }); err != nil {
+	if err := operator.For(ib.db).SetPaused(ctx, consumer, paused); err != nil {
 		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
 	}
 

@@ -185,3 +185,14 @@ func TestUnusableOptions(t *testing.T) {
 		requireNames(t, err, "archive: bucket is nil")
 	})
 }
+
+func TestAResolutionIsArchived(t *testing.T) {
+	t.Parallel()
+
+	e := processed("billing", "orders", "4711", noon)
+	e.Resolution = &inbox.Resolution{Kind: inbox.ResolutionDiscarded, At: noon, By: "ann", Reason: `"paid" in cash`}
+	e.Erasure = &inbox.Resolution{Kind: inbox.ResolutionErased, At: noon.Add(time.Hour)}
+
+	a, _ := archived(t, []inbox.Entry{e})
+	requireFound(t, a, archive.Query{ID: "4711"}, e)
+}

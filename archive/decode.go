@@ -36,6 +36,24 @@ type line struct {
 	NextAttemptAt instant      `json:"next_attempt_at"`
 	DeadAt        instant      `json:"dead_at"`
 	Message       *messageLine `json:"message"`
+
+	Resolution *resolutionLine `json:"resolution"`
+	Erasure    *resolutionLine `json:"erasure"`
+}
+
+type resolutionLine struct {
+	Kind   text    `json:"kind"`
+	At     instant `json:"at"`
+	By     text    `json:"by"`
+	Reason text    `json:"reason"`
+}
+
+func (r *resolutionLine) resolution() *inbox.Resolution {
+	if r == nil {
+		return nil
+	}
+
+	return &inbox.Resolution{Kind: inbox.ResolutionKind(r.Kind), At: r.At.Time, By: string(r.By), Reason: string(r.Reason)}
 }
 
 type messageLine struct {
@@ -63,6 +81,8 @@ func (l *line) entry() (e inbox.Entry, err error) {
 		LastError:     string(l.LastError),
 		NextAttemptAt: l.NextAttemptAt.Time,
 		DeadAt:        l.DeadAt.Time,
+		Resolution:    l.Resolution.resolution(),
+		Erasure:       l.Erasure.resolution(),
 	}
 
 	if err := e.Key.Scan(l.Key); err != nil {

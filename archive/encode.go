@@ -48,12 +48,27 @@ func (w lineWriter) row(e *inbox.Entry) {
 	w.text("last_error", e.LastError)
 	w.time("next_attempt_at", e.NextAttemptAt)
 	w.time("dead_at", e.DeadAt)
+	w.resolution("resolution", e.Resolution)
+	w.resolution("erasure", e.Erasure)
 
 	if e.Message != nil {
 		w.message(e.Message)
 	}
 
 	w.raw("}\n")
+}
+
+func (w lineWriter) resolution(name string, r *inbox.Resolution) {
+	if r == nil {
+		return
+	}
+
+	w.raw(`,"` + name + `":{"kind":`)
+	w.value([]byte(r.Kind))
+	w.time("at", r.At)
+	w.text("by", r.By)
+	w.text("reason", r.Reason)
+	w.raw("}")
 }
 
 func (w lineWriter) message(msg *message.Message) {

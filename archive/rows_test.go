@@ -176,6 +176,8 @@ func describe(e inbox.Entry) string {
 		msg = fmt.Sprintf("%q %q %q", e.Message.UUID, e.Message.Metadata, e.Message.Payload)
 	}
 
+	msg += fmt.Sprint(e.Resolution, e.Erasure)
+
 	at := func(t time.Time) string {
 		if t.IsZero() {
 			return "never"

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
@@ -23,13 +24,13 @@ type guardedAction struct {
 
 // actions are by the end of the path of their forms.
 var actions = map[string]guardedAction{
-	"requeue":        {mayChange, requeueOrDiscard(requeued, (*inbox.Inbox).Requeue)},
-	"discard":        {mayChange, requeueOrDiscard(discarded, (*inbox.Inbox).Discard)},
+	"requeue":        {mayChange, requeueOrDiscard(requeued, requeue)},
+	"discard":        {mayChange, requeueOrDiscard(discarded, resolveAs(inbox.ResolutionDiscarded))},
 	"pause":          {mayChange, pauseOrResume((*inbox.Inbox).Pause)},
 	"resume":         {mayChange, pauseOrResume((*inbox.Inbox).Resume)},
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
-	"cancel":         {mayCancel, cancelOrErase(cancelled, (*inbox.Inbox).Cancel)},
-	"erase":          {mayErase, cancelOrErase(erased, (*inbox.Inbox).Erase)},
+	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
+	"erase":          {mayErase, cancelOrErase(erased, resolveAs(inbox.ResolutionErased))},
 }
 
 // runAction runs an authorized action, and redirects to a page that shows the result and can be reloaded.
@@ -73,7 +74,27 @@ const (
 	erased    = "erased"
 )
 
-type decision func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
+type decision func(c *console, r *http.Request, keys ...inbox.Key) (int64, error)
+
+func requeue(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
+	return c.ib.Requeue(r.Context(), keys...)
+}
+
+// resolveAs returns a decision that is recorded with the request's user and the reason in its form.
+func resolveAs(kind inbox.ResolutionKind) decision {
+	return func(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
+		resolution := inbox.Resolution{Kind: kind, Reason: strings.TrimSpace(r.PostFormValue("reason"))}
+		if len(resolution.Reason) > inbox.MaxReason {
+			return 0, problem{http.StatusBadRequest, "Nothing was changed", fmt.Sprintf("The reason is longer than %d bytes.", inbox.MaxReason)}
+		}
+
+		if c.user != nil {
+			resolution.By = c.user(r)
+		}
+
+		return c.ib.Resolve(r.Context(), resolution, keys...)
+	}
+}
 
 // requeueOrDiscard returns an action on the event, or the group of dead letters, that the form names.
 func requeueOrDiscard(done string, do decision) action {
@@ -85,7 +106,7 @@ func requeueOrDiscard(done string, do decision) action {
 				return "", err
 			}
 
-			n, err := do(c.ib, r.Context(), key)
+			n, err := do(c, r, key)
 
 			return eventAfter(key, done, n), err
 		}
@@ -95,7 +116,7 @@ func requeueOrDiscard(done string, do decision) action {
 			return "", err
 		}
 
-		n, err := do(c.ib, r.Context(), keys...) // at once, which keeps the order of ordering keys
+		n, err := do(c, r, keys...) // at once, which keeps the order of ordering keys
 
 		return fmt.Sprintf("dead?%s=%d", done, n), err
 	}
@@ -111,7 +132,7 @@ func cancelOrErase(done string, do decision) action {
 			return "", errNoKey
 		}
 
-		n, err := do(c.ib, r.Context(), key)
+		n, err := do(c, r, key)
 		if errors.Is(err, inbox.ErrInFlight) {
 			err = problem{http.StatusConflict, "The event is in a handler", "It was not " + done + ". Try again when the handler has returned."}
 		}

@@ -29,7 +29,7 @@ func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 		return nil, errors.New("console: inbox is nil")
 	}
 
-	c := &console{ib: ib, name: "Inbox", authorizers: make(map[permission]func(*http.Request) bool)}
+	c := &console{ib: ib, name: "Inbox", authorizers: make(map[permission]func(*http.Request) bool), origins: http.NewCrossOriginProtection()}
 
 	for i, opt := range opts {
 		if opt == nil {
@@ -41,7 +41,7 @@ func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 		}
 	}
 
-	return http.NewCrossOriginProtection().Handler(c), nil
+	return c, nil
 }
 
 // Option configures the console. An invalid value makes [New] return an error that names the option.
@@ -67,10 +67,46 @@ func WithName(name string) Option {
 	})
 }
 
+// WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is recorded
+// with the events that the user discards, cancels or erases, see [inbox.Resolution]. By default no name is recorded. fn must be
+// safe for concurrent use.
+func WithUser(fn func(r *http.Request) string) Option {
+	return optionFunc(func(c *console) error {
+		if fn == nil {
+			return errors.New("WithUser: function is nil")
+		}
+
+		c.user = fn
+
+		return nil
+	})
+}
+
+// WithTrustedOrigins accepts forms from pages of these origins, each of the form "scheme://host[:port]". Name the console's public
+// address if a proxy replaces the Host header. By default, the console accepts only forms from the host that the request names.
+func WithTrustedOrigins(origins ...string) Option {
+	return optionFunc(func(c *console) error {
+		for _, origin := range origins {
+			if err := c.origins.AddTrustedOrigin(origin); err != nil {
+				return fmt.Errorf("WithTrustedOrigins: %w", err)
+			}
+		}
+
+		return nil
+	})
+}
+
+var errOtherOrigin = problem{
+	http.StatusForbidden, "The form came from another site",
+	"Nothing was changed. If the console runs behind a proxy, add its public address with console.WithTrustedOrigins or --trusted-origin.",
+}
+
 type console struct {
 	ib          *inbox.Inbox
 	name        string
 	authorizers map[permission]func(r *http.Request) bool
+	user        func(r *http.Request) string // or nil
+	origins     *http.CrossOriginProtection
 }
 
 // pageTimeout is how long a page waits for the database.
@@ -125,6 +161,8 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	do, isAction := actions[name]
 
 	switch {
+	case c.origins.Check(r) != nil:
+		c.answerProblem(w, r, errOtherOrigin)
 	case isPage && (r.Method == http.MethodGet || r.Method == http.MethodHead):
 		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 		defer cancel()

@@ -79,3 +79,8 @@ func (e eventDetails) LastKind() inbox.HistoryKind {
 func (e eventDetails) HasUnlistedError() bool {
 	return e.LastError != "" && !slices.ContainsFunc(e.History, func(r inbox.HistoryRecord) bool { return r.Error == e.LastError })
 }
+
+// WasErasedLater reports whether the event was already handled or given up when it was erased.
+func (e eventDetails) WasErasedLater() bool {
+	return e.Erasure != nil && (e.Resolution == nil || e.Resolution.Kind != inbox.ResolutionErased)
+}

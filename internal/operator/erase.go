@@ -7,16 +7,17 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
 // returns how many of the given keys were on record, and the keys that it has left alone because their messages are in use.
-func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key) (n int64, busy []identity.Key, err error) {
-	return o.eraseWithLinks(ctx, keys, make(store.Keys))
+func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (n int64, busy []identity.Key, err error) {
+	return o.eraseWithLinks(ctx, keys, make(store.Keys), d)
 }
 
 // eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again.
-func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys) (n int64, busy []identity.Key, err error) {
+func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, busy []identity.Key, err error) {
 	for _, key := range keys {
 		visited[key] = true
 	}
@@ -24,7 +25,7 @@ func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visi
 	links := make(map[identity.Key][]identity.Key)
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited)
+		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
 		n, busy = n+erased, append(busy, left.busy...)
 		maps.Copy(links, left.links)
 
@@ -37,9 +38,9 @@ func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visi
 	for key, linked := range links {
 		var erased int64
 
-		_, left, err := o.eraseWithLinks(ctx, linked, visited)
+		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
 		if err == nil && len(left) == 0 {
-			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited)
+			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
 		}
 
 		if n += erased; err != nil {
@@ -60,14 +61,18 @@ type unerased struct {
 	links map[identity.Key][]identity.Key // to keys that were not visited yet
 }
 
-func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys) (n int64, left unerased, err error) {
-	n, err = o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, left unerased, err error) {
+	n, err = o.changeMessages(ctx, keys, erasing, func(c *store.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
+		if err == nil {
+			err = o.AddResolutions(ctx, c.Tx, entries)
+		}
+
 		if err != nil {
 			return 0, err
 		}
 
-		var erased []identity.Key
+		var erased []Entry
 
 		links := make(map[identity.Key][]store.Link)
 		left = unerased{links: make(map[identity.Key][]identity.Key)}
@@ -84,11 +89,11 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			case len(linked) > 0:
 				left.links[e.Key] = linked
 			default:
-				erased = append(erased, e.Key)
+				erased = append(erased, e)
 			}
 		}
 
-		if err := c.Abandon(ctx, erased); err != nil {
+		if err := c.Abandon(ctx, keysOfEntries(erased)); err != nil {
 			return 0, err
 		}
 
@@ -101,7 +106,11 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			return 0, err
 		}
 
-		return len(erased), restorePlaceholders(ctx, c.Tx, erased, links)
+		if err := o.recordResolutions(ctx, c.Tx, erased, wire.Erased, d); err != nil {
+			return 0, err
+		}
+
+		return len(erased), restorePlaceholders(ctx, c.Tx, keysOfEntries(erased), links)
 	})
 
 	return n, left, err

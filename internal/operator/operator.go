@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -21,6 +22,8 @@ func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(State
 
 // Statements are the operator's statements that need no ordering lock.
 type Statements interface {
+	ResolutionStatements
+
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
 	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
@@ -53,17 +56,48 @@ type Statements interface {
 // attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
 // wait, but not before one that is leased.
 func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+	return o.changeMessages(ctx, keys, requeueing, func(c *store.Change) (int, error) {
 		return c.Requeue(ctx, wire.Requeued)
 	})
 }
 
 // DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
-func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
-		discarded, err := o.Discard(ctx, c.Tx, keys, store.Never)
+func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *store.Change) (int, error) {
+		return o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+	})
+}
 
-		return len(discarded), err
+// SetPaused pauses or resumes a consumer.
+func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool) error {
+	return o.db.Write(ctx, func(tx *store.Tx) error {
+		if err := schema.For(o.db).CheckPolicies(ctx, tx, pausing); err != nil {
+			return err
+		}
+
+		return o.Pause(ctx, tx, consumer, paused)
+	})
+}
+
+// The commands of the actions that would succeed without effect if row-level security hid rows from them.
+var (
+	requeueing = schema.Commands{"payloads": "SELECT UPDATE"}
+	abandoning = schema.Commands{"payloads": "SELECT UPDATE DELETE", "ledger": "SELECT UPDATE"}
+	erasing    = schema.Commands{"payloads": "SELECT UPDATE DELETE", "ledger": "SELECT UPDATE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE"}
+	forgetting = schema.Commands{"payloads": "SELECT DELETE", "ledger": "SELECT DELETE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE"}
+	pausing    = schema.Commands{"upkeep": "SELECT DELETE"}
+)
+
+// changeMessages is [store.DB.ChangeMessages] for a role whose policies allow the commands.
+func (o *Operator) changeMessages(
+	ctx context.Context, keys []identity.Key, needed schema.Commands, change func(c *store.Change) (int, error),
+) (int64, error) {
+	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {
+			return 0, err
+		}
+
+		return change(c)
 	})
 }
 
@@ -89,6 +123,10 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 
 	err := shard.Read(ctx, func(tx *store.Tx) error {
 		placeholders = nil
+
+		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
+			return err
+		}
 
 		links, err := tx.ReadLinks(ctx, key)
 		for _, l := range links {

@@ -28,6 +28,8 @@ type Entry struct {
 	LastError   string
 	Blocking    bool // a dead letter that blocks its ordering key
 	IsStored    bool // it has a message, which may not have been read
+
+	Resolution, Erasure *wire.Resolution
 }
 
 // ScanEntry reads an entry from the columns key, consumer, source, event id, event type, state, received, processed, due,
@@ -92,7 +94,26 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	return entries, err
 }
 
+func keysOfEntries(entries []Entry) []identity.Key {
+	keys := make([]identity.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	return keys
+}
+
 func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
+	entries, err := o.plainEntriesOf(ctx, tx, keys, messages)
+	if err != nil {
+		return nil, err
+	}
+
+	return entries, o.AddResolutions(ctx, tx, entries)
+}
+
+// plainEntriesOf returns entries in the order of keys, without their resolutions.
+func (o *Operator) plainEntriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -13,22 +14,19 @@ import (
 )
 
 // CancelAll gives up unprocessed events whose messages wait, and returns their number.
-func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *store.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err != nil {
 			return 0, err
 		}
 
-		var waiting []identity.Key
-
-		for _, e := range entries {
-			if locked[e.Key] && e.DeadAt.IsZero() && e.ProcessedAt.IsZero() {
-				waiting = append(waiting, e.Key)
-			}
+		waiting := slices.DeleteFunc(entries, func(e Entry) bool { return !locked[e.Key] || !e.DeadAt.IsZero() || !e.ProcessedAt.IsZero() })
+		if err := c.Abandon(ctx, keysOfEntries(waiting)); err != nil {
+			return 0, err
 		}
 
-		return len(waiting), c.Abandon(ctx, waiting)
+		return len(waiting), o.recordResolutions(ctx, c.Tx, waiting, wire.Cancelled, d)
 	})
 }
 
@@ -54,7 +52,7 @@ func (e Entry) Revision() string {
 func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte) error {
 	keys := []identity.Key{key}
 
-	n, err := o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+	n, err := o.changeMessages(ctx, keys, requeueing, func(c *store.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, true)
 		if err != nil || !locked[key] || len(entries) == 0 || revision == "" || entries[0].Revision() != revision {
 			return 0, err
@@ -86,7 +84,7 @@ func (o *Operator) lockEntries(ctx context.Context, c *store.Change, keys []iden
 		return nil, nil, err
 	}
 
-	entries, err := o.entriesOf(ctx, c.Tx, keys, messages)
+	entries, err := o.plainEntriesOf(ctx, c.Tx, keys, messages)
 
 	return entries, locked, err
 }

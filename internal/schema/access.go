@@ -26,6 +26,25 @@ type AccessGap struct {
 	Problem string
 	Fix     string // a statement for the owner of the tables
 	Silent  bool   // statements succeed without finding rows
+
+	// Table is the name of the table that lacks a policy, and Commands lists the affected commands.
+	Table, Commands string
+}
+
+// Commands lists SQL commands, separated by spaces, by the name that [store.Tables.Named] takes.
+type Commands map[string]string
+
+// CheckPolicies fails if row-level security would make one of the commands succeed without finding rows.
+func (s *Schema) CheckPolicies(ctx context.Context, tx *store.Tx, needed Commands) error {
+	return s.checkAccess(ctx, tx, func(gap AccessGap) bool {
+		for table, commands := range needed {
+			if gap.Silent && gap.Table == tx.Tables.Named(table).Name {
+				return slices.ContainsFunc(strings.Fields(commands), func(command string) bool { return strings.Contains(gap.Commands, command) })
+			}
+		}
+
+		return false
+	})
 }
 
 // Risks returns missing privileges, and the settings that expose the tables or break backups. It changes nothing.

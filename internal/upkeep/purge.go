@@ -13,7 +13,9 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Most rows in one batch. Batches are short, because a redelivered event may have to wait for one, but large enough that the
@@ -24,6 +26,9 @@ const (
 )
 
 var purgeLimits = store.Limits{Lock: lockWait}
+
+// purgeCommands would find no rows without a policy. Locking a row counts as an UPDATE.
+var purgeCommands = schema.Commands{"ledger": "SELECT UPDATE DELETE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE", "payloads": "SELECT"}
 
 // purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
 // retention.
@@ -107,6 +112,10 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 	var tables []store.Table
 
 	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
+		if err := schema.For(shard).CheckPolicies(ctx, tx, purgeCommands); err != nil {
+			return err
+		}
+
 		now, err := u.DB.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
@@ -260,7 +269,10 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true)
+			if entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true); err == nil {
+				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
+			}
+
 			// A dead letter without its message was stored by a newer version, which has to archive it.
 			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
 		}
@@ -350,9 +362,10 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 			return u.withoutBlocking(ctx, tx, keys)
 		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
-			gone, err := operator.For(u.DB).Discard(ctx, tx, keys, before)
+			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", u.DeadLetterRetention)}
+			n, err := operator.For(u.DB).DiscardOlder(ctx, tx, keys, before, wire.Expired, why)
 
-			return int64(len(gone)), err
+			return int64(n), err
 		})
 		if err != nil || len(dead) < maxDead {
 			return err

@@ -134,7 +134,7 @@ func TestDiscardingWithTheKeyboard(t *testing.T) {
 		chromedp.Focus(".groups summary"),
 		chromedp.KeyEvent(kb.Enter), // opens the question
 		chromedp.WaitVisible(".groups details[open] button.danger"),
-		chromedp.KeyEvent(kb.Tab), chromedp.KeyEvent(kb.Enter),
+		chromedp.KeyEvent(kb.Tab), chromedp.KeyEvent("sent by hand"), chromedp.KeyEvent(kb.Enter),
 		chromedp.WaitVisible(".done"),
 	)
 

@@ -27,6 +27,7 @@ func (a *app) console() *cobra.Command {
 		listen  string
 		write   bool
 		allowed []string
+		origins []string
 	)
 
 	c := &cobra.Command{
@@ -39,7 +40,11 @@ it. To share the console with a team, mount it in a service behind your login:
 see docs/console.md.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			opts := []console.Option{console.WithAuthorize(func(*http.Request) bool { return write })}
+			opts := []console.Option{
+				console.WithAuthorize(func(*http.Request) bool { return write }),
+				console.WithUser(func(*http.Request) string { return a.login() }),
+				console.WithTrustedOrigins(origins...),
+			}
 
 			for _, name := range allowed {
 				authorize, ok := consoleActions[name]
@@ -57,7 +62,7 @@ see docs/console.md.`,
 
 			pages, err := console.New(ib, append(opts, console.WithName(a.place()))...)
 			if err != nil {
-				return err
+				return usageError{err}
 			}
 
 			return a.serve(c.Context(), listen, pages)
@@ -66,6 +71,7 @@ see docs/console.md.`,
 	c.Flags().StringVar(&listen, "listen", "localhost:8080", "the `address` to listen on; port 0 selects a free port")
 	c.Flags().BoolVar(&write, "write", false, "allow the browser to requeue and discard events, and to pause consumers")
 	c.Flags().StringSliceVar(&allowed, "allow", nil, "allow `actions` that --write does not include: edit, cancel, erase")
+	c.Flags().StringSliceVar(&origins, "trusted-origin", nil, "accept forms from this `origin` behind a proxy, such as http://ops.example.com")
 
 	return c
 }

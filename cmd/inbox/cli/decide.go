@@ -18,17 +18,18 @@ type decision struct {
 	noun       string // describes the events in state
 	state      inbox.State
 	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
-	hint       string // follows the message that nothing was changed
+	kind       inbox.ResolutionKind // of a decision that gives events up; recordedAs then sets apply
+	hint       string               // follows the message that nothing was changed
 }
 
 var (
 	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Requeue}
 	discarded = decision{
-		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Discard,
+		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, kind: inbox.ResolutionDiscarded,
 		hint: "; for a waiting event, use inbox cancel",
 	}
 	cancelled = decision{
-		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, apply: (*inbox.Inbox).Cancel,
+		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, kind: inbox.ResolutionCancelled,
 		hint: "; an event cannot be cancelled while its handler runs, and a dead letter needs inbox discard",
 	}
 )
@@ -43,14 +44,15 @@ of attempts. Use --limit to try a fix on a few dead letters first.`)
 
 func (a *app) discard() *cobra.Command {
 	return a.decisionCommand(discarded, "Discard dead letters", `
-Their messages are deleted. Their events stay on record as processed, so a
-redelivery is skipped.`)
+Their messages are deleted. Their events stay on record as discarded, with your
+login, the reason and the last error. A redelivery is skipped.`)
 }
 
 func (a *app) cancel() *cobra.Command {
 	return a.decisionCommand(cancelled, "Cancel waiting or delayed events", `
 Their messages are deleted without being handled, which releases their ordering
-keys. Their events stay on record as processed, so a redelivery is skipped.`)
+keys. Their events stay on record as cancelled, with your login, the reason and
+the last error. A redelivery is skipped.`)
 }
 
 func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
@@ -58,6 +60,7 @@ func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
 		f        filter
 		all, yes bool
 		limit    int64
+		reason   reasonFlag
 	)
 
 	c := &cobra.Command{
@@ -82,6 +85,7 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return err
 			}
 
+			d := d.recordedAs(a.login(), reason)
 			if len(names) == 0 {
 				return a.decideMatching(c.Context(), ib, d, &f, limit, yes)
 			}
@@ -98,6 +102,10 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s")
 	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
 	c.Flags().BoolVar(&yes, "yes", false, d.verb+" the matches instead of counting them")
+
+	if d.kind != "" {
+		reason.addTo(c)
+	}
 
 	return c
 }

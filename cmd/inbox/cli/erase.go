@@ -6,21 +6,22 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-var erased = decision{verb: "erase", done: "erased", noun: "event", apply: (*inbox.Inbox).Erase}
+var erased = decision{verb: "erase", done: "erased", noun: "event", kind: inbox.ResolutionErased}
 
 func (a *app) erase() *cobra.Command {
 	var (
-		s   scope
-		yes bool
+		s      scope
+		yes    bool
+		reason reasonFlag
 	)
 
 	c := &cobra.Command{
 		Use:   "erase KEY|EVENT-ID...",
 		Short: "Erase the payloads, outputs, step results and history of events",
 		Long: `Erase the payloads, outputs, step results and history of events, for example
-after an erasure request. The events stay on record as processed, so unprocessed
-events are never handled, and redeliveries are skipped. Archives and backups are
-not changed.
+after an erasure request. The events stay on record as erased, with your login
+and the reason. Unprocessed events are never handled, and redeliveries are
+skipped. Archives and backups are not changed.
 
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),
@@ -46,10 +47,11 @@ not changed.
 				return answerNo("add --yes to erase %s; this cannot be undone", plural(int64(len(events)), "event"))
 			}
 
-			return a.decideEvents(c.Context(), ib, erased, events)
+			return a.decideEvents(c.Context(), ib, erased.recordedAs(a.login(), reason), events)
 		},
 	}
 	s.addTo(c)
+	reason.addTo(c)
 	c.Flags().BoolVar(&yes, "yes", false, "erase the events instead of listing them")
 
 	return c

@@ -43,7 +43,7 @@ func (a *app) forget() *cobra.Command {
 			case found[0].Message != nil:
 				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, retry, cancel or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)
 			case !yes:
-				return answerNo("the event is %s: add --yes to delete its record, so that its next delivery is handled again", found[0].State)
+				return answerNo("the event is %s: add --yes to delete its record, so that its next delivery is handled again", describeState(found[0]))
 			}
 
 			if _, err := ib.Forget(c.Context(), ev); err != nil {

@@ -223,6 +223,8 @@ type entry struct {
 	Revision    string            `json:"revision,omitempty"`
 	Blocking    bool              `json:"blocking,omitempty"`
 	History     []historyRecord   `json:"history,omitempty"`
+	Resolution  *resolution       `json:"resolution,omitempty"` // of a processed event that was not handled
+	Erasure     *resolution       `json:"erasure,omitempty"`
 }
 
 func entryOf(e inbox.Entry, payload bool) entry {
@@ -231,6 +233,7 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
 		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
+		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure),
 	}
 
 	if payload && e.Original != nil {

@@ -226,7 +226,7 @@ func hasID(e inbox.Entry, id string) bool {
 // listOnStderr identifies events without changing the output that scripts read.
 func (a *app) listOnStderr(events []inbox.Entry) {
 	for _, e := range events {
-		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n", e.Key, e.State, e.Event.ID, e.Event.Consumer, e.Event.Source)
+		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n", e.Key, describeState(e), e.Event.ID, e.Event.Consumer, e.Event.Source)
 	}
 }
 

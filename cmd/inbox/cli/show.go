@@ -232,10 +232,20 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 	field("source", e.Event.Source)
 	field("type", e.Event.Type)
 	field("key", e.Key.String())
-	field("state", string(e.State))
+	field("state", describeState(e))
 	when("created", e.Key.Time())
 	when("received", e.ReceivedAt)
-	when("processed", e.ProcessedAt)
+
+	if e.Resolution == nil {
+		when("processed", e.ProcessedAt)
+	}
+
+	for _, r := range resolutionsOf(e) {
+		when(string(r.Kind), r.At)
+		field("  by", r.By)
+		field("  reason", r.Reason)
+	}
+
 	when("dead since", e.DeadAt)
 
 	if e.Blocking {

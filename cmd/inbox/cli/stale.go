@@ -59,7 +59,7 @@ func (a *app) printList(entries []inbox.Entry) error {
 			continue
 		}
 
-		rows = append(rows, []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), string(e.State), e.LastError})
+		rows = append(rows, []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), shortState(e), e.LastError})
 	}
 
 	return a.printTable("KEY CONSUMER RECEIVED STATE", rows)

@@ -60,6 +60,18 @@ func TestDeadLetterRetention(t *testing.T) {
 		s.process(t, "old") // a duplicate
 		s.RequireOnce(t)
 		require.Equal(t, "processed", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")+" WHERE processed_at IS NOT NULL"), 1)
+
+		expired := testdb.Entries(t, s, inbox.Filter{EventID: "old"})[0]
+		require.Equal(t, "resolution", expired.Resolution.Kind, inbox.ResolutionExpired)
+		require.ErrorNames(t, errorOf(expired), "card was refused")
+
+		require.Eventually(t, "the record is purged", func() bool {
+			n, err := s.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			return n == 1
+		})
+		require.Equal(t, "archived resolution", require.Await(t, "the archive", archived)[0].Resolution, expired.Resolution)
 	})
 
 	forEachEngine(t, "with an archive, those that only a newer version can read are left to it", func(t *testing.T, db *testdb.DB) {

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os/user"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// reasonFlag is the value of --reason.
+type reasonFlag string
+
+func (r *reasonFlag) addTo(c *cobra.Command) {
+	c.Flags().Var(r, "reason", "a `text` that stays on record with the events")
+}
+
+func (r *reasonFlag) String() string { return string(*r) }
+func (*reasonFlag) Type() string     { return "string" }
+
+func (r *reasonFlag) Set(text string) error {
+	if len(text) > inbox.MaxReason {
+		return fmt.Errorf("longer than %d bytes", inbox.MaxReason)
+	}
+
+	*r = reasonFlag(text)
+
+	return nil
+}
+
+// login returns the name of the person who runs the command, also under sudo.
+func (a *app) login() string {
+	if name := cmp.Or(a.getenv("SUDO_USER"), a.getenv("USER"), a.getenv("LOGNAME"), a.getenv("USERNAME")); name != "" {
+		return name
+	}
+
+	if current, err := user.Current(); err == nil {
+		return current.Username
+	}
+
+	return ""
+}
+
+// recordedAs returns the decision of a person. Only decisions that give events up are recorded.
+func (d decision) recordedAs(login string, reason reasonFlag) decision {
+	if d.kind != "" {
+		r := inbox.Resolution{Kind: d.kind, By: login, Reason: string(reason)}
+		d.apply = func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error) {
+			return ib.Resolve(ctx, r, keys...)
+		}
+	}
+
+	return d
+}
+
+// shortState returns an event's state for people, to whom "processed" means handled.
+func shortState(e inbox.Entry) string {
+	if e.Resolution != nil {
+		return string(e.Resolution.Kind)
+	}
+
+	return string(e.State)
+}
+
+func describeState(e inbox.Entry) string {
+	if e.Resolution != nil {
+		return shortState(e) + ", not handled"
+	}
+
+	return shortState(e)
+}
+
+// resolutionsOf returns the distinct resolutions of an event, oldest first.
+func resolutionsOf(e inbox.Entry) (resolutions []*inbox.Resolution) {
+	if e.Resolution != nil && e.Resolution.Kind != inbox.ResolutionErased {
+		resolutions = append(resolutions, e.Resolution)
+	}
+
+	if e.Erasure != nil {
+		resolutions = append(resolutions, e.Erasure)
+	}
+
+	return resolutions
+}
+
+// resolution is the JSON form of a resolution. Fields are never removed or renamed.
+type resolution struct {
+	Kind   string    `json:"kind"`
+	At     time.Time `json:"at"`
+	By     string    `json:"by,omitempty"`
+	Reason string    `json:"reason,omitempty"`
+}
+
+func resolutionOf(r *inbox.Resolution) *resolution {
+	if r == nil {
+		return nil
+	}
+
+	return &resolution{string(r.Kind), r.At, r.By, r.Reason}
+}

@@ -1,0 +1,51 @@
+package console_test
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/console"
+)
+
+func TestAnEventThatWasGivenUpIsNotGreen(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithAuthorizeErase(everybody), console.WithUser(func(*http.Request) string { return "<ann>" }))
+	s.fail(t, "billing", true, errors.New("card declined"), "e1")
+
+	key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+
+	s.expect(t, http.StatusBadRequest, "discard", url.Values{"key": {key}, "reason": {strings.Repeat("x", inbox.MaxReason+1)}})
+
+	page := s.expect(t, http.StatusOK, "discard", url.Values{"key": {key}, "reason": {"paid <b>in cash"}})
+	requireHas(t, page, `"state resolved">discarded`, "by &lt;ann&gt;", "paid &lt;b&gt;in cash", "card declined")
+	requireLacks(t, page, "state processed", `class="good"`)
+
+	page = s.expect(t, http.StatusOK, "erase", url.Values{"key": {key}})
+	requireHas(t, page, `"state resolved">discarded`, "<b>erased</b>")
+	requireLacks(t, page, "card declined")
+}
+
+func TestFormsBehindAProxyThatReplacesTheHost(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithTrustedOrigins("http://ops.example.com"))
+
+	for origin, want := range map[string]int{"http://ops.example.com": http.StatusOK, "http://other.example.com": http.StatusForbidden} {
+		header := mayChange.Clone()
+		header.Set("Origin", origin)
+
+		status, page, _ := s.request(t, http.MethodPost, "pause", url.Values{"consumer": {"billing"}}, header)
+		if status != want || (want == http.StatusForbidden) != strings.Contains(page, "WithTrustedOrigins") {
+			t.Errorf("%s: status %d, want %d\n%s", origin, status, want, page)
+		}
+	}
+
+	if _, err := console.New(s.Inbox, console.WithTrustedOrigins("ops.example.com")); err == nil || !strings.Contains(err.Error(), "WithTrustedOrigins") {
+		t.Errorf("an origin without a scheme: got %v", err)
+	}
+}

@@ -1,0 +1,81 @@
+package roles_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestActionsWithoutADeletePolicyFail(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	db.EffectsTable(t)
+
+	owner := db.New(t, inbox.WithRowLevelSecurity())
+	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))
+	letter := testdb.Dead(t, owner)[0]
+
+	role, grant := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA "+db.Schema+" TO shop_service")
+	for _, table := range []string{"inbox", "inbox_outputs", "inbox_payloads", "inbox_steps", "inbox_upkeep"} {
+		grant("CREATE POLICY s ON " + table + " FOR SELECT USING (true); CREATE POLICY u ON " + table + " FOR UPDATE USING (true); " +
+			"CREATE POLICY i ON " + table + " FOR INSERT WITH CHECK (true)")
+	}
+
+	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()))
+	require.OK(t, err)
+
+	ctx := t.Context()
+	_, purging := ib.Purge(ctx, 0)
+	_, discarding := ib.Discard(ctx, letter.Key)
+	_, cancelling := ib.Cancel(ctx, letter.Key)
+	_, erasing := ib.Erase(ctx, letter.Key)
+	_, forgetting := ib.Forget(ctx, letter.Event)
+
+	for _, err := range []error{purging, discarding, cancelling, erasing, forgetting, ib.Resume(ctx, "billing")} {
+		require.ErrorNames(t, err, "no row-level security policy allows DELETE", "CREATE POLICY")
+	}
+
+	n, err := ib.Requeue(ctx, letter.Key) // deletes nothing
+	require.OK(t, err)
+	require.Equal(t, "requeued", n, 1)
+
+	runAdvice(t, db, purging)
+
+	_, err = ib.Cancel(ctx, letter.Key)
+	require.OK(t, err)
+
+	n, err = ib.Purge(ctx, 0)
+	require.OK(t, err)
+	require.Equal(t, "purged", n, 1)
+}
+
+func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	db.EffectsTable(t)
+
+	owner := db.New(t)
+	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))
+
+	role, _ := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT, UPDATE, DELETE ON inbox, inbox_payloads TO shop_service")
+	logger := watermill.NewCaptureLogger()
+
+	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), inbox.WithLogger(logger))
+	require.OK(t, err)
+
+	n, err := ib.Discard(t.Context(), testdb.Dead(t, ib)[0].Key)
+	require.OK(t, err)
+	require.Equal(t, "discarded", n, 1)
+
+	logged := logger.Captured()[watermill.ErrorLogLevel]
+	require.Equal(t, "errors", len(logged), 1)
+	require.ErrorNames(t, logged[0].Err, "inbox_steps")
+}

@@ -1,0 +1,154 @@
+package cli_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func forEachDatabase(t *testing.T, sentence string, fn func(t *testing.T, db *testdb.DB)) {
+	t.Helper()
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, sentence, fn)
+}
+
+// runAs calls the program under a login, and expects it to succeed.
+func (s *station) runAs(t testing.TB, login string, args ...string) {
+	t.Helper()
+
+	c := s.command(args...)
+	c.Env = append(c.Env, "SUDO_USER=", "USER="+login)
+	run(t, c, done)
+}
+
+func requireLacks(t testing.TB, text string, words ...string) {
+	t.Helper()
+
+	for _, word := range words {
+		if strings.Contains(text, word) {
+			t.Errorf("%q in\n%s", word, text)
+		}
+	}
+}
+
+func TestAnEventThatWasGivenUp(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "does not look handled", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		for _, id := range []string{"discarded", "cancelled", "erased"} {
+			s.deliver(t, id)
+		}
+
+		s.broken = false
+		s.deliver(t, "paid")
+		require.Equal(t, "steps of handled events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")), 0)
+
+		s.runAs(t, "ann", "discard", "discarded", "--reason", "charged by \"hand\" \x1b[2J€")
+		s.run(t, done, "requeue", "cancelled")
+		s.runAs(t, "bob", "cancel", "--all", "--yes")
+		s.runAs(t, "cat", "erase", "erased", "paid", "--yes", "--reason=request 7")
+		s.deliver(t, "discarded") // a duplicate
+
+		show := func(id string) string {
+			out, _ := s.run(t, done, "show", id)
+
+			return strings.Join(strings.Fields(out), " ")
+		}
+
+		requireHas(t, show("discarded"), "state discarded, not handled", "by ann", `reason charged by "hand" \x1b[2J€`, "attempts 1", "last error no such customer")
+		requireHas(t, show("cancelled"), "state cancelled, not handled", "by bob", "last error no such customer")
+		requireHas(t, show("erased"), "state erased, not handled", "by cat", "reason request 7")
+		requireHas(t, show("paid"), "state processed", "erased 2", "by cat")
+		requireLacks(t, show("discarded")+show("cancelled")+show("erased"), "processed", "steps")
+		requireLacks(t, show("erased")+show("paid"), "no such customer")
+
+		out, _ := s.run(t, done, "show", "discarded", "--json")
+		requireHas(t, out, `"state":"processed"`, `"resolution":{"kind":"discarded"`, `"by":"ann"`)
+
+		s.runAs(t, "dan", "erase", "discarded", "erased", "--yes")
+		requireHas(t, show("discarded"), "state discarded, not handled", "by ann", "by dan")
+		requireLacks(t, show("discarded"), "no such customer")
+		requireLacks(t, show("erased"), "by dan")
+
+		listed := make(map[string]inbox.ResolutionKind)
+
+		for _, e := range testdb.Entries(t, s.ib, inbox.Filter{State: inbox.StateProcessed, Brief: true}) {
+			if e.Resolution != nil {
+				listed[e.Event.ID] = e.Resolution.Kind
+			}
+		}
+
+		require.Equal(t, "resolutions in a listing", listed, map[string]inbox.ResolutionKind{"discarded": "discarded", "cancelled": "cancelled", "erased": "erased"})
+
+		s.run(t, done, "forget", "cancelled", "--consumer=billing", "--source=orders", "--yes")
+		s.deliver(t, "cancelled")
+		requireHas(t, show("cancelled"), "state processed")
+
+		// The steps of a dropped partition remain for a while.
+		db.Exec(t, "DELETE FROM "+db.Table("inbox")+" WHERE event_id = 'discarded'")
+		s.deliver(t, "discarded")
+		requireHas(t, show("discarded"), "state processed")
+
+		require.Eventually(t, "the resolutions are purged with their events", func() bool {
+			_, err := s.ib.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")) == 0
+		})
+	})
+}
+
+func TestResolvingManyEvents(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "records each of them", func(t *testing.T, db *testdb.DB) {
+		const count = 60 // more than one statement takes
+
+		var letters []*message.Message
+		for i := range count {
+			letters = append(letters, message.NewMessage(fmt.Sprint("e", i), nil))
+		}
+
+		s := newStation(t, db)
+		testdb.Bury(t, s.ib, "billing", "orders", errors.New(strings.Repeat("<ü>", 500)), letters...)
+		s.run(t, usage, "discard", "--all", "--yes", "--reason", strings.Repeat("x", inbox.MaxReason+1))
+
+		_, err := s.ib.Resolve(t.Context(), inbox.Resolution{Kind: inbox.ResolutionExpired})
+		require.ErrorNames(t, err, "Resolution.Kind", "expired")
+
+		s.runAs(t, "ann", "discard", "--all", "--yes")
+
+		entries := testdb.Entries(t, s.ib, inbox.Filter{Brief: true})
+		require.Equal(t, "events", len(entries), count)
+
+		for _, e := range entries {
+			require.Equal(t, "last error", e.LastError, strings.Repeat("<ü>", 500))
+			require.Equal(t, "name", e.Resolution.By, "ann")
+		}
+	})
+}
+
+func TestAHugeErrorIsLoggedShortAndPrintable(t *testing.T) {
+	t.Parallel()
+
+	logger := watermill.NewCaptureLogger()
+	cause := errors.New("\x1b[2J" + strings.Repeat("response ", 1<<20) + "NXDOMAIN")
+	s := newStation(t, testdb.Open(t, testdb.SQLite), inbox.WithLogger(logger))
+	testdb.Bury(t, s.ib, "billing", "orders", cause, message.NewMessage("e1", nil))
+
+	logged := logger.Captured()[watermill.ErrorLogLevel]
+	require.Equal(t, "errors", len(logged), 1)
+
+	text := fmt.Sprintf("%+v", logged[0].Err)
+	require.Equal(t, "the text is short", len(text) <= 2000, true)
+	require.Equal(t, "the cause can be recognised", errors.Is(logged[0].Err, cause), true)
+	requireHas(t, text, `\x1b[2J`, "NXDOMAIN")
+}
