@@ -46,7 +46,7 @@ func TestActionsWithoutADeletePolicyFail(t *testing.T) {
 	require.OK(t, err)
 	require.Equal(t, "requeued", n, 1)
 
-	runAdvice(t, db, purging)
+	runAdvice(t, db, forgetting)
 
 	_, err = ib.Cancel(ctx, letter.Key)
 	require.OK(t, err)
