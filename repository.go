@@ -66,8 +66,8 @@ type Entry struct {
 	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
 	Revision string
 	Original *message.Message
-	// Resolution is set if a processed event was given up instead of handled: discarded, cancelled, expired, or erased while it was
-	// unfinished. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions of
+	// Resolution is set if a processed event was given up while it was unfinished: discarded, cancelled, expired or
+	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions of
 	// the library record no resolution.
 	Resolution *Resolution
 	// Erasure is set if the event's data was erased, whether or not the event had been handled.

@@ -21,6 +21,8 @@ type Resolution struct {
 	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a printable
 	// form. They outlast an erasure, so keep customers' data out of them.
 	By, Reason string
+	// Handled reports that the handler's writes had been committed, and only its unpublished outputs were given up.
+	Handled bool
 }
 
 // ResolutionKind is the action that a [Resolution] records. Later versions may add kinds.
@@ -41,7 +43,7 @@ const MaxReason = 1000
 //
 //	n, err := ib.Resolve(ctx, inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
 //
-// It ignores r.At. Any other kind, and a reason longer than [MaxReason], are errors. If the database role may not insert steps,
+// It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role may not insert steps,
 // the action takes effect without a resolution, and an error is logged.
 func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64, error) {
 	action, ok := resolvingActions[r.Kind]
@@ -60,7 +62,7 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 
 	n, err := action.run(ib, ctx, identityKeys(keys), decision)
 	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
-		ib.logger.Error("Inbox does not record that events were "+string(r.Kind)+", so they look processed; grant this role INSERT on the table",
+		ib.logger.Error("Inbox does not record that events were "+string(r.Kind)+", so they look processed; allow this role to insert into the table",
 			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
 
 		var more int64
@@ -91,5 +93,5 @@ func resolutionOf(r *wire.Resolution) *Resolution {
 		return nil
 	}
 
-	return &Resolution{Kind: ResolutionKind(r.Kind), At: r.At, By: r.By, Reason: r.Reason}
+	return &Resolution{Kind: ResolutionKind(r.Kind), At: r.At, By: r.By, Reason: r.Reason, Handled: r.Handled}
 }

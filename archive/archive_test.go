@@ -192,7 +192,7 @@ func TestAResolutionIsArchived(t *testing.T) {
 
 	e := processed("billing", "orders", "4711", noon)
 	e.Resolution = &inbox.Resolution{Kind: inbox.ResolutionDiscarded, At: noon, By: "ann", Reason: `"paid" in cash`}
-	e.Erasure = &inbox.Resolution{Kind: inbox.ResolutionErased, At: noon.Add(time.Hour)}
+	e.Erasure = &inbox.Resolution{Kind: inbox.ResolutionErased, At: noon.Add(time.Hour), Handled: true}
 
 	a, _ := archived(t, []inbox.Entry{e})
 	requireFound(t, a, archive.Query{ID: "4711"}, e)

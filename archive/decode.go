@@ -42,10 +42,11 @@ type line struct {
 }
 
 type resolutionLine struct {
-	Kind   text    `json:"kind"`
-	At     instant `json:"at"`
-	By     text    `json:"by"`
-	Reason text    `json:"reason"`
+	Kind    text    `json:"kind"`
+	At      instant `json:"at"`
+	By      text    `json:"by"`
+	Reason  text    `json:"reason"`
+	Handled bool    `json:"handled"`
 }
 
 func (r *resolutionLine) resolution() *inbox.Resolution {
@@ -53,7 +54,7 @@ func (r *resolutionLine) resolution() *inbox.Resolution {
 		return nil
 	}
 
-	return &inbox.Resolution{Kind: inbox.ResolutionKind(r.Kind), At: r.At.Time, By: string(r.By), Reason: string(r.Reason)}
+	return &inbox.Resolution{Kind: inbox.ResolutionKind(r.Kind), At: r.At.Time, By: string(r.By), Reason: string(r.Reason), Handled: r.Handled}
 }
 
 type messageLine struct {

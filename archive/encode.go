@@ -68,6 +68,11 @@ func (w lineWriter) resolution(name string, r *inbox.Resolution) {
 	w.time("at", r.At)
 	w.text("by", r.By)
 	w.text("reason", r.Reason)
+
+	if r.Handled {
+		w.raw(`,"handled":true`)
+	}
+
 	w.raw("}")
 }
 

@@ -252,7 +252,7 @@ func TestDeadLetters(t *testing.T) {
 	// One of two is discarded.
 	key := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "b1"}).String()
 	page = s.click(t, "event?id="+key, "discard")
-	requireHas(t, page, "1 event discarded.", `<p class="state processed">processed</p>`)
+	requireHas(t, page, "1 event discarded.", `<p class="state resolved">discarded</p>`)
 	requireHas(t, s.page(t, "dead"), "1 in total", "card declined")
 }
 

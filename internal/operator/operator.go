@@ -79,18 +79,18 @@ func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool) 
 	})
 }
 
-// The commands of the actions that would succeed without effect if row-level security hid rows from them.
+// The needs of the actions, which would succeed without effect if row-level security hid rows from them.
 var (
-	requeueing = schema.Commands{"payloads": "SELECT UPDATE"}
-	abandoning = schema.Commands{"payloads": "SELECT UPDATE DELETE", "ledger": "SELECT UPDATE"}
-	erasing    = schema.Commands{"payloads": "SELECT UPDATE DELETE", "ledger": "SELECT UPDATE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE"}
-	forgetting = schema.Commands{"payloads": "SELECT DELETE", "ledger": "SELECT DELETE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE"}
-	pausing    = schema.Commands{"upkeep": "SELECT DELETE"}
+	requeueing = schema.Needs{"payloads": schema.Change}
+	abandoning = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change}
+	erasing    = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change, "outputs": schema.Remove, "steps": schema.Remove}
+	forgetting = schema.Needs{"payloads": schema.Remove, "ledger": schema.Remove, "outputs": schema.Remove, "steps": schema.Remove}
+	pausing    = schema.Needs{"upkeep": schema.Remove}
 )
 
-// changeMessages is [store.DB.ChangeMessages] for a role whose policies allow the commands.
+// changeMessages is [store.DB.ChangeMessages] for a role whose policies allow the action.
 func (o *Operator) changeMessages(
-	ctx context.Context, keys []identity.Key, needed schema.Commands, change func(c *store.Change) (int, error),
+	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *store.Change) (int, error),
 ) (int64, error) {
 	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
 		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {

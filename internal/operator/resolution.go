@@ -94,6 +94,8 @@ func (e *Entry) addResolution(encoded []byte) {
 // keeps the other facts.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
+	r.Handled = e.IsStored && !e.ProcessedAt.IsZero() // its message only waited for the publication of its outputs
+
 	if now.Before(e.ReceivedAt) { // after a failover, for example
 		r.At = e.ReceivedAt
 	}
@@ -104,7 +106,7 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 		return []wire.Resolution{r}
 	}
 
-	r.Finished = !e.ProcessedAt.IsZero()
+	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
 	if e.Erasure != nil {
 		r = *e.Erasure
 	}

@@ -27,19 +27,30 @@ type AccessGap struct {
 	Fix     string // a statement for the owner of the tables
 	Silent  bool   // statements succeed without finding rows
 
-	// Table is the name of the table that lacks a policy, and Commands lists the affected commands.
-	Table, Commands string
+	// Table is the name of the table that lacks a policy, and Access the affected kinds of statements.
+	Table  string
+	Access Access
 }
 
-// Commands lists SQL commands, separated by spaces, by the name that [store.Tables.Named] takes.
-type Commands map[string]string
+// Access is a set of the kinds of statements that find rows.
+type Access uint8
 
-// CheckPolicies fails if row-level security would make one of the commands succeed without finding rows.
-func (s *Schema) CheckPolicies(ctx context.Context, tx *store.Tx, needed Commands) error {
+// The kinds of access. Locking a row counts as changing it.
+const (
+	Read Access = 1 << iota
+	Change
+	Remove
+)
+
+// Needs has the access that an action needs, by the name that [store.Tables.Named] takes.
+type Needs map[string]Access
+
+// CheckPolicies fails if row-level security would make a statement of an action succeed without finding rows.
+func (s *Schema) CheckPolicies(ctx context.Context, tx *store.Tx, needed Needs) error {
 	return s.checkAccess(ctx, tx, func(gap AccessGap) bool {
-		for table, commands := range needed {
+		for table, access := range needed {
 			if gap.Silent && gap.Table == tx.Tables.Named(table).Name {
-				return slices.ContainsFunc(strings.Fields(commands), func(command string) bool { return strings.Contains(gap.Commands, command) })
+				return gap.Access&(access|Read) != 0 // the other kinds read too
 			}
 		}
 

@@ -27,8 +27,7 @@ const (
 
 var purgeLimits = store.Limits{Lock: lockWait}
 
-// purgeCommands would find no rows without a policy. Locking a row counts as an UPDATE.
-var purgeCommands = schema.Commands{"ledger": "SELECT UPDATE DELETE", "outputs": "SELECT DELETE", "steps": "SELECT DELETE", "payloads": "SELECT"}
+var purgeNeeds = schema.Needs{"ledger": schema.Change | schema.Remove, "outputs": schema.Remove, "steps": schema.Remove, "payloads": schema.Read}
 
 // purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
 // retention.
@@ -112,7 +111,7 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 	var tables []store.Table
 
 	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
-		if err := schema.For(shard).CheckPolicies(ctx, tx, purgeCommands); err != nil {
+		if err := schema.For(shard).CheckPolicies(ctx, tx, purgeNeeds); err != nil {
 			return err
 		}
 

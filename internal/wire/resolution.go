@@ -10,6 +10,8 @@ type Resolution struct {
 	By     string         `json:"by,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 
+	Handled bool `json:"handled,omitempty"`
+
 	// Finished is set if an event was already processed or given up when it was erased.
 	Finished bool `json:"finished,omitempty"`
 

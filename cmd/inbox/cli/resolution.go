@@ -67,11 +67,14 @@ func shortState(e inbox.Entry) string {
 }
 
 func describeState(e inbox.Entry) string {
-	if e.Resolution != nil {
+	switch {
+	case e.Resolution == nil:
+		return shortState(e)
+	case e.Resolution.Handled:
+		return shortState(e) + " after it was handled, outputs not published"
+	default:
 		return shortState(e) + ", not handled"
 	}
-
-	return shortState(e)
 }
 
 // resolutionsOf returns the distinct resolutions of an event, oldest first.
@@ -89,10 +92,11 @@ func resolutionsOf(e inbox.Entry) (resolutions []*inbox.Resolution) {
 
 // resolution is the JSON form of a resolution. Fields are never removed or renamed.
 type resolution struct {
-	Kind   string    `json:"kind"`
-	At     time.Time `json:"at"`
-	By     string    `json:"by,omitempty"`
-	Reason string    `json:"reason,omitempty"`
+	Kind    string    `json:"kind"`
+	At      time.Time `json:"at"`
+	By      string    `json:"by,omitempty"`
+	Reason  string    `json:"reason,omitempty"`
+	Handled bool      `json:"handled,omitempty"` // only the outputs were given up
 }
 
 func resolutionOf(r *inbox.Resolution) *resolution {
@@ -100,5 +104,5 @@ func resolutionOf(r *inbox.Resolution) *resolution {
 		return nil
 	}
 
-	return &resolution{string(r.Kind), r.At, r.By, r.Reason}
+	return &resolution{string(r.Kind), r.At, r.By, r.Reason, r.Handled}
 }

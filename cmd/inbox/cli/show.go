@@ -236,7 +236,7 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 	when("created", e.Key.Time())
 	when("received", e.ReceivedAt)
 
-	if e.Resolution == nil {
+	if e.Resolution == nil || e.Resolution.Handled {
 		when("processed", e.ProcessedAt)
 	}
 

@@ -101,6 +101,11 @@ func TestCancel(t *testing.T) {
 	})
 }
 
+// dataSteps selects the steps other than the records of erasures.
+func dataSteps(db *testdb.DB) string {
+	return db.Table("inbox_steps") + " WHERE step NOT LIKE '_resolved: erased%'"
+}
+
 func TestErase(t *testing.T) {
 	t.Parallel()
 
@@ -120,8 +125,8 @@ func TestErase(t *testing.T) {
 		p.die(t, db, "e2")
 
 		rows := func() (counts []int) {
-			for _, table := range []string{"inbox", "inbox_payloads", "inbox_outputs", "inbox_steps"} {
-				counts = append(counts, db.Int(t, "SELECT count(*) FROM "+db.Table(table)))
+			for _, table := range []string{db.Table("inbox"), db.Table("inbox_payloads"), db.Table("inbox_outputs"), dataSteps(db)} {
+				counts = append(counts, db.Int(t, "SELECT count(*) FROM "+table))
 			}
 
 			return counts
@@ -130,6 +135,8 @@ func TestErase(t *testing.T) {
 		require.Equal(t, "rows before", rows(), []int{2, 2, 1, 2})
 		requireChanged(t, 2, p.Erase, "e1", "e2", "unknown")
 		p.store(t, "e1", "e2")
+		require.Equal(t, "e1 was handled", p.details(t, "e1").Resolution.Handled, true)
+		require.Equal(t, "e2 was handled", p.details(t, "e2").Resolution.Handled, false)
 		require.Equal(t, "rows after a redelivery", rows(), []int{2, 0, 0, 0})
 	})
 
@@ -155,7 +162,7 @@ func TestErase(t *testing.T) {
 		// The commit of the erasure waits until the step is saved, or waits itself.
 		createTrigger(t, db, "hold", "CONSTRAINT TRIGGER %s AFTER DELETE ON "+db.Table("inbox_payloads")+" DEFERRABLE INITIALLY DEFERRED FOR EACH ROW",
 			`PERFORM pg_advisory_xact_lock(43, TG_RELID::int);
-			WHILE NOT EXISTS (SELECT FROM `+db.Table("inbox_steps")+`)
+			WHILE NOT EXISTS (SELECT FROM `+dataSteps(db)+`)
 				AND NOT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid)))
 			LOOP PERFORM pg_sleep(0.01); END LOOP;`)
 
@@ -201,8 +208,8 @@ func TestErase(t *testing.T) {
 			require.OK(t, err)
 			require.Equal(t, "erased", n, 1)
 
-			for _, table := range []string{"inbox_payloads", "inbox_steps"} {
-				require.Equal(t, table+" after erasing the "+id+" id", db.Int(t, "SELECT count(*) FROM "+db.Table(table)), 0)
+			for _, table := range []string{db.Table("inbox_payloads"), dataSteps(db)} {
+				require.Equal(t, table+" after erasing the "+id+" id", db.Int(t, "SELECT count(*) FROM "+table), 0)
 			}
 		}
 	})
