@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/publish"
 )
 
 // AddHandler replaces [message.Router.AddHandler]. The handler's writes through [Inbox.DB] or [TxFromContext] are
@@ -34,7 +35,7 @@ func (ib *Inbox) AddHandler(r *message.Router, name, topic string, sub message.S
 	}
 
 	return ib.addToRouter(r, name, sub, h, opts, func(sub message.Subscriber, h message.HandlerFunc) *message.Handler {
-		return r.AddHandler(name, topic, sub, publishTopic, pub, h)
+		return r.AddHandler(name, topic, sub, publishTopic, publish.Watch(pub), h)
 	})
 }
 

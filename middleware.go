@@ -100,6 +100,8 @@ func (ib *Inbox) transactional(h message.HandlerFunc) message.HandlerFunc {
 			attempt.From(w.Context).DeferHosts(w.Attempt, msg)
 		}
 
+		watchPublishing(w, result.Outputs)
+
 		return result.Outputs, nil
 	})
 }

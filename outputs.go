@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/routed"
 )
 
@@ -103,6 +104,17 @@ func detachAll(outputs []*message.Message, tx *process.Tx) []*message.Message {
 	}
 
 	return outputs
+}
+
+// watchPublishing tells the subscriber that has dispatched a message why the router could not publish the returned messages.
+func watchPublishing(w *process.Work, outputs []*message.Message) {
+	if len(outputs) == 0 {
+		return
+	}
+
+	if a, ok := attempt.From(w.Context).Dispatched(); ok {
+		publish.OnFailure(outputs, func(err error) { a.Record(attempt.ErrorNoted{Err: err}) })
+	}
 }
 
 // warnOfSharedIDs warns, once, that a handler returns several messages with the same event id, as copies of the

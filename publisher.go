@@ -25,7 +25,8 @@ import (
 // after the commit and before the ack: in the order of the calls, at least once, and always with the same UUID. A failed
 // attempt or a failed InTx publishes nothing, but the rollback of a transaction from Inbox.DB drops no message. If pub
 // fails or the process dies, the event's next delivery publishes its messages without calling the handler.
-// [Inbox.Middleware] returns pub's error, and a subscriber of the inbox retries without a limit.
+// [Inbox.Middleware] returns pub's error. A subscriber of the inbox retries without a limit during an outage, but a message
+// that the broker refuses, for example as too large, makes the event a dead letter after [WithMaxAttempts].
 //
 // With any other context, including those of [WithoutTx] and of a [Once] step, pub gets the message at once. The inbox logs
 // an error if a handler has dropped its context. Requests and error replies of Watermill's request-reply component also go

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/publish"
 )
 
 // Replies is the Publisher for the request-reply backends of a [NewRequestProcessor]. It stores each reply in the command's
@@ -119,7 +120,7 @@ func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
 		for _, reply := range replies {
 			reply.Metadata.Set(requestreply.OperationIDMetadataKey, msg.Metadata.Get(requestreply.OperationIDMetadataKey))
 
-			if err := r.Publisher.Publish(reply.Metadata.Get(topicKey), reply); err != nil {
+			if err := publish.Watch(r.Publisher).Publish(reply.Metadata.Get(topicKey), reply); err != nil {
 				return nil, fmt.Errorf("cqrsinbox: publishing a reply: %w", err)
 			}
 		}

@@ -1,8 +1,11 @@
 package attempt
 
 import (
+	"cmp"
+	"errors"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -19,6 +22,19 @@ type Answer struct {
 type Policy struct {
 	MaxAttempts int
 }
+
+// JudgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes a dead
+// letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a batch together.
+func (p Policy) JudgePublishing(claim Claim, err error) store.Outcome {
+	if errors.Is(err, publish.ErrRefused) && claim.Number() >= p.MaxAttempts && (claim.Retries == 0 || claim.WasRefused) {
+		return store.Undeliverable
+	}
+
+	return store.Retry
+}
+
+var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
+	"to see the error here, give the handler a publisher from Inbox.Publisher")
 
 // Action is the next step for a message after its attempt.
 type Action uint8
@@ -64,13 +80,13 @@ func Decide(s State, answer Answer, p Policy) Decision {
 	case s.Held:
 		d.Outcome = store.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
-		d.Outcome = store.Retry
+		d.Outcome = p.JudgePublishing(s.Claim, s.Err)
 	case answer.Acked && s.Call.Failed && (s.Stage == Handling || s.Stage == Lost) && !unpublished: // as a poison queue does
 		d.Outcome, d.Forgets = store.Done, true
 	case answer.Acked, s.Stage == Skipped, s.Stage == Deleted, s.Stage == Processed && !unpublished:
 		d.Outcome = store.Done
-	case s.Stage == Publishing, unpublished: // publishing has failed, which must not end in a dead letter
-		d.Outcome = store.Retry
+	case s.Stage == Publishing, unpublished:
+		d.Outcome, d.Err = p.JudgePublishing(s.Claim, s.Err), cmp.Or(s.Err, errNotPublished)
 	case verdict.Reject:
 		d.Outcome = store.Rejected
 	case verdict.Postpone:

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -16,6 +17,7 @@ func TestDecide(t *testing.T) {
 		ack, nack   = Answer{Acked: true}, Answer{}
 		last        = Claim{Kind: Leased, Retries: 2}
 		unpublished = Claim{Kind: Leased, Retries: 2, Unpublished: true}
+		refused     = Claim{Kind: Leased, Retries: 2, Unpublished: true, WasRefused: true}
 		reject      = Call{Verdict: Verdict{Reject: true}}
 	)
 
@@ -42,6 +44,9 @@ func TestDecide(t *testing.T) {
 		"a nack after a skip":             {State{Stage: Skipped, Claim: last}, nack, Complete, store.Done, false},
 		"outputs that fail":               {State{Stage: Publishing, Claim: last}, nack, Complete, store.Retry, false},
 		"outputs that fail again":         {State{Stage: Processed, Claim: unpublished}, nack, Complete, store.Retry, false},
+		"outputs that are refused again":  {State{Stage: Processed, Claim: refused, Err: publish.ErrRefused}, nack, Complete, store.Undeliverable, false},
+		"a refusal after an outage":       {State{Stage: Processed, Claim: unpublished, Err: publish.ErrRefused}, nack, Complete, store.Retry, false},
+		"an outage after a refusal":       {State{Stage: Processed, Claim: refused, Err: errHandler}, nack, Complete, store.Retry, false},
 		"a handler that committed a part": {State{Claim: leased, Partial: errHandler}, ack, Complete, store.Rejected, false},
 		"kept messages that fail":         {State{Stage: Publishing, Claim: last, Unsent: true}, ack, Complete, store.Retry, false},
 	} {

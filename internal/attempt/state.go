@@ -90,6 +90,7 @@ type Claim struct {
 	Token       store.Token
 	Ordered     bool // completing the message makes another message due, so the transaction cannot delete it
 	Unpublished bool // the event is already processed, and only its outputs remain to be published
+	WasRefused  bool // by the broker, when the previous attempt published the outputs
 	Retries     int  // the attempts that counted before this attempt
 }
 

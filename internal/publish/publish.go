@@ -67,7 +67,7 @@ func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*messa
 
 	p.all.observe(messages, false)
 
-	return p.broker.Publish(topic, messages...)
+	return publishAndReport(p.broker, topic, messages)
 }
 
 // snapshot copies messages, because the caller may reuse them once Publish has returned.

@@ -57,7 +57,7 @@ func (ps *Publishers) Add(name string, broker message.Publisher) (*Publisher, er
 	return ps.byName[name], nil
 }
 
-// ErrUnpublished marks every error of [Publishers.PublishKept].
+// ErrUnpublished marks every error of [Publishers.PublishKept], and every error that [OnFailure] reports.
 var ErrUnpublished = errors.New("the event is committed, and its next delivery publishes its messages")
 
 // PublishKept publishes the publications of a committed event in their order, and stops at the first failure. Messages
@@ -92,7 +92,7 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication) error {
 
 	ps.observe(p.Messages, true)
 
-	return identity.Usable(call.Recover(func() error { return publisher.broker.Publish(p.Topic, p.Messages...) }))
+	return markRefusal(identity.Usable(call.Recover(func() error { return publisher.broker.Publish(p.Topic, p.Messages...) })))
 }
 
 // Observer sees each message before it goes to a broker's publisher. kept is false if it is published at once.

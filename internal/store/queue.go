@@ -311,9 +311,16 @@ const (
 	Exhausted Outcome = "exhausted" // a dead letter; this attempt does not count
 	Postponed Outcome = "postponed" // due again after a delay; this attempt does not count
 	Returned  Outcome = "returned"  // due now; this attempt does not count
+
+	// Undeliverable makes a dead letter of a processed event whose outputs the broker refuses. For a processed event, the engines
+	// treat every other outcome but Done as Retry.
+	Undeliverable Outcome = "undeliverable"
 )
 
-func (o Outcome) isDead() bool { return o == Dead || o == Rejected || o == Exhausted }
+// IsDead reports whether the message becomes a dead letter.
+func (o Outcome) IsDead() bool {
+	return o == Dead || o == Rejected || o == Exhausted || o == Undeliverable
+}
 
 // Completion is the end of one lease.
 type Completion struct {
@@ -344,7 +351,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		for _, c := range completions {
 			order = append(order, c.OrderingKey)
 
-			if c.Forgets || c.Outcome.isDead() {
+			if c.Forgets || c.Outcome.IsDead() {
 				unsure = append(unsure, c.Token)
 			}
 
@@ -464,7 +471,7 @@ func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (
 			histories = append(histories, c.History)
 		}
 
-		if released[c.Key] && c.Blocks && c.Outcome.isDead() {
+		if released[c.Key] && c.Blocks && c.Outcome.IsDead() {
 			blocking = append(blocking, c.Key)
 		}
 	}

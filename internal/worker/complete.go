@@ -51,7 +51,7 @@ func (s *subscription) complete(c completion) {
 	}
 
 	again := c.Outcome == store.Retry || c.Outcome == store.Postponed
-	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected
+	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected || c.Outcome == store.Undeliverable
 
 	if failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = lastErrorOf(c.err)
@@ -71,21 +71,27 @@ func (s *subscription) complete(c completion) {
 }
 
 // backoff returns a pause that grows from WithBackoff's initial to its max: with the attempts or, if they do not count, with the
-// time for which handlers have been refused. Half of it is random ("equal jitter",
-// https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
+// time for which handlers have been refused.
 func (s *subscription) backoff(c completion) time.Duration {
-	d := s.settings.InitialBackoff
-
 	if c.Outcome == store.Postponed {
-		d = min(max(d, s.postponing.failure(s.settings.MaxBackoff)/4), s.settings.MaxBackoff)
-	} else {
-		for range c.delivery.claim().Retries {
-			d = min(2*d, s.settings.MaxBackoff)
-		}
+		return jitter(min(max(s.settings.InitialBackoff, s.postponing.failure(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
 	}
 
-	return d/2 + rand.N(d/2+1)
+	return jitter(s.settings.backoffAfter(c.delivery.claim().Retries))
 }
+
+// backoffAfter returns the pause after a failure that follows a number of earlier failures.
+func (s Settings) backoffAfter(earlier int) time.Duration {
+	d := s.InitialBackoff
+	for range earlier {
+		d = min(2*d, s.MaxBackoff)
+	}
+
+	return d
+}
+
+// jitter makes half of a pause random ("equal jitter", https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
+func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 
 // postponing is how long attempts have been failing for reasons that are not the fault of their messages, as while a circuit breaker is open.
 type postponing struct {
@@ -256,7 +262,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		}
 
 		b.wakeIn(c.Delay)
-	case store.Dead, store.Exhausted, store.Rejected:
+	case store.Dead, store.Exhausted, store.Rejected, store.Undeliverable:
 		if c.Blocks {
 			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.Event.LogFields())
 		} else {

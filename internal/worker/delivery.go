@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -54,6 +55,7 @@ var (
 func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg *message.Message, start time.Time) *delivery {
 	d := s.newDelivery(s.life.messages, store.Event{Event: ev, Key: l.Key, ShardKey: l.ShardKey}, msg, attempt.Claim{
 		Kind: attempt.Leased, Token: l.Token, Ordered: l.OrderingKey != 0, Unpublished: l.Processed && l.Outputs, Retries: l.Attempts - 1,
+		WasRefused: publish.WasRefused(l.LastError),
 	})
 	d.row = fetchedRow{orderingKey: l.OrderingKey, seq: l.Seq, crashes: parseCrashRecord(l.LastError)}
 	d.extendLease(start)

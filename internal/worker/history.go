@@ -37,6 +37,7 @@ func (c completion) historyWrite() store.HistoryWrite {
 
 var historyKinds = map[store.Outcome]wire.Kind{
 	store.Retry: wire.Failed, store.Postponed: wire.Postponed, store.Dead: wire.Dead, store.Rejected: wire.Dead, store.Exhausted: wire.Dead,
+	store.Undeliverable: wire.Dead,
 }
 
 // pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See [store.Arrival].DiesInTurn.

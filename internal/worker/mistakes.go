@@ -13,7 +13,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/attempt"
 	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -99,10 +98,10 @@ func (d *delivery) CheckIdentity(msg *message.Message) {
 
 	dispatched := d.Event.Event
 	if d.hasSlot() { // a stored event may have got its identity from the broker's context, or under other options
-		dispatched = d.identifyQuietly(process.Values{Context: d.ctx, Of: d.sub.receiver.routed}, d.snapshot)
+		dispatched = d.sub.identifyQuietly(d.sub.routedContext(d.ctx), d.snapshot)
 	}
 
-	now := d.identifyQuietly(msg.Context(), msg)
+	now := d.sub.identifyQuietly(msg.Context(), msg)
 	sameSource := now.Source == dispatched.Source || now.Source == message.SubscribeTopicFromCtx(msg.Context())
 
 	if dispatched.ID == "" || now.ID == "" || now.ID == dispatched.ID && sameSource {
@@ -116,12 +115,12 @@ func (d *delivery) CheckIdentity(msg *message.Message) {
 }
 
 // identifyQuietly returns the event of a message in a context, or an event without an id. The user's functions may panic there.
-func (d *delivery) identifyQuietly(ctx context.Context, msg *message.Message) (ev identity.Event) {
+func (s *subscription) identifyQuietly(ctx context.Context, msg *message.Message) (ev identity.Event) {
 	copied := copyOf(msg)
 	copied.SetContext(ctx)
 
 	_ = call.Recover(func() (err error) {
-		ev, err = d.sub.host.Identify(copied, d.sub.consumer)
+		ev, err = s.host.Identify(copied, s.consumer)
 
 		return err
 	})

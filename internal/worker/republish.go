@@ -31,7 +31,7 @@ func (s *subscription) republish(d *delivery) {
 	case err := <-done:
 		switch {
 		case err != nil:
-			s.completePublishing(d, store.Retry, err)
+			s.completePublishing(d, d.Policy.JudgePublishing(d.claim(), err), err)
 		case len(outputs.Returned) == 0:
 			s.completePublishing(d, store.Done, nil)
 		default:

@@ -17,31 +17,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// MaxStoredBytes is the largest size of a message's payload and metadata together. PostgreSQL limits a value to 1 GiB,
-// and needs twice the size of a message to read it.
-const MaxStoredBytes = 256 << 20
-
-// sizeLimit is the size that the server allows for a message; 0: any.
-type sizeLimit struct {
-	bytes   int
-	setting string
-}
-
-// check returns why a message cannot be stored, or nil.
-func (l sizeLimit) check(msg *message.Message) error {
-	size, most, reason := sizeOf(msg), MaxStoredBytes, ""
-	if l.bytes > 0 && l.bytes < most {
-		most, reason = l.bytes, "; the limit is the server's "+l.setting
-	}
-
-	if size <= most {
-		return nil
-	}
-
-	return fmt.Errorf("inbox: message %q has %d bytes of payload and metadata, more than the %d that can be stored%s",
-		identity.Printable(msg.UUID), size, most, reason)
-}
-
 // Pauses before nacking messages, because many brokers deliver a nacked message again at once.
 const (
 	nackPause    = 100 * time.Millisecond
@@ -213,8 +188,7 @@ func (s *subscription) identifyAll(batch []*message.Message) []store.Arrival {
 // further delivery would change that.
 func (s *subscription) identify(msg *message.Message) (a store.Arrival) {
 	original := msg.Context()
-	// As in a router, these values take precedence over those that the publisher's router left in the context.
-	msg.SetContext(process.Values{Context: original, Of: s.receiver.routed})
+	msg.SetContext(s.routedContext(original))
 	defer msg.SetContext(original)
 
 	if a.Refused = s.find(&a, msg); a.Refused == nil {
@@ -237,6 +211,12 @@ func (s *subscription) identify(msg *message.Message) (a store.Arrival) {
 	a.Message, a.Fingerprint = msg, store.FingerprintOf(msg.Payload)
 
 	return a
+}
+
+// routedContext adds the values that a router would set. As in a router, they take precedence over the values that the publisher's
+// router left in the context.
+func (s *subscription) routedContext(ctx context.Context) context.Context {
+	return process.Values{Context: ctx, Of: s.receiver.routed}
 }
 
 // find calls the functions of the user that find the event and its ordering key.

@@ -32,6 +32,7 @@ type subscription struct {
 	leaseNumber atomic.Int64 // of the latest one
 	receiver    receiver
 	sizeLimit   sizeLimit
+	oversized   oversized
 	backlogs    backlogs
 	slots       slots
 	leases      leases

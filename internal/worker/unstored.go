@@ -159,7 +159,7 @@ func (s *subscription) answer(arrived *message.Message, failed error) {
 		}))
 	}
 
-	store.Sleep(s.life.receiving, nackPause)
+	s.keepInBroker(arrived, s.noteUnstorable(arrived, failed))
 	arrived.Nack()
 }
 

@@ -275,10 +275,10 @@ func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, 
 	return gone, err
 }
 
-// release always tries messages again whose event is processed: their outputs are not published. due_at comes last, and each
-// column is only read before it is set, because MySQL sets them one after another.
+// release tries messages again whose event is processed, unless they are [store.Undeliverable]: their outputs are not published.
+// due_at comes last, and each column is only read before it is set, because MySQL sets them one after another.
 const (
-	outcome = `CASE WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
+	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
 	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
 		p.attempts = p.attempts - (` + outcome + ` IN ('returned', 'exhausted', 'postponed')),
 		p.dead_at = CASE WHEN ` + outcome + ` IN ('dead', 'exhausted', 'rejected') THEN {now} END, p.rejected = ` + outcome + ` = 'rejected',

@@ -217,15 +217,16 @@ const release = `WITH known AS MATERIALIZED (
 			dead_at = CASE WHEN c.outcome IN ('dead', 'exhausted', 'rejected') THEN now() END, rejected = c.outcome = 'rejected',
 			last_error = COALESCE(NULLIF(c.error, ''), p.last_error, CASE WHEN c.outcome <> 'returned' THEN 'message was nacked' END)
 		FROM (SELECT r.key, r.owner, r.lease, r.delay, r.error,
-				CASE WHEN r.key IN (SELECT key FROM known WHERE processed_at IS NOT NULL) THEN 'retry' ELSE r.outcome END AS outcome
+				CASE WHEN r.outcome = 'undeliverable' THEN 'dead'
+					WHEN r.key IN (SELECT key FROM known WHERE processed_at IS NOT NULL) THEN 'retry' ELSE r.outcome END AS outcome
 			FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::text[], $5::bigint[], $6::text[])
 				AS r (key, owner, lease, outcome, delay, error)) AS c
 		WHERE p.key = ANY($1::uuid[]) AND p.key = c.key AND p.owner = c.owner AND p.lease = c.lease RETURNING p.key
 	)
 	SELECT {keys} FROM released`
 
-// Release ends leases of messages that are not done. One whose event is processed is always tried again: its outputs are
-// not published.
+// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
+// are not published, unless it is [store.Undeliverable].
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []store.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, lists(completions, 6, func(c store.Completion) []string {
 		return []string{

@@ -146,7 +146,8 @@ func finishEvents(ctx context.Context, tx *store.Tx, gone store.Keys, published 
 }
 
 const (
-	outcome = `CASE WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`
+	outcome = `CASE WHEN {3} = 'undeliverable' THEN 'dead'
+		WHEN (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = p.key) IS NULL THEN {3} ELSE 'retry' END`
 	release = `UPDATE {payloads} AS p SET owner = NULL,
 		attempts = p.attempts - CASE WHEN ` + outcome + ` IN ('returned', 'exhausted', 'postponed') THEN 1 ELSE 0 END,
 		due_at = CASE WHEN ` + outcome + ` IN ('retry', 'postponed') THEN {now} + CAST({4} AS INTEGER)
@@ -156,8 +157,8 @@ const (
 		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
 )
 
-// Release ends leases of messages that are not done. One whose event is processed is always tried again: its outputs are
-// not published.
+// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
+// are not published, unless it is [store.Undeliverable].
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []store.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, list(completions, func(c store.Completion) []string {
 		return []string{

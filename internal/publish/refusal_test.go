@@ -1,0 +1,30 @@
+package publish
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+)
+
+func TestMarkRefusal(t *testing.T) {
+	t.Parallel()
+
+	for text, want := range map[string]bool{
+		"kafka server: Message was too large, server rejected it to avoid allocation error":                      true,
+		"kafka server: This record has failed the validation on broker and hence will be rejected":               true,
+		"nats: message size exceeds maximum allowed":                                                             true,
+		"PRECONDITION_FAILED - message size 16777217 is larger than configured max size 16777216":                true,
+		"kafka: client has run out of available brokers to talk to":                                              false,
+		"kafka: error decoding packet: message of length 352518912 too large or too small":                       false, // TLS mismatch
+		"kafka server: Messages are rejected since there are fewer in-sync replicas than required":               false,
+		"nats: maximum messages exceeded":                                                                        false, // a full stream
+		"nats: maximum bytes exceeded":                                                                           false,
+		"the server refused a message: a queue is full or unavailable":                                           false,
+		"no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer": false,
+	} {
+		err := markRefusal(errors.Join(errors.New("other"), fmt.Errorf("topic %q: %w", "message too large", errors.New(text))))
+		if errors.Is(err, ErrRefused) != want || WasRefused(err.Error()) != want {
+			t.Errorf("got %q, want a refusal: %t", err, want)
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package worker
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
+	t.Parallel()
+
+	s := &subscription{settings: Settings{InitialBackoff: time.Second, MaxBackoff: time.Hour}, receiver: receiver{routed: context.Background()}}
+	s.host.Identify = func(msg *message.Message, _ string) (identity.Event, error) { return identity.Event{ID: msg.UUID}, nil }
+
+	for _, id := range []string{"e1", "e2"} {
+		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {
+			msg, most := message.NewMessage(id, []byte("too long")), seconds*time.Second
+			if got := s.noteUnstorable(msg, sizeLimit{bytes: 1}.check(msg)); got < most/2 || got > most {
+				t.Errorf("%s: got a pause of %s, want %s less jitter", id, got, most)
+			}
+		}
+	}
+}

@@ -1,0 +1,22 @@
+// Package retries_test tests the inbox's own retries with real brokers: outputs that a broker refuses, and the broker's data in
+// the context of a retry.
+package retries_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+)
+
+func TestMain(m *testing.M) { leaks.Verify(m, leaks.OfBrokerClients()...) }
+
+var (
+	quickly = inbox.WithBackoff(time.Millisecond, 5*time.Millisecond)
+	topics  atomic.Int64
+)
+
+func newTopic() string { return fmt.Sprintf("retries-%d-%d", time.Now().UnixNano(), topics.Add(1)) }

@@ -1,0 +1,87 @@
+package retries_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/IBM/sarama"
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/internal/publish"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestOutputAboveTheBrokersLimit_becomes_a_dead_letter(t *testing.T) {
+	t.Parallel()
+
+	const size = 2 << 20 // Kafka and NATS take about 1 MiB by default
+
+	for name, c := range map[string]struct {
+		server, cause string
+		connect       func(addr string) (message.Publisher, error)
+	}{
+		"Kafka's client": {"kafka", "MaxMessageBytes", func(addr string) (message.Publisher, error) { return kafka.NewDurablePublisher(addr) }},
+		"Kafka's server": {"kafka", "Message was too large", func(addr string) (message.Publisher, error) {
+			return kafka.NewDurablePublisher(addr, kafka.WithClientConfig(func(c *sarama.Config) { c.Producer.MaxMessageBytes = 2 * size }))
+		}},
+		"Watermill's Kafka publisher": {"kafka", "MaxMessageBytes", func(addr string) (message.Publisher, error) {
+			return wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: []string{addr}}, nil)
+		}},
+		"NATS": {"nats", "maximum payload", func(addr string) (message.Publisher, error) { return nats.NewDurablePublisher(addr) }},
+		"Watermill's NATS publisher": {"nats", "maximum payload", func(addr string) (message.Publisher, error) {
+			return wmnats.NewPublisher(wmnats.PublisherConfig{URL: addr}, nil)
+		}},
+	} {
+		if !servers.Included(t, c.server) {
+			continue
+		}
+
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			pub, err := c.connect(servers.Addr(t, c.server))
+			require.OK(t, err)
+
+			ib, router, broker := testdb.Open(t, testdb.Default()).New(t, inbox.WithLogger(running.Log(t))), message.NewDefaultRouter(nil), running.NewBroker()
+
+			_, err = ib.AddHandler(router, "billing", "orders", broker, newTopic(), pub, func(*message.Message) ([]*message.Message, error) {
+				return message.Messages{message.NewMessage("invoice", make([]byte, size))}, nil
+			}, quickly, inbox.WithMaxAttempts(2))
+			require.OK(t, err)
+
+			running.Run(t, router)
+			broker.DeliverIDs(t, "e1")
+			require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, ib)) == 1 })
+			require.ErrorNames(t, errors.New(testdb.Dead(t, ib)[0].LastError), c.cause)
+		})
+	}
+}
+
+// RabbitMQ 3 takes 128 MiB by default, so this test leaves out the database.
+func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
+	t.Parallel()
+
+	if !running.Slow(t) || !servers.Included(t, "rabbitmq") {
+		return
+	}
+
+	pub, err := amqp.NewDurablePublisher(servers.Addr(t, "rabbitmq"))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, pub.Close()) })
+
+	var reported error
+
+	outputs := message.Messages{message.NewMessage("invoice", make([]byte, 128<<20+1)), message.NewMessage("receipt", nil)}
+	publish.OnFailure(outputs, func(err error) { reported = err })
+	require.ErrorNames(t, publish.Watch(pub).Publish(newTopic(), outputs...), "max size")
+	require.ErrorIs(t, reported, publish.ErrRefused)
+}
