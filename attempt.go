@@ -91,7 +91,7 @@ func recordVerdict(ctx context.Context, verdict attempt.Verdict, err error) {
 // It acks a message whose handler returns [ErrSkip]. If a handler no longer has a publisher, RecordErrors also acks
 // events that are already processed and only await the publication of their outputs.
 func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
-	return func(msg *message.Message) (outputs []*message.Message, err error) {
+	return reportCalls(func(msg *message.Message) (outputs []*message.Message, err error) {
 		a, ok := attempt.From(msg.Context()).Dispatched()
 		if !ok {
 			return h(msg)
@@ -122,5 +122,5 @@ func RecordErrors(h message.HandlerFunc) message.HandlerFunc {
 		})
 
 		return outputs, err
-	}
+	})
 }

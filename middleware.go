@@ -42,7 +42,7 @@ import (
 // the failed attempts that it can detect. The middleware may be added to both the router and a handler, and is safe for
 // concurrent use.
 func (ib *Inbox) Middleware(h message.HandlerFunc) message.HandlerFunc {
-	inTransaction := ib.guarded(h, ib.transactional)
+	inTransaction := reportCalls(ib.guarded(h, ib.transactional))
 
 	return func(msg *message.Message) ([]*message.Message, error) {
 		if ib.isExcluded(msg) || attempt.From(msg.Context()).PrecedesWrappedHandler(ib.db) {

@@ -82,6 +82,33 @@ func (ib *Inbox) guarded(h message.HandlerFunc, transactional message.HandlerMid
 	}
 }
 
+// reportCalls tells the subscriber that has dispatched a message about each call of h, and about the middlewares in front of h.
+func reportCalls(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) (outputs []*message.Message, err error) {
+		a, ok := attempt.From(msg.Context()).Dispatched()
+		if !ok {
+			return h(msg)
+		}
+
+		if a.Record(attempt.Entered{}); a.Source.IsSampled() {
+			a.Source.NoteMiddlewares(chain.Outside() | attempt.Inspected)
+		}
+
+		succeeded := false
+
+		defer func() { // a breaker also counts panics
+			if !succeeded {
+				a.Source.NoteFailure()
+			}
+		}()
+
+		outputs, err = h(msg)
+		succeeded = err == nil
+
+		return outputs, err
+	}
+}
+
 // chainGuard watches the middleware chain of one handler. It is safe for concurrent use.
 type chainGuard struct {
 	ib                *Inbox
@@ -132,6 +159,10 @@ func (g *chainGuard) callHandler(msg *message.Message) ([]*message.Message, erro
 		if found.Has(part) {
 			g.warn(msg, w)
 		}
+	}
+
+	if found.Has(chain.CircuitBreaker) {
+		tx.Work.Attempt.Source.NoteMiddlewares(attempt.InnerBreaker)
 	}
 
 	if found.Has(chain.RequestHandler) && err == nil && len(outputs) == 0 && len(tx.Kept()) == 0 {

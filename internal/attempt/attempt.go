@@ -59,6 +59,12 @@ type Source interface {
 	CheckIdentity(msg *message.Message)
 	// NoteTransactional records that the handler uses the middleware or InTx.
 	NoteTransactional()
+	// IsSampled reports whether the message is selected for expensive checks.
+	IsSampled() bool
+	// NoteMiddlewares records middlewares that the handler has.
+	NoteMiddlewares(m Middlewares)
+	// NoteFailure is called when a call fails, before the middlewares in front of the inbox get the error.
+	NoteFailure()
 	// Refused is called with the reason why no transaction was opened.
 	Refused(err error)
 	// RunInTx runs fn in a transaction that completes the message.
@@ -86,6 +92,15 @@ func (Broker) CheckIdentity(*message.Message) {}
 
 // NoteTransactional implements [Source].
 func (Broker) NoteTransactional() {}
+
+// IsSampled implements [Source].
+func (Broker) IsSampled() bool { return false }
+
+// NoteMiddlewares implements [Source].
+func (Broker) NoteMiddlewares(Middlewares) {}
+
+// NoteFailure implements [Source].
+func (Broker) NoteFailure() {}
 
 // Refused implements [Source].
 func (Broker) Refused(error) {}
@@ -138,6 +153,7 @@ type Remark interface {
 	isAlwaysLegal()
 }
 
+func (Entered) isAlwaysLegal()         {}
 func (Called) isAlwaysLegal()          {}
 func (Failed) isAlwaysLegal()          {}
 func (ErrorNoted) isAlwaysLegal()      {}

@@ -29,6 +29,15 @@ func refuse(s State, c Change) (State, error) {
 	return s, fmt.Errorf("%w: %T in stage %d", ErrIllegal, c, s.Stage)
 }
 
+// Entered records that the message has passed the middlewares in front of the inbox.
+type Entered struct{}
+
+func (Entered) apply(s State) (State, error) {
+	s.Entered = true
+
+	return s, nil
+}
+
 // Called starts a call of the handler. The result and the verdict of an earlier call no longer count.
 type Called struct{}
 
@@ -169,8 +178,9 @@ func (c Failed) apply(s State) (State, error) {
 type ErrorNoted struct{ Err error }
 
 func (c ErrorNoted) apply(s State) (State, error) {
-	if c.Err != nil {
-		s.Err = identity.Usable(c.Err)
+	// An open circuit breaker does not excuse the failure of an earlier call, which may have opened it.
+	if err := identity.Usable(c.Err); err != nil && (s.Err == nil || !store.IsBreakerOpen(err)) {
+		s.Err = err
 	}
 
 	return s, nil

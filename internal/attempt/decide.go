@@ -46,6 +46,7 @@ const (
 	Nack                   // return the message to the broker
 	Store                  // store the broker's message, write the outcome, and ack
 	Enqueue                // store the broker's message behind the messages of its ordering key, and ack
+	Wait                   // leave the message in the broker, and dispatch it again after a pause
 )
 
 // Decision is the outcome of an attempt.
@@ -101,19 +102,21 @@ func Decide(s State, answer Answer, p Policy) Decision {
 		d.Outcome = store.Retry
 	}
 
-	d.Action = chooseAction(s.Claim, d.Outcome, answer)
+	d.Action = chooseAction(s, d.Outcome, answer)
 
 	return d
 }
 
-func chooseAction(claim Claim, outcome store.Outcome, answer Answer) Action {
+func chooseAction(s State, outcome store.Outcome, answer Answer) Action {
 	switch {
-	case claim.IsLeased():
+	case s.Claim.IsLeased():
 		return Complete
 	case outcome == store.Done:
 		return Ack
 	case outcome == store.Returned && answer.TakenBack:
 		return Nack
+	case outcome == store.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
+		return Wait
 	default: // also after the broker's ack deadline, which the next delivery would overrun too
 		return Store
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/sony/gobreaker"
+
 	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -33,6 +35,8 @@ func TestDecide(t *testing.T) {
 		"a fresh message at shutdown":     {State{Claim: unstored}, Answer{Interrupted: true, TakenBack: true}, Nack, store.Returned, false},
 		"a fresh message past a deadline": {State{Claim: unstored}, Answer{Interrupted: true}, Store, store.Returned, false},
 		"a real failure at shutdown":      {State{Claim: unstored}, Answer{TakenBack: true}, Store, store.Retry, false},
+		"a fresh message at a breaker":    {State{Claim: unstored, Err: gobreaker.ErrOpenState}, Answer{Excused: true}, Wait, store.Postponed, false},
+		"a stored message at a breaker":   {State{Claim: last, Err: gobreaker.ErrOpenState}, Answer{Excused: true}, Complete, store.Postponed, false},
 		"a stored failure":                {State{Claim: leased}, nack, Complete, store.Retry, false},
 		"the last failure":                {State{Claim: last}, nack, Complete, store.Dead, false},
 		"an outage in the last attempt":   {State{Claim: last}, Answer{Excused: true}, Complete, store.Postponed, false},

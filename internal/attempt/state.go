@@ -13,6 +13,8 @@ type State struct {
 
 	// Wrapped is set for a handler of Inbox.WrapHandler, which opens its own transaction behind the router's middlewares.
 	Wrapped bool
+	// Entered is set once the message has reached the inbox's middleware or RecordErrors.
+	Entered bool
 	// UnderMiddleware is set once the inbox's middleware has opened a transaction for the attempt.
 	UnderMiddleware bool
 

@@ -21,6 +21,7 @@ const (
 	PoisonQueue
 	IgnoreErrors
 	Deduplicator
+	CircuitBreaker
 	RequestHandler // a command handler of Watermill's requestreply component
 	PoolWrite      // Exec or BeginTx of a sql.DB
 	Unknown        // a middleware of Watermill that this package does not know
@@ -41,12 +42,12 @@ const (
 	requestReplyFolder = "/components/requestreply"
 )
 
-// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A middleware that is
-// harmless inside the transaction has no part.
+// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A middleware that does
+// not concern the inbox has no part.
 var middlewares = map[string]Parts{
 	"retry": Retry, "poisonqueue": PoisonQueue, "ignoreerrors": IgnoreErrors,
 	"deduplicator": Deduplicator, "deduplicatingpublisherdecorator": 0,
-	"circuitbreaker": 0, "correlationid": 0, "delayonerror": 0, "duplicator": 0, "instantack": 0,
+	"circuitbreaker": CircuitBreaker, "correlationid": 0, "delayonerror": 0, "duplicator": 0, "instantack": 0,
 	"randomfail": 0, "randompanic": 0, "recoverer": 0, "throttle": 0, "timeout": 0,
 }
 

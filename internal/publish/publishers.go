@@ -57,7 +57,7 @@ func (ps *Publishers) Add(name string, broker message.Publisher) (*Publisher, er
 	return ps.byName[name], nil
 }
 
-// ErrUnpublished marks every error of [Publishers.PublishKept], and every error that [OnFailure] reports.
+// ErrUnpublished marks every error of [Publishers.PublishKept].
 var ErrUnpublished = errors.New("the event is committed, and its next delivery publishes its messages")
 
 // PublishKept publishes the publications of a committed event in their order, and stops at the first failure. Messages

@@ -71,8 +71,7 @@ func publishAndReport(broker message.Publisher, topic string, messages []*messag
 
 	for _, msg := range messages {
 		if report, ok := msg.Context().Value(failureKey{}).(func(error)); ok {
-			report(fmt.Errorf("inbox: publishing the returned messages to topic %q: %w (%w)",
-				identity.Printable(topic), markRefusal(identity.Usable(err)), ErrUnpublished))
+			report(fmt.Errorf("inbox: publishing the returned messages to topic %q: %w", identity.Printable(topic), markRefusal(identity.Usable(err))))
 
 			break
 		}

@@ -117,6 +117,11 @@ func (e excusedError) Unwrap() error { return e.error }
 // IsExcused reports whether [Outages.Hold] has found that the message is not responsible for err.
 func IsExcused(err error) bool { return errors.As(err, new(excusedError)) }
 
+// IsBreakerOpen reports whether Watermill's circuit breaker has refused a call.
+func IsBreakerOpen(err error) bool {
+	return errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests)
+}
+
 // gatherEvidence reads the evidence in a failure, without probing.
 func (db *DB) gatherEvidence(f Failure) evidence {
 	isAny := func(targets ...error) bool {
@@ -131,7 +136,7 @@ func (db *DB) gatherEvidence(f Failure) evidence {
 		noTransaction: isAny(errNoTransaction),
 		network:       isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF) || errors.As(f.Err, new(net.Error)),
 		timedOut:      isAny(context.DeadlineExceeded),
-		breakerOpen:   isAny(gobreaker.ErrOpenState, gobreaker.ErrTooManyRequests), // Watermill's circuit breaker
+		breakerOpen:   IsBreakerOpen(f.Err),
 		noDeadLetters: f.NoDeadLetters,
 	}
 }

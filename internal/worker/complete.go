@@ -249,9 +249,9 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	switch c.Outcome {
 	case store.Done:
 		switch {
-		case committed, c.stage == attempt.Skipped:
+		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue): // see warnOfPoisonQueue
 		case c.Forgets:
-			s.host.Logger.Error("Inbox forgets a failed event, because its handler or an outer middleware such as PoisonQueue acked the message; "+
+			s.host.Logger.Error("Inbox forgets a failed event, because its handler or an outer middleware acked the message; "+
 				"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds", c.err, d.Event.LogFields())
 		default:
 			s.host.Hooks.Processed(d.ctx, d.Event.Event)

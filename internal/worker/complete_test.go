@@ -18,6 +18,7 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 
 	s := &subscription{
 		settings:   Settings{Lease: time.Minute, InitialBackoff: time.Second, MaxBackoff: time.Hour},
+		workers:    new(Workers),
 		life:       newLifetime(t.Context(), context.Background()),
 		postponing: postponing{since: time.Now().Add(-time.Minute), last: time.Now()},
 	}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -27,6 +28,8 @@ type delivery struct {
 	arrived  *message.Message // the broker's message if it was dispatched without a slot (WithStoreOnFailure), or nil
 	row      fetchedRow
 	snapshot *message.Message // as it was dispatched, for a sample of messages; otherwise nil
+
+	afterFailure *time.Time // the subscription's pendingFailure when the message was dispatched
 
 	leaseEnd atomic.Pointer[time.Time] // on the clock of this process, and not later than on the database's
 	recorded atomic.Bool               // the outcome is in the database, or was given up
@@ -67,8 +70,19 @@ func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg 
 	return d
 }
 
+// newUnstoredDelivery returns a delivery with a copy of the broker's message, because the original is stored if the handler fails.
+func (s *subscription) newUnstoredDelivery(arrived *message.Message, ev store.Event, key store.OrderingKey) *delivery {
+	msg := copyOf(arrived)
+	msg.Payload = bytes.Clone(msg.Payload)
+
+	d := s.newDelivery(arrived.Context(), ev, msg, attempt.Claim{Kind: attempt.Unstored, UnlessHeld: key})
+	d.arrived, d.row.orderingKey = arrived, key
+
+	return d
+}
+
 func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *message.Message, claim attempt.Claim) *delivery {
-	d := &delivery{sub: s}
+	d := &delivery{sub: s, afterFailure: s.pendingFailure()}
 	setup := attempt.Setup{
 		DB: s.host.DB, Event: ev, Message: msg, Source: d,
 		Policy: attempt.Policy{MaxAttempts: s.settings.MaxAttempts}, Received: time.Now(), DelayEnd: delayEndOf(msg, ev.Time),
@@ -117,18 +131,24 @@ func (d *delivery) HasMessage(msg *message.Message) bool {
 
 // settle ends the attempt, and returns what happens to its message.
 func (d *delivery) settle(acked bool) completion {
-	s := d.sub
+	if d.metOpenBreaker(acked) {
+		d.Record(attempt.Failed{Err: errBreakerOpen})
+	}
+
+	s, state := d.sub, d.State()
 	answer := attempt.Answer{Acked: acked, Timeout: d.Watchdog.Err()}
 	answer.Interrupted = d.ctx.Err() != nil && answer.Timeout == nil
 
 	if !acked && !answer.Interrupted { // this may probe the database
-		answer.Excused = s.host.DB.Outages.For(d.Event.ShardKey).Excuses(s.life.messages, cmp.Or(answer.Timeout, d.State().Err))
+		answer.Excused = s.host.DB.Outages.For(d.Event.ShardKey).Excuses(s.life.messages, cmp.Or(answer.Timeout, state.Err))
 	}
 
 	answer.TakenBack = s.life.isEnding() || !d.hasSlot() && takenBack(d.arrived)
 
 	decision, err := d.Settle(answer)
 	d.logIllegal(err)
+	d.noteDecision(state, decision)
+	d.warnOfPoisonQueue(state, decision)
 
 	return completion{
 		Completion: store.Completion{Outcome: decision.Outcome, Delay: decision.Delay, Forgets: decision.Forgets},

@@ -20,8 +20,9 @@ import (
 type mistakes struct {
 	transactional atomic.Bool // the handler has used the middleware or InTx
 	preempted     atomic.Bool // InTx has run in front of the middleware, so it is refused from now on
+	letThrough    atomic.Bool // a failure has passed the poison queue, which therefore has a filter
 
-	noTransaction, secondInTx, outsideInTx, unkeptOutputs, changedIdentity sync.Once
+	poisonQueue, noTransaction, secondInTx, outsideInTx, unkeptOutputs, changedIdentity sync.Once
 }
 
 // NoteTransactional implements [attempt.Source].
@@ -43,6 +44,24 @@ func (d *delivery) warnOfNoTransaction() {
 			"use Inbox.Middleware or InTx, or remove WithStoreOnFailure",
 			errors.New("the handler used no transaction and did not return ErrSkip"), d.Event.LogFields())
 	})
+}
+
+// warnOfPoisonQueue is called after each attempt. A poison queue that takes only some failures is no mistake.
+func (d *delivery) warnOfPoisonQueue(state attempt.State, decision attempt.Decision) {
+	m := &d.sub.mistakes
+
+	switch {
+	case !state.Call.Failed || !d.sub.calls.has(attempt.PoisonQueue):
+	case !decision.Forgets:
+		if decision.Stage == attempt.Handling && d.Watchdog.Err() == nil {
+			m.letThrough.Store(true)
+		}
+	case !m.letThrough.Load() || state.Call.Verdict.Postpone:
+		m.poisonQueue.Do(func() {
+			d.sub.host.Logger.Error("Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, RetryAfter and dead letters "+
+				"do nothing; remove PoisonQueue from this handler, and return inbox.Reject for permanent errors", decision.Err, d.Event.LogFields())
+		})
+	}
 }
 
 // Refused implements [attempt.Source]. It logs in addition to the returned error, which may cause no further attempt.

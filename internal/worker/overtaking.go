@@ -77,7 +77,7 @@ func (s *subscription) warnOfOvertaking(c completion) {
 		o.off.Store(true)
 	case c.Outcome == store.Returned:
 	case !committed && (c.Outcome == store.Retry || c.Outcome == store.Postponed):
-		if direct && c.action != attempt.Nack {
+		if direct && c.action != attempt.Nack && c.action != attempt.Wait {
 			o.noteFailure(d.Event.Key, d.Received)
 		}
 	case o.noteEnd(d.Event.Key, d.Received, direct && d.State().CommittedBy != attempt.Nobody):

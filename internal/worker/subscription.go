@@ -37,6 +37,8 @@ type subscription struct {
 	slots       slots
 	leases      leases
 	postponing  postponing
+	calls       handlerCalls
+	streak      streak
 	mistakes    mistakes
 	turns       turns
 	overtaking  overtaking

@@ -1,7 +1,6 @@
 package worker
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -29,11 +28,7 @@ func (s *subscription) dispatchUnstored(a store.Arrival) bool {
 	}
 
 	arrived := a.Message
-	msg := copyOf(arrived)
-	msg.Payload = bytes.Clone(msg.Payload) // the original is stored if the handler fails
-
-	d := s.newDelivery(arrived.Context(), a.Event, msg, attempt.Claim{Kind: attempt.Unstored, UnlessHeld: a.OrderingKey})
-	d.arrived, d.row.orderingKey = arrived, a.OrderingKey
+	d := s.newUnstoredDelivery(arrived, a.Event, a.OrderingKey)
 
 	switch {
 	case isRedelivered(arrived):
@@ -130,12 +125,19 @@ func (s *subscription) awaitUnstored(d *delivery) {
 	case c.action == attempt.Nack:
 		d.arrived.Nack()
 	case d.row.orderingKey != 0 && !ticketOf(d.arrived).AwaitTurn(): // it has failed before its turn, and is already nacked
+	case c.action == attempt.Wait:
+		s.handlers.Go(func() { s.waitForBreaker(c) }) // which does not count as a running handler
 	default:
-		if err := s.storeOnFailure(c, until); err != nil {
-			s.answer(d.arrived, err)
-		} else {
-			s.ackUnstored(d)
-		}
+		s.storeAndAnswer(c, until)
+	}
+}
+
+// storeAndAnswer stores a message whose first attempt has failed, and answers the broker.
+func (s *subscription) storeAndAnswer(c completion, until time.Time) {
+	if err := s.storeOnFailure(c, until); err != nil {
+		s.answer(c.delivery.arrived, err)
+	} else {
+		s.ackUnstored(c.delivery)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 type Workers struct {
 	host      Host
 	isolation isolation
+	calls     calls
 
 	mu            sync.Mutex
 	subscribers   map[*subscriber]int // with the number of running subscriptions

@@ -53,6 +53,7 @@ var packages = map[string]string{
 	"middleware":   "github.com/ThreeDotsLabs/watermill/message/router/middleware",
 	"cqrs":         "github.com/ThreeDotsLabs/watermill/components/cqrs",
 	"forwarder":    "github.com/ThreeDotsLabs/watermill/components/forwarder",
+	"gobreaker":    "github.com/sony/gobreaker",
 	"gochannel":    "github.com/ThreeDotsLabs/watermill/pubsub/gochannel",
 	"delay":        "github.com/ThreeDotsLabs/watermill/components/delay",
 	"requestreply": "github.com/ThreeDotsLabs/watermill/components/requestreply",

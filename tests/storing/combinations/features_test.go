@@ -10,6 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -91,6 +92,7 @@ type feature struct {
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
+	breaker,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -162,6 +164,11 @@ var (
 	copiedMessage = &feature{name: "copied message", middleware: func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) ([]*message.Message, error) { return h(msg.CopyWithContext()) }
 	}}
+	// breaker never opens, so every failure must count as usual.
+	breaker = &feature{
+		name:       "circuit breaker",
+		middleware: middleware.NewCircuitBreaker(gobreaker.Settings{ReadyToTrip: func(gobreaker.Counts) bool { return false }}).Middleware,
+	}
 	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
 	// lateEventID sets an id after the subscriber has identified the event. A copy with another id would be another event.
 	lateEventID = &feature{

@@ -3,11 +3,13 @@ package wiring_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
@@ -60,7 +62,10 @@ func TestAddHandler_is_safe_in_every_middleware_order(t *testing.T) {
 		}
 
 		s.awaitOnce(t, ids...)
-		s.requireQuiet(t)
+
+		for _, warning := range s.log.Captured()[watermill.ErrorLogLevel] {
+			require.ErrorNames(t, errors.New(warning.Msg), "remove PoisonQueue")
+		}
 	})
 }
 

@@ -1,0 +1,173 @@
+package worker
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sony/gobreaker"
+
+	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A router does not tell a subscriber why it nacks a message, and an open circuit breaker in front of the inbox calls nothing. So
+// a subscription learns from the stacks of earlier calls which middlewares it has, and concludes from a nack without a call:
+//
+//	in front of the inbox          the cause is
+//	no breaker                     another middleware
+//	a breaker, no foreign code     the breaker
+//	a breaker and foreign code     the breaker if a handler of the inbox has failed since this handler's last success
+//
+// With inbox.RecordErrors in front of the breaker, the subscription sees the error and has nothing to conclude.
+
+// longestOpen is how long a handler's failure explains nacks in the last case. An open breaker lets a call through long before,
+// after a minute by default. Without a limit, a message that foreign code refuses could block its partition for ever.
+const longestOpen = 5 * time.Minute
+
+var errBreakerOpen = fmt.Errorf("inbox: a middleware has refused the message without calling the handler: %w", gobreaker.ErrOpenState)
+
+// calls is what the handlers of an inbox have in common, because they may share a router's breaker.
+type calls struct {
+	middlewares atomic.Uint32 // attempt.Middlewares of all handlers
+	lastFailure atomic.Pointer[time.Time]
+}
+
+// handlerCalls is what a subscription knows about the calls of its handler.
+type handlerCalls struct {
+	middlewares atomic.Uint32             // attempt.Middlewares
+	overcome    atomic.Pointer[time.Time] // the last failure in the inbox before a successful call began
+}
+
+func (h *handlerCalls) has(m attempt.Middlewares) bool {
+	return attempt.Middlewares(h.middlewares.Load()).Has(m)
+}
+
+// IsSampled implements [attempt.Source].
+func (d *delivery) IsSampled() bool { return d.snapshot != nil }
+
+// NoteMiddlewares implements [attempt.Source].
+func (d *delivery) NoteMiddlewares(m attempt.Middlewares) {
+	d.sub.calls.middlewares.Or(uint32(m))
+	d.sub.workers.calls.middlewares.Or(uint32(m))
+}
+
+// NoteFailure implements [attempt.Source].
+func (d *delivery) NoteFailure() {
+	now := time.Now()
+	d.sub.workers.calls.lastFailure.Store(&now)
+}
+
+// pendingFailure returns the time of the last failure in the inbox, or nil if the subscription's handler has succeeded since.
+func (s *subscription) pendingFailure() *time.Time {
+	if last := s.workers.calls.lastFailure.Load(); last != s.calls.overcome.Load() {
+		return last
+	}
+
+	return nil
+}
+
+// metOpenBreaker reports whether a breaker in front of the inbox has refused the message.
+func (d *delivery) metOpenBreaker(acked bool) bool {
+	s := d.sub
+
+	known := attempt.Middlewares(s.calls.middlewares.Load())
+	if !known.Has(attempt.Inspected) { // another handler may have opened the router's breaker before this handler's first message
+		known = attempt.Middlewares(s.workers.calls.middlewares.Load()) | attempt.Foreign
+	}
+
+	if !known.Has(attempt.Breaker) || acked && !known.Has(attempt.PoisonQueue) || d.Watchdog.Err() != nil {
+		return false
+	}
+
+	if state := d.State(); state.Entered || state.Err != nil || state.Stage != attempt.Handling {
+		return false
+	}
+
+	isRecent := func(failure *time.Time) bool { return failure != nil && time.Since(*failure) < longestOpen }
+
+	return !known.Has(attempt.Foreign) || isRecent(d.afterFailure) || isRecent(s.pendingFailure())
+}
+
+// waitForBreaker keeps a broker's message unacked, and dispatches it again after a pause. The broker's window then fills up, and
+// the following messages stay in the broker. A nack would use up the broker's delivery limit instead.
+func (s *subscription) waitForBreaker(c completion) {
+	d := c.delivery
+	waited := time.Since(d.Received)
+
+	switch {
+	case !s.keepInBroker(d.arrived, jitter(min(max(nackPause, waited/4), maxNackPause))):
+		d.arrived.Nack()
+	case waited > store.LongestHold, s.slots.isPaused():
+		s.storeAndAnswer(c, time.Now().Add(store.LongestHold))
+	default:
+		next := s.newUnstoredDelivery(d.arrived, d.Event, d.row.orderingKey)
+		next.Received = d.Received
+		s.dispatchAfterIsolation(next)
+	}
+}
+
+// alarmingStreak is the number of different events that must fail in a row before a missing breaker is reported.
+const alarmingStreak = 20
+
+// streak has the events that have failed since a handler's last success. It is safe for concurrent use.
+type streak struct {
+	running atomic.Bool
+
+	mu       sync.Mutex
+	failed   map[identity.Key]bool
+	reported bool
+}
+
+// add returns true once, for the failure that makes a streak alarming.
+func (s *streak) add(key identity.Key) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.reported {
+		return false
+	}
+
+	if !s.running.Swap(true) {
+		s.failed = make(map[identity.Key]bool)
+	}
+
+	s.failed[key] = true
+	s.reported = len(s.failed) == alarmingStreak
+
+	return s.reported
+}
+
+func (s *streak) end() {
+	if s.running.Load() {
+		s.running.Store(false)
+	}
+}
+
+var errStreak = fmt.Errorf("%d different events have failed in a row", alarmingStreak)
+
+// noteDecision learns from the end of an attempt whether the handler works, and warns if it needs a breaker.
+func (d *delivery) noteDecision(state attempt.State, decision attempt.Decision) {
+	s := d.sub
+
+	switch outcome := decision.Outcome; {
+	case store.IsBreakerOpen(decision.Err):
+		if state.Entered {
+			d.NoteMiddlewares(attempt.InnerBreaker)
+		}
+	case outcome == store.Done && !decision.Forgets:
+		s.streak.end()
+
+		if state.Entered && d.afterFailure != nil && d.afterFailure == s.pendingFailure() {
+			s.calls.overcome.Store(d.afterFailure)
+		}
+	case outcome != store.Retry && outcome != store.Dead, decision.Stage != attempt.Handling, s.calls.has(attempt.Breaker | attempt.InnerBreaker):
+	case s.streak.add(d.Event.Key):
+		s.host.Logger.Error("Inbox sees every event fail, and all will become dead letters if that lasts; "+
+			"fix the cause, and add Watermill's CircuitBreaker, so that an outage of a dependency uses no attempts",
+			errors.Join(errStreak, decision.Err), s.fields())
+	}
+}
