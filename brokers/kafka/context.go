@@ -2,9 +2,12 @@ package kafka
 
 import (
 	"context"
+	"time"
 
 	"github.com/IBM/sarama"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Watermill's package has functions that read a record's coordinates from the context of a message, but does not export
@@ -15,6 +18,14 @@ var (
 	timestampKey = keyOf(wmkafka.MessageTimestampFromCtx)
 	recordKey    = keyOf(wmkafka.MessageKeyFromCtx)
 )
+
+// An inbox stores these values with a message, so that its retries have them too. The names are stored data.
+func init() {
+	bridge.StoreContextValue[int32]("kafka.partition", partitionKey)
+	bridge.StoreContextValue[int64]("kafka.offset", offsetKey)
+	bridge.StoreContextValue[time.Time]("kafka.timestamp", timestampKey)
+	bridge.StoreContextValue[[]byte]("kafka.key", recordKey)
+}
 
 func keyOf[T any](read func(context.Context) (T, bool)) any {
 	asked := asking{Context: context.Background()}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -140,7 +141,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 		for i, a := range resolved {
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
-			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message}
+			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message, BrokerData: brokerdata.Encode(a.Message.Context())}
 
 			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 

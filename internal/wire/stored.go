@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"errors"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -11,6 +12,9 @@ import (
 // storedVersion is the first byte of a stored message, so that the encoding can change.
 const storedVersion = 1
 
+// brokerDataMarker begins the record of [Stored].BrokerData.
+const brokerDataMarker = "\x00"
+
 // ErrVersion is returned for a stored message that a newer version of the library has written.
 var ErrVersion = errors.New("stored message was written by a newer version of the library")
 
@@ -20,6 +24,10 @@ type Stored struct {
 	Topic   string
 	Message *message.Message
 	History []Record
+
+	// BrokerData is the result of brokerdata.Encode. It is stored in front of the history, as a record that is not JSON, which
+	// older versions skip as damaged.
+	BrokerData []byte
 
 	// HistoryOffset is set by DecodeStored if anything follows the message, to the number of bytes before the history.
 	HistoryOffset int
@@ -36,7 +44,11 @@ func AppendStored(b []byte, s Stored) []byte {
 	at, _ := s.Event.Time.UTC().MarshalBinary() // in UTC it has no offset to fail on
 	b = identity.AppendPrefixed(b, at)
 
-	return AppendRecords(AppendMessages(b, s.Message), s.History...)
+	if b = AppendMessages(b, s.Message); len(s.BrokerData) > 0 {
+		b = identity.AppendPrefixed(b, brokerDataMarker+string(s.BrokerData))
+	}
+
+	return AppendRecords(b, s.History...)
 }
 
 // DecodeStored reverses AppendStored. With an error, it returns the fields that it could read, without the message.
@@ -65,7 +77,12 @@ func DecodeStored(b []byte) (s Stored, err error) {
 
 	s.Message = messages[0]
 
-	if len(d.rest) > 0 {
+	ahead := d
+	if data, ok := bytes.CutPrefix(ahead.take(ahead.number()), []byte(brokerDataMarker)); ok {
+		s.BrokerData, d = bytes.Clone(data), ahead
+	}
+
+	if len(d.rest) > 0 || s.BrokerData != nil {
 		s.HistoryOffset = len(b) - len(d.rest)
 		s.History = d.records()
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.T) {
@@ -38,7 +38,7 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 		t.Errorf("the pause after a message was refused behind one that had failed is %s", pause)
 	}
 
-	s.conclude(s.newLeasedDelivery(store.Leased{}, identity.Event{}, message.NewMessage("e1", nil), time.Now()), true)
+	s.conclude(s.newLeasedDelivery(store.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now()), true)
 
 	if pause := s.backoff(refused); pause > time.Second {
 		t.Errorf("the pause after a success is %s", pause)

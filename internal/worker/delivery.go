@@ -11,7 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/attempt"
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
@@ -37,6 +37,8 @@ type delivery struct {
 
 	forgotten    chan struct{} // closed when recorded is set; nil unless storeLeased has leased a message with an ordering key
 	storedBehind atomic.Bool   // Reserve has stored the message behind others of its ordering key
+
+	identifying atomic.Int32 // running calls of the user's id functions, whose results are stored although their context values are not
 }
 
 // fetchedRow is the stored message as it was fetched. A message that came straight from the broker has only an ordering key.
@@ -55,12 +57,13 @@ var (
 )
 
 // newLeasedDelivery returns a delivery for a stored message whose lease began at start or later.
-func (s *subscription) newLeasedDelivery(l store.Leased, ev identity.Event, msg *message.Message, start time.Time) *delivery {
-	d := s.newDelivery(s.life.messages, store.Event{Event: ev, Key: l.Key, ShardKey: l.ShardKey}, msg, attempt.Claim{
+func (s *subscription) newLeasedDelivery(l store.Leased, content wire.Stored, start time.Time) *delivery {
+	ctx := brokerdata.Restore(s.life.messages, content.BrokerData)
+	d := s.newDelivery(ctx, store.Event{Event: content.Event, Key: l.Key, ShardKey: l.ShardKey}, content.Message, attempt.Claim{
 		Kind: attempt.Leased, Token: l.Token, Ordered: l.OrderingKey != 0, Unpublished: l.Processed && l.Outputs, Retries: l.Attempts - 1,
 		WasRefused: publish.WasRefused(l.LastError),
 	})
-	d.row = fetchedRow{orderingKey: l.OrderingKey, seq: l.Seq, crashes: parseCrashRecord(l.LastError)}
+	d.row = fetchedRow{orderingKey: l.OrderingKey, seq: l.Seq, crashes: parseCrashRecord(l.LastError), content: content}
 	d.extendLease(start)
 
 	if l.ReceivedAt != 0 {
@@ -98,7 +101,7 @@ func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *mes
 
 	d.Attempt = attempt.New(setup, attempt.State{Claim: claim, Wrapped: s.wrapped})
 
-	ctx, d.cancel = context.WithCancelCause(ctx)
+	ctx, d.cancel = context.WithCancelCause(watchedContext{Context: ctx, d: d, stored: claim.IsLeased()})
 	d.ctx = d.DispatchContext(ctx, s.topic, s.consumer)
 	msg.SetContext(d.ctx)
 
@@ -121,6 +124,9 @@ func (d *delivery) HasMessage(msg *message.Message) bool {
 	if around, _ := attempt.From(msg.Context()).Dispatched(); around != d.Attempt || msg.UUID != d.Message.UUID {
 		return false
 	}
+
+	d.identifying.Add(1)
+	defer d.identifying.Add(-1)
 
 	// The stored event may have got its id from the context of the broker's subscriber, so both ids are found again.
 	whole, _ := d.sub.host.Identify(d.Message, d.sub.consumer)
@@ -149,6 +155,10 @@ func (d *delivery) settle(acked bool) completion {
 	d.logIllegal(err)
 	d.noteDecision(state, decision)
 	d.warnOfPoisonQueue(state, decision)
+
+	if decision.Action == attempt.Store {
+		s.lostValues.noteStored(d.arrived.Context())
+	}
 
 	return completion{
 		Completion: store.Completion{Outcome: decision.Outcome, Delay: decision.Delay, Forgets: decision.Forgets},

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_it_and_goes_on(t *testing.T) {
@@ -21,7 +21,7 @@ func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_
 		slots: slots{free: 1}, ready: make(chan *delivery, 1), completions: make(chan completion, 1),
 	}
 
-	s.ready <- s.newLeasedDelivery(store.Leased{}, identity.Event{}, message.NewMessage("e1", nil), time.Now().Add(-lease))
+	s.ready <- s.newLeasedDelivery(store.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now().Add(-lease))
 	close(s.ready)
 	s.dispatchAll()
 

@@ -138,13 +138,12 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 func (s *subscription) admit(l store.Leased, start time.Time) *delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
-	msg := stored.Message
-	if msg == nil { // it cannot be read, or is no longer needed
-		msg = message.NewMessage("", nil)
+	if stored.Message == nil { // it cannot be read, or is no longer needed
+		stored.Message = message.NewMessage("", nil)
 	}
 
-	d := s.newLeasedDelivery(l, stored.Event, msg, start)
-	d.row.content, d.row.unreadable = stored, err != nil
+	d := s.newLeasedDelivery(l, stored, start)
+	d.row.unreadable = err != nil
 	processed := l.Processed && !l.Outputs // the process that handled it died before completing it
 	suspect, exhausted := judgeAttempt(l, s.settings.MaxAttempts)
 	refusal := pendingRefusal(stored.History)

@@ -115,6 +115,9 @@ func (d *delivery) CheckIdentity(msg *message.Message) {
 		return
 	}
 
+	d.identifying.Add(1)
+	defer d.identifying.Add(-1)
+
 	dispatched := d.Event.Event
 	if d.hasSlot() { // a stored event may have got its identity from the broker's context, or under other options
 		dispatched = d.sub.identifyQuietly(d.sub.routedContext(d.ctx), d.snapshot)

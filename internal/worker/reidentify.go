@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -32,7 +33,10 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return false
 	}
 
-	a := s.identify(copyOf(d.Message))
+	msg := copyOf(d.Message)
+	msg.SetContext(brokerdata.Restore(context.Background(), d.row.content.BrokerData))
+
+	a := s.identify(msg)
 	if errors.Is(a.Refused, store.ErrNoShardKey) {
 		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, a.Refused)
 

@@ -12,9 +12,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Pauses before nacking messages, because many brokers deliver a nacked message again at once.
@@ -256,6 +258,8 @@ func (s *subscription) find(a *store.Arrival, msg *message.Message) (err error) 
 // store stores the arrivals in one transaction and acks all of their messages. New messages are dispatched from memory,
 // as far as there are free slots and no older messages waiting in the table.
 func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error {
+	s.lostValues.noteStored(arrivals[0].Message.Context())
+
 	reserved := 0
 	if !s.host.DB.IsSharded() && !s.backlogOf(s.host.DB).behind.Load() && !s.life.isEnding() { // a shard that is down would keep the slots
 		reserved = s.takeSlots(len(arrivals))
@@ -301,7 +305,7 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 		case store.StoredLeased:
 			reserved--
 			s.ready <- s.newLeasedDelivery(store.Leased{Token: store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}, Attempts: 1},
-				a.Event.Event, copyOf(a.Message), start)
+				wire.Stored{Event: a.Event.Event, Message: copyOf(a.Message), BrokerData: brokerdata.Encode(a.Message.Context())}, start)
 		case store.StoredDue:
 			if a.Delay > 0 {
 				backlog.wakeIn(a.Delay)

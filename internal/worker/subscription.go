@@ -39,6 +39,7 @@ type subscription struct {
 	postponing  postponing
 	calls       handlerCalls
 	streak      streak
+	lostValues  lostValues
 	mistakes    mistakes
 	turns       turns
 	overtaking  overtaking

@@ -31,7 +31,7 @@ var floors = [][]string{
 	{"internal/store"},
 	{"internal/wire", "internal/producer"},
 	{"internal/identity"},
-	{"internal/call", "internal/ordering", "internal/routed", "internal/sqltext", "internal/timing"},
+	{"internal/brokerdata", "internal/call", "internal/ordering", "internal/routed", "internal/sqltext", "internal/timing"},
 }
 
 type pkg struct {

@@ -1,0 +1,144 @@
+package worker
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"reflect"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/brokerdata"
+)
+
+// A stored message has the context values of Subscribe, and its broker data. It lacks all other values that the broker's subscriber
+// or a decorator around it has set. This file warns when a handler reads such a value, even in an attempt that still has it.
+
+// lostValues is a subscription's knowledge of values that stored messages lack. It is safe for concurrent use.
+type lostValues struct {
+	sample atomic.Pointer[context.Context] // of the message that was stored last
+	judged sync.Map                        // the set of valueKind that are harmless or reported
+}
+
+// noteStored is called with the broker's context of a message that is about to be stored.
+func (l *lostValues) noteStored(ctx context.Context) { l.sample.Store(&ctx) }
+
+// watchedContext is the root of a delivery's context.
+type watchedContext struct {
+	context.Context
+	d      *delivery
+	stored bool // otherwise Context is that of the broker's message
+}
+
+func (c watchedContext) Value(key any) any {
+	s, value := c.d.sub, c.Context.Value(key)
+
+	if sample := s.lostValues.sample.Load(); c.stored && sample != nil {
+		c.d.warnIfLost(key, (*sample).Value(key), c.Context)
+	} else if !c.stored {
+		c.d.warnIfLost(key, value, s.life.messages)
+	}
+
+	return value
+}
+
+// valueKind stands for the values of one context key.
+type valueKind struct {
+	key, value reflect.Type
+	name       string // of a key that is a string
+}
+
+// warnIfLost is called when key is looked up. value comes from the broker's message, and retry is the context of a stored message.
+func (d *delivery) warnIfLost(key, value any, retry context.Context) {
+	if value == nil || key == nil {
+		return
+	}
+
+	kind, judged := valueKind{key: reflect.TypeOf(key), value: reflect.TypeOf(value)}, &d.sub.lostValues.judged
+	if kind.key.Kind() == reflect.String {
+		kind.name = reflect.ValueOf(key).String()
+	}
+
+	if _, known := judged.Load(kind); known {
+		return
+	}
+
+	switch {
+	case brokerdata.IsRegistered(key), isSame(value, retry.Value(key)), d.identifying.Load() > 0:
+	case kind.isHarmless():
+		judged.Store(kind, true)
+	case isReadForTelemetry():
+	default:
+		if _, reported := judged.LoadOrStore(kind, true); !reported {
+			d.sub.host.Logger.Error("Inbox cannot store a context value that a handler reads, so stored messages and retries lack it; "+
+				"derive it from the message's metadata in a middleware, or use Inbox.Middleware without the inbox's subscriber",
+				fmt.Errorf("the broker's subscriber or its decorator has set a value of type %s under a key of type %s", kind.value, kind.key),
+				d.Event.LogFields())
+		}
+	}
+}
+
+// isSame also returns true for two values of one type that cannot be compared.
+func isSame(a, b any) bool {
+	return reflect.TypeOf(a) == reflect.TypeOf(b) && (!reflect.ValueOf(a).Comparable() || a == b)
+}
+
+var (
+	ownPackages = path.Dir(reflect.TypeFor[valueKind]().PkgPath()) + "/"
+	ownModule   = path.Dir(path.Dir(reflect.TypeFor[valueKind]().PkgPath()))
+)
+
+// isHarmless reports whether a handler works without the value: it belongs to package context, a router or the inbox, or serves
+// tracing or logging.
+func (k valueKind) isHarmless() bool {
+	switch pkg := k.key.PkgPath(); {
+	case k.key == reflect.TypeFor[*int]() && k.value.Implements(reflect.TypeFor[context.Context]()):
+		return true
+	case pkg == reflect.TypeFor[message.Router]().PkgPath(), strings.HasPrefix(pkg, ownPackages), path.Dir(pkg) == ownModule && path.Base(pkg) != "tests":
+		return true
+	default:
+		return namesTelemetry(fmt.Sprint(k.key, " ", k.value, " ", k.name))
+	}
+}
+
+var (
+	wordStart = regexp.MustCompile(`([a-z])([A-Z])|_`)
+	telemetry = regexp.MustCompile(`(?i)\b(trac(e|er|ing|eid|eparent)|opentracing|httptrace|span|otel\w*|telemetry|baggage|sentry|newrelic|apm|xray|` +
+		`pprof|metrics?|s?log|logg(er|ing)|logr|logrus|zerolog|zap|correlation|request.?id)\b`)
+)
+
+// namesTelemetry reports whether identifiers contain a word of tracing or logging. Only names reveal the purpose of a value: the
+// inbox links none of these libraries, and services often have keys of their own, such as loggerKey.
+func namesTelemetry(identifiers string) bool {
+	return telemetry.MatchString(wordStart.ReplaceAllString(identifiers, "$1 $2"))
+}
+
+// isReadForTelemetry reports whether a value is being read by a handler of log/slog, or by a function such as TraceIDFromContext.
+func isReadForTelemetry() bool {
+	var pcs [64]uintptr
+
+	const ownFrames = 3 // runtime.Callers, this function and warnIfLost
+
+	frames := runtime.CallersFrames(pcs[:runtime.Callers(ownFrames, pcs[:])])
+
+	for more, readerSeen := true, false; more; {
+		var frame runtime.Frame
+
+		frame, more = frames.Next()
+		name := path.Ext(frame.Function)
+		isReader := !readerSeen && !strings.EqualFold(name, ".Value")
+
+		if strings.HasPrefix(frame.Function, "log/slog.") || isReader && namesTelemetry(name) {
+			return true
+		}
+
+		readerSeen = readerSeen || isReader
+	}
+
+	return false
+}
