@@ -231,14 +231,14 @@ func checkHeaders(headers amqp.Table, frameSize int) error {
 
 	for name, value := range headers {
 		if len(name) > maxNameLength {
-			return fmt.Errorf("a metadata key has %d bytes, and AMQP allows %d", len(name), maxNameLength)
+			return fmt.Errorf("a metadata key has %d bytes, which exceeds AMQP's limit of %d", len(name), maxNameLength)
 		}
 
 		size += headerOverhead + len(name) + len(text(value))
 	}
 
 	if frameSize > 0 && size > frameSize {
-		return fmt.Errorf("the metadata needs a frame of %d bytes, and frame_max is %d", size, frameSize)
+		return fmt.Errorf("the metadata needs a frame of %d bytes, which exceeds the frame_max of %d", size, frameSize)
 	}
 
 	return nil

@@ -25,7 +25,7 @@ func WasRefused(lastError string) bool { return strings.Contains(lastError, ErrR
 // costs only time. tests/brokers/retries checks the expression against real brokers.
 var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`(message|payload|record)( was| is)? too (large|big)`,
-	`(message|payload|header)\b.* (larger than|exceeds)`,
+	`(message|payload|header|metadata)\b.* (larger than|exceeds)`,
 	`maximum payload exceeded`,
 	`record has failed the validation`,
 }, "|"))

@@ -2,6 +2,7 @@ package retries_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/IBM/sarama"
@@ -78,10 +79,16 @@ func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, pub.Close()) })
 
-	var reported error
+	for cause, refused := range map[string]*message.Message{
+		"max size":     message.NewMessage("invoice", make([]byte, 128<<20+1)),
+		"frame_max":    {UUID: "invoice", Metadata: message.Metadata{"note": strings.Repeat("x", 1<<20)}},
+		"metadata key": {UUID: "invoice", Metadata: message.Metadata{strings.Repeat("x", 256): ""}},
+	} {
+		var reported error
 
-	outputs := message.Messages{message.NewMessage("invoice", make([]byte, 128<<20+1)), message.NewMessage("receipt", nil)}
-	publish.OnFailure(outputs, func(err error) { reported = err })
-	require.ErrorNames(t, publish.Watch(pub).Publish(newTopic(), outputs...), "max size")
-	require.ErrorIs(t, reported, publish.ErrRefused)
+		outputs := message.Messages{refused, message.NewMessage("receipt", nil)}
+		publish.OnFailure(outputs, func(err error) { reported = err })
+		require.ErrorNames(t, publish.Watch(pub).Publish(newTopic(), outputs...), cause)
+		require.ErrorIs(t, reported, publish.ErrRefused)
+	}
 }
