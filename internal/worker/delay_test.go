@@ -24,7 +24,7 @@ func TestLag_leaves_out_a_delay(t *testing.T) {
 			2 * time.Second:  {delay.DelayedForKey: "8s"},
 			time.Second:      {delay.DelayedUntilKey: time.Now().Add(-time.Second).Format(time.RFC3339)},
 		} {
-			d := new(subscription).newDelivery(t.Context(), ev, &message.Message{Metadata: metadata}, attempt.Claim{})
+			d := (&subscription{workers: new(Workers), life: lifetime{messages: t.Context()}}).newDelivery(t.Context(), ev, &message.Message{Metadata: metadata}, attempt.Claim{})
 			if got := Lag(d.ctx, ev.Time); got != want {
 				t.Errorf("with %v: lag %s, want %s", metadata, got, want)
 			}

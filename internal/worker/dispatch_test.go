@@ -17,6 +17,7 @@ func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_
 	const lease = time.Minute
 
 	s := &subscription{
+		workers:  new(Workers),
 		settings: Settings{Lease: lease}, life: newLifetime(t.Context(), context.Background()),
 		slots: slots{free: 1}, ready: make(chan *delivery, 1), completions: make(chan completion, 1),
 	}

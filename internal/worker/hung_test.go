@@ -17,7 +17,10 @@ func TestSlowHandler_is_logged_after_ten_leases(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		logger := watermill.NewCaptureLogger()
-		s := &subscription{host: Host{Logger: logger}, settings: Settings{Lease: 30 * time.Second}, life: lifetime{working: t.Context()}}
+		s := &subscription{
+			host: Host{Logger: logger}, workers: new(Workers), settings: Settings{Lease: 30 * time.Second},
+			life: lifetime{working: t.Context(), messages: t.Context()},
+		}
 		s.beat.tick()
 
 		go s.awaitAnswer(s.newDelivery(t.Context(), store.Event{}, message.NewMessage("e1", nil), attempt.Claim{Kind: attempt.Unstored}))
