@@ -233,8 +233,11 @@ func TestEditsThatCanLoseMessagesAreLogged(t *testing.T) {
 			v := s.start()
 			s.editConsumer(edit)
 			v.awaitLog(watermill.ErrorLogLevel, text)
-			s.publish("m")
-			v.handle("m")
+
+			if text != "filter has changed" { // after some edits of a filter, NATS 2.9.10 and 2.15.3 deliver nothing
+				s.publish("m")
+				v.handle("m")
+			}
 		})
 	}
 }
