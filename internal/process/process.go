@@ -41,6 +41,7 @@ type Processor struct {
 	earlyUnlockers    sync.Map // by name, see Tx.NoteEarlyUnlock
 	isolatedConsumers sync.Map // sql.IsolationLevel by name, see withNeededIsolation
 	pollingConsumers  sync.Map // by name, see warnOfPolling
+	habits            sync.Map // *habits by name
 	reportedSites     bypass.Sites
 }
 

@@ -82,7 +82,7 @@ func (p *Processor) begin(ctx context.Context, works []*Work) (t *transaction, e
 }
 
 func (t *transaction) claimRunCommit(ctx context.Context, progress progress) (err error) {
-	t.tx.LockTimeout = progress.lockTimeout()
+	t.tx.LockTimeout, t.tx.WantsSpare = progress.lockTimeout(), t.wantsSpare()
 
 	if err = t.claim(ctx); err != nil {
 		return err
@@ -160,6 +160,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	t.running.Store(w)
 	t.unfinished = w
 
+	t.session.BeginCall(t.mayOmitSavepoints(w))
 	w.Attempt.Bind(w.Context, w.result.Tx)
 	defer w.result.Tx.Revoke()
 
@@ -169,6 +170,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 		switch err = t.session.Explain(identity.Usable(err)); {
 		case err == nil:
 			t.unfinished = nil
+			t.learnHabits(w)
 		case errors.Is(err, ErrSkip):
 			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
 		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
@@ -191,6 +193,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 	}
 
 	t.unfinished = nil
+	t.learnHabits(w)
 
 	return t.check(ctx, w, false)
 }
@@ -213,7 +216,12 @@ func (t *transaction) deleteMessages(ctx context.Context) error {
 		return nil
 	}
 
-	if err := t.p.DB.Ledger.DeleteMessages(ctx, t.tx, keys); err != nil {
+	err := t.session.ReleaseSpare() // the claim has locked these rows
+	if err == nil {
+		err = t.p.DB.Ledger.DeleteMessages(ctx, t.tx, keys)
+	}
+
+	if err != nil {
 		return finished[0].Wrap(ctx, "completing", err)
 	}
 

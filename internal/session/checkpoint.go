@@ -17,6 +17,8 @@ func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 			return s.refusal()
 		}
 
+		s.tx.TakeSpare() // its release would end a later checkpoint, and the rollback to an earlier checkpoint ends it
+
 		if err := s.execOwn(command + name); err != nil {
 			return err
 		}

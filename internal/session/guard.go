@@ -51,6 +51,8 @@ func (s *Session) execOwn(statement string) error {
 		return err
 	}
 
+	s.tx.NoteStatement()
+
 	_, err := s.tx.SQL.ExecContext(s.ctx, statement)
 	if err != nil {
 		s.noteFailedStatement()

@@ -27,7 +27,9 @@ type savepoint struct {
 	ofUser    bool       // of BeginTx: on a pool it would be a transaction
 	inTx      bool       // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
 
+	omitted       bool // the server does not have it
 	wrote         bool // its own statements may have written
+	traced        bool // see Scope.noteTrace
 	foreignWrites bool // a rollback may also undo the writes of others
 	shared        bool // other goroutines no longer wait for it
 	ended         bool
@@ -92,6 +94,7 @@ func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
 
 // isolationReader is a dialect with several isolation levels. All transactions of other dialects are serializable.
 type isolationReader interface {
+	WeakestIsolation() sql.IsolationLevel
 	DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error)
 }
 
@@ -106,7 +109,7 @@ func (s *Session) readIsolation() (err error) {
 }
 
 func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
-	if _, ok := s.dialect.(isolationReader); !ok {
+	if dialect, ok := s.dialect.(isolationReader); !ok || wanted <= dialect.WeakestIsolation() {
 		return nil
 	}
 
@@ -206,12 +209,11 @@ func (s *Session) push(sp *savepoint) error {
 		}
 	}
 
-	if err := s.send("SAVEPOINT ", sp); err != nil {
+	if err := s.set(sp); err != nil {
 		return err
 	}
 
 	s.savepoints = append(s.savepoints, sp)
-	s.savepointCount++
 	s.noteUse()
 
 	return nil
@@ -224,7 +226,7 @@ func (s *Session) commit(sp *savepoint) error {
 	}
 
 	if err == nil {
-		err = s.release(sp)
+		err = s.release(sp, false)
 	}
 
 	if err != nil {
@@ -236,9 +238,10 @@ func (s *Session) commit(sp *savepoint) error {
 	return nil
 }
 
-// release frees the savepoint's resources on the server, unless that would also end savepoints that began later.
-func (s *Session) release(sp *savepoint) error {
-	if sp != s.innermost() {
+// release frees the savepoint's resources on the server, unless that would also end savepoints that began later. The
+// savepoint is empty after a rollback to it.
+func (s *Session) release(sp *savepoint, empty bool) error {
+	if sp.omitted || sp != s.innermost() || s.keepAsSpare(sp, empty) {
 		return nil
 	}
 
@@ -248,8 +251,12 @@ func (s *Session) release(sp *savepoint) error {
 func (s *Session) rollBack(sp *savepoint) error {
 	defer s.remove(sp)
 
+	if err := s.noteRollback(sp); err != nil || sp.omitted {
+		return err
+	}
+
 	if sp.foreignWrites || sp != s.innermost() {
-		if !sp.wrote && s.release(sp) == nil { // there is nothing to undo
+		if !sp.wrote && s.release(sp, false) == nil { // there is nothing to undo
 			return nil
 		}
 
@@ -261,7 +268,7 @@ func (s *Session) rollBack(sp *savepoint) error {
 	err := s.send("ROLLBACK TO SAVEPOINT ", sp)
 	if err == nil {
 		s.abortedBy = nil
-		err = s.release(sp)
+		err = s.release(sp, true)
 	}
 
 	if err != nil {

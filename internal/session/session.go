@@ -57,6 +57,7 @@ type Session struct {
 	snapshot       snapshot
 	locks          sessionLocks
 	staging        []sqltext.Staging
+	thrift         thrift
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -198,39 +199,30 @@ func (sc *Scope) Locked(fn func() error) error {
 
 // Use calls fn with exclusive use of the connection. fn must not write.
 func (sc *Scope) Use(ctx context.Context, fn func() error) error {
-	s := sc.session
-
-	if err := s.lock(); err != nil {
-		return err
-	}
-	defer s.mu.Unlock()
-
-	if err := sc.awaitTurn(ctx, false); err != nil {
-		return err
-	}
-
-	return statement{ctx: ctx, scope: sc}.finish(fn())
+	return sc.inTurn(ctx, func() error { return statement{ctx: ctx, scope: sc}.finish(fn()) })
 }
 
 // Prepare is Use for a call that the server may refuse, such as preparing a statement.
 func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
-	s := sc.session
+	return sc.inTurn(ctx, func() error {
+		st, err := sc.guard(ctx)
+		if err != nil {
+			return err
+		}
 
-	if err := s.lock(); err != nil {
-		return err
-	}
-	defer s.mu.Unlock()
+		return st.finish(send())
+	})
+}
 
-	if err := sc.awaitTurn(ctx, false); err != nil {
-		return err
-	}
+// inTurn calls fn with the session's lock, when the scope may use the connection.
+func (sc *Scope) inTurn(ctx context.Context, fn func() error) error {
+	return sc.Locked(func() error {
+		if err := sc.awaitTurn(ctx, false); err != nil {
+			return err
+		}
 
-	st, err := sc.guard(ctx)
-	if err != nil {
-		return err
-	}
-
-	return st.finish(send())
+		return fn()
+	})
 }
 
 // Exec calls send, which runs query, with exclusive use of the connection.
@@ -264,6 +256,10 @@ func (sc *Scope) start(ctx context.Context, query string, args []any) (st statem
 		return st, err
 	}
 
+	if err := sc.session.noteControl(query); err != nil {
+		return st, err
+	}
+
 	if err := sc.session.admit(query); err != nil {
 		return st, err
 	}
@@ -275,6 +271,10 @@ func (sc *Scope) start(ctx context.Context, query string, args []any) (st statem
 
 	if mayWrite {
 		sc.noteWrite()
+	}
+
+	if effects.LocksRows {
+		sc.noteTrace()
 	}
 
 	if effects.MayCommit {
@@ -297,6 +297,8 @@ func (sc *Scope) guard(ctx context.Context) (st statement, err error) {
 		st.guard = &savepoint{ctx: context.Background(), wrote: true}
 		err = sc.session.push(st.guard)
 	}
+
+	sc.session.tx.NoteStatement()
 
 	return st, err
 }
@@ -324,6 +326,7 @@ func (st statement) finish(err error) error {
 	}
 
 	s.missed.Store(true)
+	st.scope.noteTrace()
 
 	dialect, canAbort := s.dialect.(aborter)
 

@@ -5,7 +5,7 @@ import "strings"
 // Effects are the properties of a statement that matter when it shares a transaction. In doubt they are false.
 type Effects struct {
 	ReadsTable bool // it is a query with FROM
-	LocksRows  bool // FOR UPDATE, FOR SHARE or LOCK IN SHARE MODE
+	LocksRows  bool // FOR UPDATE, FOR SHARE, their KEY variants, or LOCK IN SHARE MODE
 	MayCommit  bool // it commits on some server, as DDL and procedures can on MySQL
 
 	// These are about the locks of a session, which outlast transactions.
@@ -49,7 +49,8 @@ func EffectsOf(query string) (e Effects) {
 			e.ReleasesLock = e.ReleasesLock || function.isAny(unlockCalls)
 		case t.is("from"):
 			e.ReadsTable = e.ReadsTable || verb.is("select") || verb.is("with")
-		case previous.is("for") && (t.is("update") || t.is("share")), previous.is("share") && t.is("mode"):
+		case previous.is("for") && (t.is("update") || t.is("share")), previous.is("share") && t.is("mode"),
+			previous.is("key") && (second.is("for") || second.is("no")) && (t.is("update") || t.is("share")):
 			e.LocksRows = true
 		case !verb.is("create"):
 		case table == "" && previous.isAny(beforeName) && !t.isAny(beforeName):

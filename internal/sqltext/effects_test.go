@@ -17,6 +17,8 @@ func TestEffectsOf(t *testing.T) {
 		"SELECT 'for update' FROM t -- for update":                   {ReadsTable: true},
 		"SELECT a FROM t FOR UPDATE SKIP LOCKED":                     {ReadsTable: true, LocksRows: true},
 		"SELECT a FROM t LOCK IN SHARE MODE":                         {ReadsTable: true, LocksRows: true},
+		"SELECT a FROM t FOR NO KEY UPDATE":                          {ReadsTable: true, LocksRows: true},
+		"INSERT INTO t VALUES (1) ON DUPLICATE KEY UPDATE a = 1":     {},
 		"SELECT GET_LOCK(?, 10)":                                     {TakesLock: true},
 		"SELECT pg_advisory_xact_lock(1)":                            {},
 		"select pg_catalog.pg_advisory_unlock ($1)":                  {ReleasesLock: true},

@@ -9,6 +9,7 @@ import (
 
 var (
 	readVerbs  = []string{"select", "with", "values", "show"}
+	writeVerbs = []string{"insert", "update", "delete", "merge", "replace", "copy"}
 	writeWords = []string{"into", "insert", "update", "delete", "merge"}
 
 	// harmlessCalls are the keywords and built-in functions that commonly precede a parenthesis.
@@ -41,6 +42,40 @@ func IsPlainRead(query string) bool {
 	}
 
 	return previous != ""
+}
+
+// IsDataStatement reports whether statements only read or change rows, or set a local parameter that is not a mode of the
+// transaction. Such statements behave the same with and without savepoints around them. In doubt it returns false.
+func IsDataStatement(query string) bool {
+	var (
+		buffer [3]token
+		head   = buffer[:0] // the first words of the current statement
+		single = !strings.Contains(query, ";")
+		some   bool
+	)
+
+	for t := range tokens(query) {
+		switch {
+		case t == ambiguous, t == ";" && len(head) > 0 && !beginsDataStatement(head):
+			return false
+		case t == ";":
+			head = head[:0]
+		case len(head) < len(buffer) && t != "(":
+			if head, some = append(head, t), true; single && beginsDataStatement(head) {
+				return true
+			}
+		}
+	}
+
+	return some && (len(head) == 0 || beginsDataStatement(head))
+}
+
+func beginsDataStatement(head []token) bool {
+	if head[0].is("set") {
+		return len(head) > 2 && head[1].is("local") && !strings.Contains(strings.ToLower(string(head[2])), "transaction")
+	}
+
+	return head[0].isAny(readVerbs) || head[0].isAny(writeVerbs)
 }
 
 func (t token) is(word string) bool { return len(t) == len(word) && strings.EqualFold(string(t), word) }

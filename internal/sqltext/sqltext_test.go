@@ -31,3 +31,27 @@ func TestIsPlainRead(t *testing.T) {
 		}
 	}
 }
+
+func TestIsDataStatement(t *testing.T) {
+	t.Parallel()
+
+	for query, want := range map[string]bool{
+		"(select 1) union (select 2)":                   true,
+		"/* a */ INSERT INTO t VALUES ('; commit');":    true,
+		"SET LOCAL app.tenant = 1;; UPDATE t SET a = 1": true,
+		`UPDATE t SET a = '\'`:                          true,
+		`UPDATE t SET a = '\'; ROLLBACK; -- '`:          false,
+		"":                                              false,
+		"SAVEPOINT own":                                 false,
+		"DELETE FROM t; RELEASE own":                    false,
+		"ROLLBACK TO own; DELETE FROM t":                false,
+		"SET TRANSACTION READ ONLY":                     false,
+		"SET LOCAL transaction_read_only = on":          false,
+		"CALL book()":                                   false,
+		"/*! COMMIT */":                                 false,
+	} {
+		if got := IsDataStatement(query); got != want {
+			t.Errorf("IsDataStatement(%q) = %t", query, got)
+		}
+	}
+}

@@ -41,6 +41,9 @@ type Tx struct {
 	// the claim, which may lower it.
 	LockTimeout time.Duration
 
+	// WantsSpare asks the claim to set a spare savepoint, if that costs no round trip. See [SpareKeeper].
+	WantsSpare bool
+
 	// Inline writes the arguments into a statement, so that the driver does not prepare it. It may be nil. A routed transaction
 	// still uses the statements of [Dialect.Prepared].
 	Inline func(statement string, args []any) (string, error)
@@ -53,6 +56,9 @@ type Tx struct {
 	MayCommit *atomic.Bool
 
 	db              *DB
+	sent            atomic.Int64 // statements
+	spare           spare
+	beforeExec      atomic.Pointer[string]
 	restore         atomic.Pointer[restoration]
 	raw             sync.Mutex // held by Raw
 	stopInterrupter func()
@@ -66,6 +72,12 @@ type Tx struct {
 // Exec runs a statement, and returns the number of rows affected.
 func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
 	var result sql.Result
+
+	if err := tx.sendPreceding(ctx); err != nil {
+		return 0, err
+	}
+
+	tx.NoteStatement()
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
@@ -96,6 +108,7 @@ func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 	var rows *sql.Rows
 
 	tx.HasRead.Store(true)
+	tx.NoteStatement()
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction

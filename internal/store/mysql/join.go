@@ -7,6 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// WeakestIsolation returns the level that every transaction has.
+func (Engine) WeakestIsolation() sql.IsolationLevel { return sql.LevelReadUncommitted }
+
 // DefaultIsolation returns the isolation level of a transaction that began without options. MariaDB before 11.1 knows
 // the variable only as tx_isolation, and MySQL only as transaction_isolation.
 func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error) {

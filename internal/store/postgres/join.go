@@ -15,6 +15,9 @@ func (Engine) AbortsTx(err error) bool {
 	return errors.As(err, &coded)
 }
 
+// WeakestIsolation returns the level that every transaction has: the server runs READ UNCOMMITTED as READ COMMITTED.
+func (Engine) WeakestIsolation() sql.IsolationLevel { return sql.LevelReadCommitted }
+
 // DefaultIsolation returns the isolation level of a transaction that began without options.
 func (Engine) DefaultIsolation(ctx context.Context, tx *store.Tx) (sql.IsolationLevel, error) {
 	name, err := store.Get[string](ctx, tx, `SHOW transaction_isolation`)

@@ -60,7 +60,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (st
 		statement, args = claimOneUnlessHeld, append(args, int64(events[0].UnlessHeld))
 	}
 
-	n, err := tx.Exec(ctx, statement, args...)
+	n, err := execClaim(ctx, tx, statement, args...)
 
 	return store.Keys{events[0].Key: n == 1}, err
 }

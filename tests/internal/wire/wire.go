@@ -11,7 +11,8 @@ import (
 
 // Wire is a TCP connection to a server that can be cut, fall silent, be slow, or lead elsewhere.
 type Wire struct {
-	Dialed atomic.Int64 // connections that clients have asked for
+	Dialed     atomic.Int64 // connections that clients have asked for
+	RoundTrips atomic.Int64 // requests that a server has begun to answer
 
 	listener net.Listener
 	untilCut atomic.Int64 // transfers, see CutAt
@@ -72,15 +73,24 @@ func (w *Wire) accept() {
 		w.open[client], w.open[server] = struct{}{}, struct{}{}
 		w.mu.Unlock()
 
-		w.pipes.Go(func() { w.pipe(client, server) })
-		w.pipes.Go(func() { w.pipe(server, client) })
+		var asked atomic.Bool
+
+		w.pipes.Go(func() { w.pipe(client, server, func() { asked.Store(true) }) })
+		w.pipes.Go(func() {
+			w.pipe(server, client, func() {
+				if asked.Swap(false) {
+					w.RoundTrips.Add(1)
+				}
+			})
+		})
 	}
 }
 
 // atOnce is how many bytes pass at a time, in each direction of a connection.
 const atOnce = 32 << 10
 
-func (w *Wire) pipe(from, to net.Conn) {
+// pipe calls passing before it passes bytes on.
+func (w *Wire) pipe(from, to net.Conn, passing func()) {
 	defer w.close(from, to)
 
 	buffer := make([]byte, atOnce)
@@ -99,6 +109,10 @@ func (w *Wire) pipe(from, to net.Conn) {
 
 		if silent != nil {
 			<-silent
+		}
+
+		if n > 0 {
+			passing()
 		}
 
 		if _, failed := to.Write(buffer[:n]); err != nil || failed != nil {

@@ -1,0 +1,331 @@
+package joining_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"math"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+var postgres = []testdb.Engine{testdb.PQ, testdb.PGX}
+
+// work is the body of a handler.
+type work func(ctx context.Context) error
+
+// script returns a handler that does one thing after another, up to the first error.
+func script(steps ...work) work {
+	return func(ctx context.Context) error {
+		for _, step := range steps {
+			if err := step(ctx); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	}
+}
+
+// add returns an INSERT without parameters, which is one round trip with every driver.
+func (s *service) add(effect string) string {
+	return "INSERT INTO " + s.Table("effects") + " (event) VALUES ('" + effect + "')"
+}
+
+func (s *service) direct(statement string) work {
+	return func(ctx context.Context) error { return errorOf(s.joined.ExecContext(ctx, statement)) }
+}
+
+func (s *service) committed(statements ...string) work { return s.ownTx(nil, nil, statements) }
+
+func (s *service) rolledBack(statements ...string) work { return s.ownTx(nil, errFailed, statements) }
+
+// ownTx rolls back after a failed statement or with errFailed as the outcome. The handler then continues.
+func (s *service) ownTx(opts *sql.TxOptions, outcome error, statements []string) work {
+	return func(ctx context.Context) error {
+		tx, err := s.joined.BeginTx(ctx, opts)
+		if err != nil {
+			return err
+		}
+
+		for _, statement := range statements {
+			err = cmp.Or(err, errorOf(tx.ExecContext(ctx, statement)))
+		}
+
+		if cmp.Or(err, outcome) != nil {
+			return tx.Rollback()
+		}
+
+		return tx.Commit()
+	}
+}
+
+func (s *service) deliverTo(ctx context.Context, id string, fn work) error {
+	return errorOf(s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, fn(msg.Context())
+	})(message.NewMessageWithContext(ctx, id, nil)))
+}
+
+// expectSavepoint lets the inbox see that the consumer begins with a transaction.
+func (s *service) expectSavepoint(t *testing.T) {
+	t.Helper()
+	require.OK(t, s.handle(t, s.committed()))
+}
+
+func TestRoundTripsPerEvent(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "alone", func(t *testing.T, db *testdb.DB) {
+		db, line := db.ThroughWire(t)
+		s, onPool := newService(t, db, inbox.WithBatching(1)), &service{DB: db, joined: db.DB}
+
+		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+		defer broker.Close()
+
+		publisher, err := s.inbox.Publisher("events", broker)
+		require.OK(t, err)
+
+		// The first event prepares statements, and pgx pings a connection that has been idle.
+		fewest := func(event func() error) int {
+			least := int64(math.MaxInt64)
+
+			for range 4 {
+				before := line.RoundTrips.Load()
+				require.OK(t, event())
+				least = min(least, line.RoundTrips.Load()-before)
+			}
+
+			return int(least)
+		}
+
+		insert, read := s.add("a"), "SELECT count(*) FROM "+s.Table("effects")
+
+		for _, c := range []struct {
+			name                  string
+			handler               func(s *service) work
+			pool, postgres, mysql int
+		}{
+			{"a transaction of four statements", func(s *service) work { return s.committed(read, insert, insert, insert) }, 6, 7, 8},
+			{"a transaction of one statement", func(s *service) work { return s.committed(insert) }, 3, 4, 5},
+			{"three transactions", func(s *service) work { return script(slices.Repeat([]work{s.committed(insert)}, 3)...) }, 9, 8, 9},
+			{"no transaction", func(s *service) work { return s.direct(insert) }, 1, 4, 4},
+			{"a read before a transaction", func(s *service) work { return script(s.direct(read), s.committed(insert)) }, 4, 6, 6},
+			{"a rollback before a transaction", func(s *service) work { return script(s.rolledBack(insert), s.committed(insert)) }, 6, 6, 7},
+			{"a transaction and a message", func(s *service) work {
+				return script(s.committed(insert), func(ctx context.Context) error { return publisher.Publish("charged", newMessage(ctx)) })
+			}, 3, 5, 6},
+		} {
+			want := c.postgres
+			if db.Engine == testdb.MySQL {
+				want = c.mysql
+			}
+
+			before, after := fewest(func() error { return c.handler(onPool)(t.Context()) }), fewest(func() error { return s.handle(t, c.handler(s)) })
+			if before != c.pool || after != want {
+				t.Errorf("%s: %d round trips on the pool and %d under the inbox, want %d and %d", c.name, before, after, c.pool, want)
+			}
+		}
+
+		if db.Engine != testdb.MySQL {
+			handler := s.ownTx(&sql.TxOptions{Isolation: sql.LevelReadCommitted}, nil, []string{insert})
+			require.Equal(t, "with an isolation level", fewest(func() error { return s.handle(t, handler) }), 4)
+		}
+
+		require.Equal(t, "a duplicate", fewest(func() error { return s.deliverTo(t.Context(), "known", s.committed(insert)) }), 4)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "in a batch", func(t *testing.T, db *testdb.DB) {
+		db, line := db.ThroughWire(t)
+		s := newService(t, db, inbox.WithBatching(8))
+		handler := script(s.committed(s.add("a")), s.rolledBack("SELECT 1"), s.committed(s.add("b")))
+
+		require.Eventually(t, "a call pays only for its statements", func() bool { // a slow machine splits batches
+			var trips int64
+
+			s.batchOf(t, func(ctx context.Context) error {
+				before := line.RoundTrips.Load()
+				defer func() { trips = line.RoundTrips.Load() - before }()
+
+				return handler(ctx)
+			})
+
+			return trips == 3
+		})
+	})
+}
+
+// batchOf delivers an event to fn between two neighbours, without asking for the transaction, and returns the number of calls.
+func (s *service) batchOf(t *testing.T, fn work) (calls int) {
+	t.Helper()
+
+	var (
+		blocking, queued = make(chan struct{}), make(chan struct{})
+		nothing          = script()
+		all              sync.WaitGroup
+	)
+
+	roles := []work{
+		func(context.Context) error {
+			close(blocking)
+			<-queued
+
+			return nil
+		},
+		nothing,
+		func(ctx context.Context) error {
+			calls++
+
+			return fn(ctx)
+		},
+		nothing,
+	}
+	errs := make([]error, len(roles))
+	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, roles[msg.Payload[0]](msg.Context())
+	})
+
+	for role := range roles {
+		ctx, waits := running.NotifyWait(t.Context())
+		all.Go(func() {
+			_, errs[role] = handler(message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte{byte(role)}))
+		})
+
+		if role == 0 {
+			waits = blocking
+		}
+
+		require.Await(t, "the message to wait", waits)
+	}
+
+	close(queued)
+	all.Wait()
+	require.OK(t, errors.Join(errs...))
+
+	return calls
+}
+
+// shortcut is a handler that would go wrong if the inbox saved a savepoint or a release that it needs.
+type shortcut struct {
+	handler work
+	effects []string
+}
+
+func (s *service) shortcuts() map[string]shortcut {
+	onTx := func(statement string) work {
+		return func(ctx context.Context) error {
+			tx, _ := inbox.TxFromContext(ctx)
+
+			return errorOf(tx.ExecContext(ctx, statement))
+		}
+	}
+	aroundOwn := func(send func(statement string) work) shortcut {
+		return shortcut{script(
+			s.committed(s.add("a")), send("SAVEPOINT own"), s.committed(s.add("undone")), send("ROLLBACK TO SAVEPOINT own"), s.committed(s.add("b")),
+		), []string{"a", "b"}}
+	}
+
+	all := map[string]shortcut{
+		"a first transaction is rolled back":  {script(s.rolledBack(s.add("undone")), s.direct(s.add("a"))), []string{"a"}},
+		"a second transaction is rolled back": {script(s.committed(s.add("a")), s.rolledBack(s.add("undone"))), []string{"a"}},
+		"a write precedes a rollback":         {script(s.direct(s.add("a")), s.rolledBack(s.add("undone"))), []string{"a"}},
+		"an unseen write precedes a rollback": {script(onTx(s.add("a")), s.rolledBack(s.add("undone"))), []string{"a"}},
+		"a write lies between rollbacks":      {script(s.rolledBack(s.add("undone")), s.direct(s.add("a")), s.rolledBack(s.add("undone"))), []string{"a"}},
+		"a read fails":                        {script(s.committed("SELECT missing"), s.committed(s.add("a"))), []string{"a"}},
+		"the handler has its own savepoint":   aroundOwn(s.direct),
+		"the handler has an unseen savepoint": aroundOwn(onTx),
+	}
+
+	if s.Engine.Dialect == inbox.Postgres {
+		all["a transaction is read-only"] = shortcut{script(s.committed("SET TRANSACTION READ ONLY"), s.direct(s.add("a"))), []string{"a"}}
+	}
+
+	return all
+}
+
+func TestSavedRoundTripsChangeNoResult(t *testing.T) {
+	t.Parallel()
+
+	each := func(t *testing.T, db *testdb.DB, batching int, run func(t *testing.T, s *service, handler work)) {
+		t.Helper()
+
+		for name := range (&service{DB: db}).shortcuts() {
+			t.Log(name)
+			db.Exec(t, "DELETE FROM "+db.Table("effects"))
+
+			s := newService(t, db, inbox.WithBatching(batching))
+			run(t, s, s.shortcuts()[name].handler)
+			s.RequireOnce(t, s.shortcuts()[name].effects...)
+		}
+	}
+
+	testdb.ForEach(t, testdb.All, "alone, the handler is called once", func(t *testing.T, db *testdb.DB) {
+		each(t, db, 1, func(t *testing.T, s *service, handler work) {
+			calls := 0
+
+			s.expectSavepoint(t)
+			require.OK(t, s.handle(t, func(ctx context.Context) error {
+				calls++
+
+				return handler(ctx)
+			}))
+			require.Equal(t, "calls", calls, 1)
+		})
+	})
+
+	testdb.ForEach(t, testdb.All, "in a batch", func(t *testing.T, db *testdb.DB) {
+		each(t, db, 8, func(t *testing.T, s *service, handler work) { s.batchOf(t, handler) })
+	})
+
+	testdb.ForEach(t, testdb.Servers, "a handler that recovers from a rollback gets savepoints in its next batches", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db, inbox.WithBatching(8))
+		handler := s.rolledBack(s.add("undone"))
+
+		s.batchOf(t, handler)
+		require.Eventually(t, "a batch succeeds", func() bool { return s.batchOf(t, handler) == 1 })
+		s.RequireOnce(t)
+	})
+
+	on(t, postgres, "many transactions hold few locks", func(t *testing.T, s *service) {
+		var locks int
+
+		require.OK(t, s.handle(t, script(script(slices.Repeat([]work{s.committed(s.add("a"))}, 20)...), func(ctx context.Context) error {
+			return s.joined.QueryRowContext(ctx, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'").Scan(&locks)
+		})))
+		require.Equal(t, "locks of the transaction and the last savepoint", locks, 2)
+	})
+
+	on(t, postgres, "any id is recorded as without a savepoint", func(t *testing.T, s *service) {
+		ids := []string{"plain $1 {ledger}", "it's", `a\b`, "Müller", "a;--"}
+
+		for i, id := range slices.Repeat(ids, 2) {
+			s.expectSavepoint(t)
+			require.OK(t, s.deliverTo(t.Context(), id, s.committed(s.add(strconv.Itoa(i)))))
+			require.Equal(t, "records of "+id, s.Int(t, "SELECT count(*) FROM "+s.Inbox()+" WHERE event_id = $1", id), 1)
+		}
+
+		s.RequireOnce(t, "0", "1", "2", "3", "4")
+	})
+
+	on(t, postgres, "concurrent duplicates call the handler once", func(t *testing.T, s *service) {
+		s.SetMaxOpenConns(9)
+		s.expectSavepoint(t)
+
+		for _, id := range []string{"a", "b", "c"} {
+			require.OK(t, concurrently(8, func(int) error { return s.deliverTo(t.Context(), id, s.committed(s.add(id))) }))
+		}
+
+		s.RequireOnce(t, "a", "b", "c")
+	})
+}
