@@ -25,6 +25,7 @@ type Handler struct {
 	Sites   *Sites                     // of the inbox
 	Fields  func() watermill.LogFields // describe the current event
 
+	number   int
 	borrowed int  // connections besides that of the transaction
 	waiting  bool // for another connection
 }
@@ -38,11 +39,14 @@ var running struct {
 
 // Run calls fn, during which [Find] returns h on this goroutine.
 func (h *Handler) Run(fn func() error) error {
-	number := h.register()
-	defer unregister(number)
+	h.number = h.register()
+	defer unregister(h.number)
 
-	return callWithNumber(number, fn)
+	return callWithNumber(h.number, fn)
 }
+
+// IsCalling reports whether the calling goroutine is inside h.Run. It is valid only while Run is running.
+func (h *Handler) IsCalling() bool { return slices.Contains(numbersOnStack(), h.number) }
 
 func (h *Handler) register() (number int) {
 	running.count.Add(1)

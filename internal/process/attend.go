@@ -33,6 +33,7 @@ func (t *transaction) attend(ctx context.Context, fn func() error) error {
 	defer stop()
 
 	handler := &bypass.Handler{DB: db, Tx: t.tx, Session: t.session, Sites: &t.p.reportedSites, Fields: t.logFields}
+	t.session.RecogniseOwner(handler.IsCalling)
 
 	return handler.Run(fn)
 }

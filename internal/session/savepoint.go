@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/watermill-inbox/inbox/internal/call"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -175,7 +174,7 @@ func (sc *Scope) noteWrite() {
 		switch {
 		case sp.contains(own):
 			sp.wrote = true
-		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != call.Goroutine():
+		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != sc.session.goroutine():
 			sp.foreignWrites = true
 		}
 	}
@@ -199,7 +198,7 @@ func (s *Session) usersTransaction() *savepoint {
 }
 
 func (s *Session) push(sp *savepoint) error {
-	sp.number, sp.goroutine = 1, call.Goroutine()
+	sp.number, sp.goroutine = 1, s.goroutine()
 
 	for _, outer := range s.savepoints {
 		sp.number = outer.number + 1

@@ -40,6 +40,7 @@ type Session struct {
 	missed           atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
 
 	mu             sync.Mutex
+	isOwner        func() bool        // see RecogniseOwner; may be nil
 	isolation      sql.IsolationLevel // LevelDefault until it is known
 	cursor         *Cursor            // the result that occupies the connection, or nil
 	savepoints     []*savepoint       // open, innermost last

@@ -23,6 +23,24 @@ func (sc *Scope) EnterCallback() (leave func()) {
 	return func() { sc.session.callback.Store(nil) }
 }
 
+// RecogniseOwner sets a function that recognises the goroutine which calls the handlers. That saves [call.Goroutine] for each of
+// their savepoints, which would take a tenth of an event's processor time.
+func (s *Session) RecogniseOwner(isOwner func() bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.isOwner = isOwner
+}
+
+// goroutine identifies the calling goroutine within the session.
+func (s *Session) goroutine() string {
+	if s.isOwner != nil && s.isOwner() {
+		return "owner"
+	}
+
+	return call.Goroutine()
+}
+
 func (s *Session) lock() error {
 	if id := s.callback.Load(); id != nil && *id == call.Goroutine() {
 		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
@@ -85,7 +103,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 // InTx, whose function may have started the calling goroutine.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
-	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == call.Goroutine() {
+	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == sc.session.goroutine() {
 		return nil
 	}
 
