@@ -55,45 +55,54 @@ func (b bench) onBrokers(
 func (b bench) onBroker(
 	ctx context.Context, db *sql.DB, name string, widths []int, contestants func(r *brokerRoute) []contestant,
 ) (aims string, err error) {
+	err = b.withBroker(ctx, name, func(addr string) error {
+		for _, width := range widths {
+			r, err := newRoute(name, addr, width)
+			if err != nil {
+				return err
+			}
+
+			c := b.comparisonOf(db, r, contestants(r))
+
+			samples, err := b.compare(ctx, c)
+			if err := firstOf(err, r.publisher.Close()); err != nil {
+				return err
+			}
+
+			aims += c.aims(samples)
+		}
+
+		return nil
+	})
+
+	return aims, err
+}
+
+// withBroker runs a private broker while fn runs.
+func (b bench) withBroker(ctx context.Context, name string, fn func(addr string) error) (err error) {
 	dir, err := os.MkdirTemp("", "inbox-bench-")
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer os.RemoveAll(dir)
 
 	if err := os.Chmod(dir, 0o755); err != nil {
-		return "", err
+		return err
 	}
 
 	server, err := servers.New(name, dir)
 	if err != nil {
-		return "", err
+		return err
 	}
 
 	if err := server.Start(ctx); err != nil {
-		return "", err
+		return err
 	}
 	defer func() { err = firstOf(err, server.Stop(context.WithoutCancel(ctx))) }()
 
 	b.machine.Servers[name] = brokerVersion(server)
 
-	for _, width := range widths {
-		r, err := newRoute(name, server.Addr(), width)
-		if err != nil {
-			return "", err
-		}
-
-		c := b.comparisonOf(db, r, contestants(r))
-
-		samples, err := b.compare(ctx, c)
-		if err := firstOf(err, r.publisher.Close()); err != nil {
-			return "", err
-		}
-
-		aims += c.aims(samples)
-	}
-
-	return aims, nil
+	return fn(server.Addr())
 }
 
 func (b bench) comparisonOf(db *sql.DB, r *brokerRoute, contestants []contestant) comparison {

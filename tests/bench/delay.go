@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
@@ -20,7 +21,7 @@ type roundTrip time.Duration
 
 func (r roundTrip) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, address)
-	if err != nil || r == 0 {
+	if err != nil {
 		return conn, err
 	}
 
@@ -41,6 +42,9 @@ func (r roundTrip) DialTimeout(network, address string, _ time.Duration) (net.Co
 	return r.Dial(network, address)
 }
 
+// requests counts the requests of all delayed connections.
+var requests atomic.Int64
+
 type delayedConn struct {
 	net.Conn
 
@@ -51,8 +55,12 @@ type delayedConn struct {
 func (c delayedConn) Close() error { return firstOf(c.Conn.Close(), c.sleeper.close()) }
 
 func (c delayedConn) Write(request []byte) (int, error) {
-	if err := c.sleeper.sleep(c.delay); err != nil {
-		return 0, err
+	requests.Add(1)
+
+	if c.delay > 0 {
+		if err := c.sleeper.sleep(c.delay); err != nil {
+			return 0, err
+		}
 	}
 
 	return c.Conn.Write(request)

@@ -1,10 +1,12 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the first three groups have.
+// the driver mysql, which the first five groups have.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
 // -group takes one or several of these groups, or "all":
 //
+//   - adoption: a service behind Kafka before and after the README's diff, also with the preset and with batching
+//   - ordering: Inbox.AddHandler with and without an ordering key, behind Kafka
 //   - transactions: handlers with and without an inbox
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
@@ -46,6 +48,8 @@ type benchGroup struct {
 }
 
 var groups = []benchGroup{
+	{"adoption", adoption},
+	{"ordering", ordering},
 	{"transactions", transactions},
 	{"batching", sharing},
 	{"joining", joining},

@@ -20,9 +20,11 @@ type comparison struct {
 // variant is a way to do the work.
 type variant struct {
 	name string
-	aim  float64 // lowest acceptable ratio to the first variant; 0 if there is none
+	aim  float64 // lowest acceptable ratio to the baseline; 0 if there is none
 	slow float64 // highest acceptable ratio of its p99 latency to that of the first variant; 0 if there is none
 	run  func(ctx context.Context, m *meter) error
+
+	baseline int // the index of the variant that differs only by the inbox
 }
 
 // measure returns the samples of each variant, one per round. If there are several rounds, it runs another one before
@@ -75,11 +77,11 @@ func spread(samples []sample, of func(s sample) float64) results.Spread {
 	return results.SpreadOf(values)
 }
 
-// ratio compares a variant with the first one, round by round.
-func ratio(samples [][]sample, v int, of func(s sample) float64) results.Spread {
+// ratio compares a variant with another variant, round by round.
+func ratio(samples [][]sample, v, baseline int, of func(s sample) float64) results.Spread {
 	ratios := make([]float64, len(samples[v]))
 	for round := range ratios {
-		ratios[round] = of(samples[v][round]) / of(samples[0][round])
+		ratios[round] = of(samples[v][round]) / of(samples[baseline][round])
 	}
 
 	return results.SpreadOf(ratios)
@@ -93,7 +95,7 @@ func (c comparison) contestants(samples [][]sample) (contestants []results.Conte
 		contestants = append(contestants, results.Contestant{
 			Name:  variant.name,
 			Rate:  spread(samples[v], func(s sample) float64 { return s.rate }),
-			Ratio: ratio(samples, v, func(s sample) float64 { return s.rate }),
+			Ratio: ratio(samples, v, 0, func(s sample) float64 { return s.rate }),
 			Aim:   variant.aim,
 			CPU: results.CPU{
 				Consumer: of(func(s sample) float64 { return s.cpu.Consumer }),
@@ -104,7 +106,14 @@ func (c comparison) contestants(samples [][]sample) (contestants []results.Conte
 			WAL:     of(func(s sample) float64 { return s.wal }),
 			Calls:   of(func(s sample) float64 { return s.calls }),
 			Latency: summarize(samples[v]),
+
+			RoundTrips: of(func(s sample) float64 { return s.trips }),
 		})
+
+		if variant.baseline > 0 {
+			contestants[v].Baseline = c.variants[variant.baseline].name
+			contestants[v].BaselineRatio = ratio(samples, v, variant.baseline, func(s sample) float64 { return s.rate })
+		}
 	}
 
 	return contestants
@@ -124,6 +133,10 @@ func table(title string, contestants []results.Contestant) string {
 	for _, c := range contestants {
 		if c.Calls > 1 {
 			fmt.Fprintf(&b, "  %-26s %.3f handler calls per event\n", c.Name, c.Calls)
+		}
+
+		if c.RoundTrips > 0 {
+			fmt.Fprintf(&b, "  %-26s %.1f round trips per event\n", c.Name, c.RoundTrips)
 		}
 
 		for _, l := range c.Latency {
@@ -146,17 +159,17 @@ func (c comparison) aims(samples [][]sample) string {
 		}
 
 		fmt.Fprintf(&b, "  %-66s %-20s aim %-7s %s\n",
-			fmt.Sprintf("%s: %s%s / %s", c.title, what, c.variants[v].name, c.variants[0].name), found, aim, verdict)
+			fmt.Sprintf("%s: %s%s / %s", c.title, what, c.variants[v].name, c.variants[c.variants[v].baseline].name), found, aim, verdict)
 	}
 
 	for v, variant := range c.variants {
 		if variant.aim > 0 {
-			r := ratio(samples, v, func(s sample) float64 { return s.rate })
+			r := ratio(samples, v, variant.baseline, func(s sample) float64 { return s.rate })
 			say("", v, r, r.Median >= variant.aim, fmt.Sprint(">= ", variant.aim))
 		}
 
 		if variant.slow > 0 && len(samples[0][0].latency) > 0 && len(samples[v][0].latency) > 0 {
-			r := ratio(samples, v, func(s sample) float64 { return s.latency[0].p99 })
+			r := ratio(samples, v, 0, func(s sample) float64 { return s.latency[0].p99 })
 			say("p99 of ", v, r, r.Median <= variant.slow, fmt.Sprint("<= ", variant.slow))
 		}
 	}

@@ -15,6 +15,7 @@ type sample struct {
 	cpu     results.CPU
 	wal     float64 // bytes of write-ahead log per event
 	calls   float64 // of the handler per event; 0 if not counted
+	trips   float64 // to the database per event; 0 if not counted
 	latency []latency
 }
 

@@ -3,12 +3,10 @@ package main
 import (
 	"bytes"
 	"image/color"
-	"strconv"
 	"strings"
 
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/font"
-	"gonum.org/v1/plot/plotter"
 	"gonum.org/v1/plot/vg"
 	"gonum.org/v1/plot/vg/draw"
 	"gonum.org/v1/plot/vg/vgsvg"
@@ -17,7 +15,6 @@ import (
 // Colours of the light theme. Those of the dark one are in style.
 var (
 	ink    = color.RGBA{0x24, 0x29, 0x2F, 0xFF}
-	faint  = color.RGBA{0xD0, 0xD7, 0xDE, 0xFF}
 	paper  = color.RGBA{0xFE, 0xFE, 0xFE, 0xFF}
 	muted  = color.RGBA{0x8C, 0x95, 0x9F, 0xFF}
 	accent = color.RGBA{0x2F, 0x81, 0xF7, 0xFF}
@@ -29,33 +26,9 @@ text { font-family: Arial, Helvetica, "Liberation Sans", sans-serif !important }
 	[style*="fill:#FEFEFE"] { fill: #0D1117 !important }
 	[style*="fill:#24292F"] { fill: #E6EDF3 !important }
 	[style*="stroke:#24292F"] { stroke: #E6EDF3 !important }
-	[style*="stroke:#D0D7DE"] { stroke: #30363D !important }
 }
 </style>
 `
-
-// numbers writes 10 instead of 1e+01, and 5 instead of 5.00.
-func numbers(t plot.Ticker) plot.Ticker {
-	return plot.TickerFunc(func(least, most float64) []plot.Tick {
-		ticks := t.Ticks(least, most)
-		for i := range ticks {
-			if !ticks[i].IsMinor() {
-				ticks[i].Label = strconv.FormatFloat(ticks[i].Value, 'f', -1, 64)
-			}
-		}
-
-		return ticks
-	})
-}
-
-func line(points plotter.XYs, c color.Color, width vg.Length) (*plotter.Line, error) {
-	l, err := plotter.NewLine(points)
-	if err == nil {
-		l.LineStyle = draw.LineStyle{Color: c, Width: width}
-	}
-
-	return l, err
-}
 
 // picture draws rows of plots above a caption, as SVG.
 func picture(height vg.Length, caption string, rows [][]*plot.Plot) ([]byte, error) {

@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md from bench/results.json and bench/soak.json.
+// Report makes the tables and charts of docs/performance.md from bench/results.json.
 //
 //	go run ./bench/report
 package main
@@ -41,11 +41,6 @@ func publish(root string) (map[string][]byte, error) {
 		return nil, err
 	}
 
-	soak, err := results.ReadSoak(filepath.Join(root, "bench", "soak.json"))
-	if err != nil {
-		return nil, err
-	}
-
 	path := filepath.Join(root, "docs", "performance.md")
 
 	page, err := os.ReadFile(path)
@@ -59,14 +54,10 @@ func publish(root string) (map[string][]byte, error) {
 		g := group{machine: measured.Machine, comparisons: comparisonsOf(measured, string(parts[3]))}
 		view := views[string(parts[2])]
 
-		if string(parts[3]) == "soak" {
-			g.soak = soak
-		}
-
 		switch {
 		case view == nil:
 			err = fmt.Errorf("%s: there is no view %q", path, parts[2])
-		case err == nil && (len(g.comparisons) > 0 || len(g.soak.Samples) > 1):
+		case err == nil && len(g.comparisons) > 0:
 			text := view(&g)
 			err = g.err
 

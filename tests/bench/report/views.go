@@ -14,7 +14,6 @@ import (
 type group struct {
 	machine     results.Machine
 	comparisons []results.Comparison
-	soak        results.Soak
 
 	charts map[string][]byte // charts that its text refers to, by file name
 	err    error
@@ -27,11 +26,13 @@ var views = map[string]func(g *group) string{
 	},
 	"ratios":   func(g *group) string { return g.table() + g.source() },
 	"speedups": func(g *group) string { return g.speedups() + g.source() },
-	"levels":   (*group).levels,
+	"changes":  (*group).changes,
+	"presets":  (*group).presets,
 }
 
 // grid is a Markdown table whose rows and columns are in the order of their first cells.
 type grid struct {
+	corner        string
 	rows, columns []string
 	cells         map[[2]string]string
 }
@@ -53,7 +54,7 @@ func (g *grid) set(row, column, text string) {
 func (g *grid) String() string {
 	var b strings.Builder
 
-	fmt.Fprintf(&b, "| | %s |\n|%s\n", strings.Join(g.columns, " | "), strings.Repeat("---|", len(g.columns)+1))
+	fmt.Fprintf(&b, "%s | %s |\n|%s\n", strings.TrimSpace("| "+g.corner), strings.Join(g.columns, " | "), strings.Repeat("---|", len(g.columns)+1))
 
 	for _, row := range g.rows {
 		fmt.Fprintf(&b, "| %s |", row)

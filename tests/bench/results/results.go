@@ -60,7 +60,20 @@ type Contestant struct {
 	WAL     float64   `json:"wal_bytes_per_event"`
 	Calls   float64   `json:"handler_calls_per_event,omitempty"`
 	Latency []Latency `json:"latency,omitempty"`
+
+	Baseline      string  `json:"baseline,omitempty"` // a contestant other than the first, to which Aim then refers
+	BaselineRatio Spread  `json:"baseline_ratio,omitzero"`
+	RoundTrips    float64 `json:"round_trips_per_event,omitempty"`
 }
+
+// The contestants of the group adoption.
+const (
+	Before        = "before"
+	After         = "inbox"
+	Preset        = "preset"
+	PresetAfter   = "preset, inbox"
+	PresetBatched = "preset, batched"
+)
 
 // Spread summarises the values of several rounds.
 type Spread struct {

@@ -3,9 +3,6 @@ package results
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -32,24 +29,6 @@ type Sample struct {
 	WAL        float64 `json:"wal_bytes"` // an effect
 	MemoryMB   float64 `json:"memory_mb"` // of a service that runs all the time
 	Goroutines float64 `json:"goroutines"`
-}
-
-// ReadSoak returns the contents of a file. If there is no file, it returns an empty Soak.
-func ReadSoak(path string) (s Soak, err error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
-
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
-
-	if err != nil {
-		return s, fmt.Errorf("reading samples: %w", err)
-	}
-
-	return s, nil
 }
 
 var digits = regexp.MustCompile(`(\.\d\d)\d+`)

@@ -1,0 +1,64 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+const orderingLegend = `
+Middleware            Inbox.Middleware behind kafka.NewDurableSubscriber; the handler is a transaction of 4 statements on Inbox.DB
+AddHandler, no order  Inbox.AddConsumerHandler with WithoutOrder
+AddHandler, keyed     the same by default: a failed message would hold its key, of which there are 5,000
+stored first, keyed   the same with WithOrderingKey alone
+`
+
+// ordering compares the ways to add a handler. No handler fails.
+func ordering(ctx context.Context, b bench) error {
+	byKey := inbox.WithOrderingKey(func(msg *message.Message) string {
+		key, _ := wmkafka.MessageKeyFromCtx(msg.Context())
+
+		return string(key)
+	})
+
+	err := b.onBacklog(ctx, func(l *backlog, driver string, rtt time.Duration) error {
+		ib, err := newInbox(l.db)
+		if err != nil {
+			return err
+		}
+		defer ib.DB().Close()
+
+		app, once := application{db: ib.DB(), pool: l.db}, l.checkOnce("bench.charges", 3)
+		handler := func(msg *message.Message) error { return placeOrder(msg.Context(), app, msg.UUID) }
+
+		added := func(opts ...inbox.SubscriberOption) func(context.Context, *meter) error {
+			return l.consume(l.preset(16), once, func(router *message.Router, sub message.Subscriber) error {
+				_, err := ib.AddConsumerHandler(router, consumer, l.topic, sub, handler, opts...)
+
+				return err
+			})
+		}
+
+		_, err = b.compare(ctx, comparison{title: fmt.Sprintf("%s, %d ms", driver, rtt.Milliseconds()), reset: l.reset, variants: []variant{
+			{name: "Middleware", run: l.consume(l.preset(16), once, func(router *message.Router, sub message.Subscriber) error {
+				router.AddConsumerHandler(consumer, l.topic, sub, handler).AddMiddleware(ib.Middleware)
+
+				return nil
+			})},
+			{name: "AddHandler, no order", run: added(inbox.WithoutOrder())},
+			{name: "AddHandler, keyed", run: added(), baseline: 1},
+			{name: "stored first, keyed", run: added(byKey), baseline: 1},
+		}})
+
+		return err
+	})
+
+	fmt.Print(orderingLegend)
+
+	return err
+}

@@ -1,0 +1,168 @@
+package main
+
+import (
+	"fmt"
+	"image/color"
+	"slices"
+	"strings"
+
+	"gonum.org/v1/plot"
+	"gonum.org/v1/plot/plotter"
+	"gonum.org/v1/plot/vg"
+
+	"github.com/watermill-inbox/inbox/tests/bench/results"
+)
+
+var databases = map[string]string{"pgx": "PostgreSQL", "pq": "PostgreSQL with lib/pq", "mysql": "MariaDB"}
+
+// adoption is a comparison of the group adoption, whose title is "driver, handler, round-trip time".
+type adoption struct {
+	database, handler string
+	by                map[string]results.Contestant
+}
+
+// adoptions returns the comparisons of each database.
+func (g *group) adoptions() (byDatabase [][]adoption) {
+	for _, c := range g.comparisons {
+		driver, rest, _ := strings.Cut(c.Title, ", ")
+		handler, rtt, _ := strings.Cut(rest, ", ")
+		a := adoption{database: databases[driver] + ", " + rtt, handler: handler, by: make(map[string]results.Contestant)}
+
+		for _, contestant := range c.Contestants {
+			a.by[contestant.Name] = contestant
+		}
+
+		if i := slices.IndexFunc(byDatabase, func(all []adoption) bool { return all[0].database == a.database }); i >= 0 {
+			byDatabase[i] = append(byDatabase[i], a)
+		} else {
+			byDatabase = append(byDatabase, []adoption{a})
+		}
+	}
+
+	return byDatabase
+}
+
+// changes returns a table for each database with the cost of the README's diff, and the chart of all variants.
+func (g *group) changes() string {
+	text := g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
+		before, after := by[results.Before], by[results.After]
+
+		set("Round trips before", fmt.Sprintf("%.0f", before.RoundTrips))
+		set("Round trips after", fmt.Sprintf("%.0f", after.RoundTrips))
+		set("Rate before", perSecond(before.Rate.Median))
+		set("Rate after", perSecond(after.Rate.Median))
+		set("Ratio", fmt.Sprintf("**%.2f**", after.Ratio.Median))
+	})
+
+	chart, err := drawAdoption(g.adoptions())
+	if err != nil {
+		g.err = fmt.Errorf("drawing the chart: %w", err)
+	}
+
+	return text + g.picture("Events per second before and after adding the inbox", "adoption.svg", chart) + g.source()
+}
+
+// presets returns a table for each database with the gains of the preset and of batching.
+func (g *group) presets() string {
+	return g.adoptionTables(func(set func(column, text string), by map[string]results.Contestant) {
+		set("Preset, no inbox", short(by[results.Preset].Ratio.Median))
+
+		for _, column := range [][2]string{{"Preset and inbox", results.PresetAfter}, {"With batching", results.PresetBatched}} {
+			c := by[column[1]]
+			set(column[0], fmt.Sprintf("%s (%.2f)", short(c.Ratio.Median), c.BaselineRatio.Median))
+		}
+	})
+}
+
+func (g *group) adoptionTables(fillRow func(set func(column, text string), by map[string]results.Contestant)) string {
+	var tables []string
+
+	for _, all := range g.adoptions() {
+		table := newGrid()
+		table.corner = all[0].database
+
+		for _, a := range all {
+			fillRow(func(column, text string) { table.set(a.handler, column, text) }, a.by)
+		}
+
+		tables = append(tables, table.String())
+	}
+
+	return strings.Join(tables, "\n")
+}
+
+// bars are the bars of each plot, from the top.
+var bars = []struct {
+	contestant, label string
+	colour            color.Color
+}{
+	{results.Before, "before", muted},
+	{results.After, "inbox", accent},
+	{results.Preset, "preset", muted},
+	{results.PresetAfter, "preset and inbox", accent},
+	{results.PresetBatched, "with batching", accent},
+}
+
+// drawAdoption draws a row of plots for each handler, and a column for each database.
+func drawAdoption(byDatabase [][]adoption) ([]byte, error) {
+	const rowHeight = 105
+
+	rows := make([][]*plot.Plot, len(byDatabase[0]))
+
+	for _, all := range byDatabase {
+		if len(all) != len(rows) {
+			return nil, fmt.Errorf("%s has %d handlers, and %s has %d", all[0].database, len(all), byDatabase[0][0].database, len(rows))
+		}
+
+		for i, a := range all {
+			p, err := a.plot()
+			if err != nil {
+				return nil, err
+			}
+
+			rows[i] = append(rows[i], p)
+		}
+	}
+
+	return picture(rowHeight*vg.Length(len(rows)), "Events per second. Grey: without the inbox. Each plot has its own scale.", rows)
+}
+
+func (a adoption) plot() (*plot.Plot, error) {
+	var (
+		p      = newPlot(a.database + ": " + a.handler)
+		names  []string
+		values plotter.XYLabels
+	)
+
+	for _, bar := range slices.Backward(bars) {
+		rate, position := a.by[bar.contestant].Rate.Median, float64(len(names))
+
+		chart, err := plotter.NewBarChart(plotter.Values{rate}, 11)
+		if err != nil {
+			return nil, err
+		}
+
+		chart.Horizontal, chart.XMin, chart.Color, chart.LineStyle.Width = true, position, bar.colour, 0
+		p.Add(chart)
+
+		names = append(names, bar.label)
+		values.XYs, values.Labels = append(values.XYs, plotter.XY{X: rate, Y: position}), append(values.Labels, perSecond(rate))
+	}
+
+	labels, err := plotter.NewLabels(values)
+	if err != nil {
+		return nil, err
+	}
+
+	for i := range labels.TextStyle {
+		labels.TextStyle[i] = styled(labels.TextStyle[i], 9)
+	}
+
+	labels.Offset = vg.Point{X: 4, Y: -3}
+	p.Add(labels)
+	p.NominalY(names...)
+	p.HideX()
+	p.X.Min, p.Y.Tick.Label = 0, styled(p.Y.Tick.Label, 9)
+
+	return p, nil
+}
