@@ -43,16 +43,11 @@ func (tx *Tx) TakeSpare() (exists, empty bool) {
 	return taken.exists, taken.emptyAt > 0 && taken.emptyAt == tx.sent.Load()
 }
 
-// ExecInline is Exec for several statements in one request. inline writes the arguments into the SQL.
-func (tx *Tx) ExecInline(ctx context.Context, statements string, inline func(sql string) string) (affected int64, err error) {
+// SendOnConn calls send with the driver's connection and the SQL of a statement, for requests that database/sql cannot make.
+func (tx *Tx) SendOnConn(statement string, send func(driverConn any, sql string) error) error {
 	tx.NoteStatement()
 
-	result, err := tx.SQL.ExecContext(ctx, inline(tx.db.sqlOf(statements)))
-	if err != nil {
-		return 0, tx.db.explain(err)
-	}
-
-	return result.RowsAffected()
+	return tx.db.explain(tx.Raw(func(driverConn any) error { return send(driverConn, tx.db.sqlOf(statement)) }))
 }
 
 // PrecedeNextExec makes the next Exec, if there is any, send a statement first.

@@ -51,7 +51,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	switch store.PackageOf(driverConn) {
 	case libPQ:
 		return store.Driver{Known: true, WaitsForServer: true}
-	case "github.com/jackc/pgx/v5/stdlib":
+	case pgxStdlib:
 		return store.Driver{Known: true}
 	default:
 		return store.Driver{Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
@@ -59,7 +59,10 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	}
 }
 
-const libPQ = "github.com/lib/pq"
+const (
+	libPQ     = "github.com/lib/pq"
+	pgxStdlib = "github.com/jackc/pgx/v5/stdlib"
+)
 
 // CheckDriver looks for the interrupter and the transaction's status.
 func (e Engine) CheckDriver(driverConn any) string {

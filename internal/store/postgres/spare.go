@@ -1,9 +1,11 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"strings"
+	"database/sql"
+	"io"
+	"reflect"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -16,10 +18,6 @@ const (
 
 	// inTransaction is the status in a transaction that no error has aborted.
 	inTransaction = 'T'
-
-	// withSpare follows an INSERT. Drivers report the row count of the last statement only, so a setting carries it there.
-	withSpare = ` RETURNING set_config('watermill_inbox.claimed', $1, true); ` + setSpare +
-		`; SELECT WHERE current_setting('watermill_inbox.claimed', true) = $1`
 )
 
 // CanKeepSpare reads the status that the server has sent with its last answer.
@@ -43,22 +41,25 @@ func (Engine) RenewSpare() string { return releaseSpare + `; ` + setSpare }
 // ReleaseSpare returns a statement, because changing a row that an outer level has locked allocates a multixact.
 func (Engine) ReleaseSpare() string { return releaseSpare }
 
-// execClaim runs an INSERT of one row whose first argument is the event's key. If the transaction wants a spare, the same
-// request sets it. Such a request cannot have parameters, so an event with unusual characters gets no spare.
+// execClaim runs an INSERT of one row. If the transaction wants a spare, pgx sets it in the same round trip.
+//
+// lib/pq has no pipeline. It could send both statements as text, but planning the claim for each event would cost the server more
+// than the round trip does. A wrapper around the driver expects to see each statement.
 func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (inserted int64, err error) {
 	wanted := tx.WantsSpare
-	tx.WantsSpare = false
-
-	var literals []string
-	if wanted && (Engine{}).CanKeepSpare(tx) {
-		literals = asLiterals(args)
-	}
-
-	if literals == nil {
+	if tx.WantsSpare = false; !wanted || !hasPipeline(tx) {
 		return tx.Exec(ctx, insert, args...)
 	}
 
-	inserted, err = tx.ExecInline(ctx, insert+withSpare, func(sql string) string { return inline(sql, literals) })
+	err = tx.SendOnConn(insert, func(driverConn any, insert string) (err error) {
+		if status := statusOf(driverConn); status == nil || status() != inTransaction { // database/sql has rolled back
+			return cmp.Or(ctx.Err(), sql.ErrTxDone)
+		}
+
+		inserted, err = sendWithSpare(ctx, driverConn, insert, args)
+
+		return err
+	})
 
 	switch {
 	case err != nil:
@@ -71,42 +72,39 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 	return inserted, err
 }
 
-// asLiterals returns nil unless all arguments mean the same between quotes under any setting and encoding.
-func asLiterals(args []any) []string {
-	literals := make([]string, len(args))
+func hasPipeline(tx *store.Tx) (has bool) {
+	_ = tx.Raw(func(driverConn any) error { // if the connection is closed, the next statement says so
+		has = store.PackageOf(driverConn) == pgxStdlib && statusOf(driverConn) != nil
 
-	for i, arg := range args {
-		switch arg.(type) {
-		case string, int64:
-			literals[i] = fmt.Sprint(arg)
-		default:
-			return nil
-		}
+		return nil
+	})
 
-		if strings.ContainsFunc(literals[i], func(r rune) bool { return r < ' ' || r > '~' || r == '\'' || r == '\\' }) {
-			return nil
-		}
-	}
-
-	return literals
+	return has
 }
 
-// inline replaces the parameters $1 to $9 of one of the engine's statements, which have no other dollar signs.
-func inline(sql string, literals []string) string {
-	var b strings.Builder
+// sendWithSpare calls the public API of pgx v5 by reflection, so that this package depends on no driver:
+//
+//	batch := new(pgx.Batch)
+//	batch.Queue(statement, args...)
+//	batch.Queue(setSpare)
+//	results := driverConn.Conn().SendBatch(ctx, batch)
+//	tag, err := results.Exec()
+//	return tag.RowsAffected(), cmp.Or(err, results.Close())
+func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
+	send := call(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
+	batch := reflect.New(send.Type().In(1).Elem())
 
-	b.Grow(2 * len(sql))
+	queue := batch.MethodByName("Queue")
+	queue.CallSlice([]reflect.Value{reflect.ValueOf(statement), reflect.ValueOf(args)})
+	queue.Call([]reflect.Value{reflect.ValueOf(setSpare)})
 
-	for {
-		before, after, found := strings.Cut(sql, "$")
-		if b.WriteString(before); !found {
-			return b.String()
-		}
+	results := send.Call([]reflect.Value{reflect.ValueOf(ctx), batch})[0]
+	answer := results.MethodByName("Exec").Call(nil)
 
-		b.WriteByte('\'')
-		b.WriteString(literals[after[0]-'1'])
-		b.WriteByte('\'')
-
-		sql = after[1:]
+	err, _ = answer[1].Interface().(error)
+	if err = cmp.Or(err, results.Interface().(io.Closer).Close()); err != nil {
+		return 0, err
 	}
+
+	return answer[0].Interface().(interface{ RowsAffected() int64 }).RowsAffected(), nil
 }

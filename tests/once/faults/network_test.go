@@ -27,6 +27,17 @@ func writeThroughInboxDB(ctx context.Context, joined *sql.DB, statement string) 
 		return err
 	}
 
+	return writeInTransaction(ctx, joined, statement)
+}
+
+func writeInTwoTransactionsIgnoringErrors(ctx context.Context, joined *sql.DB, statement string) error {
+	_ = writeInTransaction(ctx, joined, statement)
+	_ = writeInTransaction(ctx, joined, statement)
+
+	return nil
+}
+
+func writeInTransaction(ctx context.Context, joined *sql.DB, statement string) error {
 	tx, err := joined.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -60,6 +71,7 @@ func TestConnectionIsCutAtEachTransfer(t *testing.T) {
 
 	for name, write := range map[string]writeTwice{
 		"through Inbox.DB":                       writeThroughInboxDB,
+		"in two transactions":                    writeInTwoTransactionsIgnoringErrors,
 		"ignoring errors":                        writeIgnoringErrors,
 		"through Inbox.DB, then the transaction": writeThroughBothIgnoringErrors,
 	} {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 
@@ -113,9 +112,9 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		insert, read := s.add("a"), "SELECT count(*) FROM "+s.Table("effects")
 
 		for _, c := range []struct {
-			name                  string
-			handler               func(s *service) work
-			pool, postgres, mysql int
+			name              string
+			handler           func(s *service) work
+			pool, pgx, others int
 		}{
 			{"a transaction of four statements", func(s *service) work { return s.committed(read, insert, insert, insert) }, 6, 7, 8},
 			{"a transaction of one statement", func(s *service) work { return s.committed(insert) }, 3, 4, 5},
@@ -127,9 +126,9 @@ func TestRoundTripsPerEvent(t *testing.T) {
 				return script(s.committed(insert), func(ctx context.Context) error { return publisher.Publish("charged", newMessage(ctx)) })
 			}, 3, 5, 6},
 		} {
-			want := c.postgres
-			if db.Engine == testdb.MySQL {
-				want = c.mysql
+			want := c.others
+			if db.Engine == testdb.PGX {
+				want = c.pgx
 			}
 
 			before, after := fewest(func() error { return c.handler(onPool)(t.Context()) }), fewest(func() error { return s.handle(t, c.handler(s)) })
@@ -138,7 +137,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 			}
 		}
 
-		if db.Engine != testdb.MySQL {
+		if db.Engine == testdb.PGX {
 			handler := s.ownTx(&sql.TxOptions{Isolation: sql.LevelReadCommitted}, nil, []string{insert})
 			require.Equal(t, "with an isolation level", fewest(func() error { return s.handle(t, handler) }), 4)
 		}
@@ -306,16 +305,11 @@ func TestSavedRoundTripsChangeNoResult(t *testing.T) {
 		require.Equal(t, "locks of the transaction and the last savepoint", locks, 2)
 	})
 
-	on(t, postgres, "any id is recorded as without a savepoint", func(t *testing.T, s *service) {
-		ids := []string{"plain $1 {ledger}", "it's", `a\b`, "Müller", "a;--"}
-
-		for i, id := range slices.Repeat(ids, 2) {
-			s.expectSavepoint(t)
-			require.OK(t, s.deliverTo(t.Context(), id, s.committed(s.add(strconv.Itoa(i)))))
-			require.Equal(t, "records of "+id, s.Int(t, "SELECT count(*) FROM "+s.Inbox()+" WHERE event_id = $1", id), 1)
-		}
-
-		s.RequireOnce(t, "0", "1", "2", "3", "4")
+	on(t, postgres, "a failed claim calls no handler", func(t *testing.T, s *service) {
+		s.expectSavepoint(t)
+		s.Exec(t, "ALTER TABLE "+s.Inbox()+" ADD CONSTRAINT refuses UNIQUE (consumer)")
+		require.ErrorNames(t, s.handle(t, s.committed(s.add("a"))), "claiming", "refuses")
+		s.RequireOnce(t)
 	})
 
 	on(t, postgres, "concurrent duplicates call the handler once", func(t *testing.T, s *service) {

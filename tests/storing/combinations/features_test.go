@@ -93,6 +93,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker,
+	repository,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -102,6 +103,8 @@ var (
 	batching = &feature{name: "batching", option: inbox.WithBatching(8)}
 	// batchHandler writes with Batch instead of InTx.
 	batchHandler = &feature{name: "Batch"}
+	// repository writes in a transaction of Inbox.DB instead of InTx.
+	repository = &feature{name: "repository", fits: func(w wiring) bool { return w.wrapsHandler() && !w.has(batchHandler) && !w.has(boundSession) }}
 	// failingInTx lets the handler call Batch in an InTx that fails, and continue.
 	failingInTx = &feature{name: "failing InTx", fits: wiring.wrapsHandler}
 	// oneConnection makes events share transactions.

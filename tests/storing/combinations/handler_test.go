@@ -113,6 +113,20 @@ func (s *service) newWriter() message.NoPublishHandlerFunc {
 
 			return s.scriptOf(msg.UUID).action.perform(msg.Context())
 		}
+	case s.has(repository):
+		return func(msg *message.Message) error {
+			tx, err := s.inbox.DB().BeginTx(msg.Context(), nil)
+			if err != nil {
+				return err
+			}
+			defer tx.Rollback() //nolint:errcheck // as repositories do
+
+			if err := s.write(msg.Context(), tx, []*message.Message{msg}); err != nil {
+				return err
+			}
+
+			return tx.Commit()
+		}
 	case s.has(batchHandler):
 		return inbox.Batch(s.write)
 	default:
