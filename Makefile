@@ -170,7 +170,7 @@ chaos: ## Inject faults into services, brokers and the database for DURATION (de
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
 
 .PHONY: bench_report
-bench_report: ## Generate the tables and charts of docs/performance.md from the output of `make bench ARGS='-json ../bench/results.json'` and `make soak ARGS='-out ../bench/soak.json'`
+bench_report: ## Generate the tables and charts of docs/performance.md from the output of `make bench ARGS='-json ../bench/results.json'`
 	@cd tests && go run ./bench/report
 
 .PHONY: up

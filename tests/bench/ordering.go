@@ -12,13 +12,12 @@ import (
 )
 
 const orderingLegend = `
-Middleware            Inbox.Middleware behind kafka.NewDurableSubscriber; the handler is a transaction of 4 statements on Inbox.DB
-AddHandler, no order  Inbox.AddConsumerHandler with WithoutOrder
+AddHandler, no order  Inbox.AddConsumerHandler with WithoutOrder, behind the preset; a transaction of 4 statements on Inbox.DB
 AddHandler, keyed     the same by default: a failed message would hold its key, of which there are 5,000
 stored first, keyed   the same with WithOrderingKey alone
 `
 
-// ordering compares the ways to add a handler. No handler fails.
+// ordering measures what it costs to keep the order of keys. No handler fails.
 func ordering(ctx context.Context, b bench) error {
 	byKey := inbox.WithOrderingKey(func(msg *message.Message) string {
 		key, _ := wmkafka.MessageKeyFromCtx(msg.Context())
@@ -45,14 +44,9 @@ func ordering(ctx context.Context, b bench) error {
 		}
 
 		_, err = b.compare(ctx, comparison{title: fmt.Sprintf("%s, %d ms", driver, rtt.Milliseconds()), reset: l.reset, variants: []variant{
-			{name: "Middleware", run: l.consume(l.preset(16), once, func(router *message.Router, sub message.Subscriber) error {
-				router.AddConsumerHandler(consumer, l.topic, sub, handler).AddMiddleware(ib.Middleware)
-
-				return nil
-			})},
 			{name: "AddHandler, no order", run: added(inbox.WithoutOrder())},
-			{name: "AddHandler, keyed", run: added(), baseline: 1},
-			{name: "stored first, keyed", run: added(byKey), baseline: 1},
+			{name: "AddHandler, keyed", run: added()},
+			{name: "stored first, keyed", run: added(byKey)},
 		}})
 
 		return err

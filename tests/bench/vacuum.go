@@ -110,7 +110,7 @@ func (v *vacuumRun) fill(ctx context.Context, ib *inbox.Inbox) error {
 		return err
 	}
 
-	if _, err := sub.Subscribe(ctx, topic); err != nil {
+	if _, err := sub.Subscribe(ctx, "backlog"); err != nil { // on the same topic, it would look like a renamed consumer
 		return firstOf(err, sub.Close())
 	}
 
