@@ -85,17 +85,12 @@ type statementRouter struct {
 func (r *statementRouter) route(ctx context.Context) (join.Route, error) {
 	innermost := attempt.From(ctx)
 
-	for p := range innermost.Outward() { // through nested inboxes
-		if p.Detached {
-			return join.Route{Detached: true}, nil
-		}
-
-		if r.owns(p.Attempt.DB) {
-			return r.routeAt(p, innermost)
-		}
+	own, detached := innermost.Nearest(func(p *attempt.Position) bool { return r.owns(p.Attempt.DB) })
+	if own != nil {
+		return r.routeAt(own, innermost)
 	}
 
-	if innermost.IsInCall() && !innermost.Detached && innermost.Attempt.DB.Pool.DB == r.pool {
+	if !detached && innermost.IsInCall() && innermost.Attempt.DB.Pool.DB == r.pool {
 		return join.Route{Warn: onFirstWrite(&r.warnedOfOtherInbox, func() {
 			r.logger.Error("Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write; "+
 				"use the DB of the handler's inbox, or inbox.WithoutTx",
@@ -103,7 +98,7 @@ func (r *statementRouter) route(ctx context.Context) (join.Route, error) {
 		})}, nil
 	}
 
-	return join.Route{Detached: innermost.Detached}, nil
+	return join.Route{Detached: detached}, nil
 }
 
 func (r *statementRouter) owns(db *store.DB) bool {

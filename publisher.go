@@ -56,21 +56,20 @@ func (ib *Inbox) newPublishers() *publish.Publishers {
 func (ib *Inbox) routeMessage(msg *message.Message, chained bool) publish.Keeper {
 	innermost := attempt.From(msg.Context())
 
-	for p := range innermost.Outward() { // through nested inboxes
-		switch tx := process.TxAt(p); {
-		case p.Detached:
-			return nil
-		case tx != nil && tx.DB() == ib.db:
-			return ib.routeInTx(msg, p, tx)
-		case tx == nil && p.Attempt.DB == ib.db:
-			ib.warnOfPublishingWithoutTx(msg, p.Attempt)
+	var tx *process.Tx // read once, because the transaction may end meanwhile
 
-			return nil
-		}
-	}
+	own, detached := innermost.Nearest(func(p *attempt.Position) bool {
+		tx = process.TxAt(p)
+
+		return tx != nil && tx.DB() == ib.db || tx == nil && p.Attempt.DB == ib.db
+	})
 
 	switch {
-	case innermost.Detached:
+	case detached:
+	case own != nil && tx != nil:
+		return ib.routeInTx(msg, own, tx)
+	case own != nil:
+		ib.warnOfPublishingWithoutTx(msg, own.Attempt)
 	case innermost.Attempt == nil:
 		bypass.Find(ib.db.Pool.DB).ReportPublish()
 	case innermost.Tx() != nil && !chained:

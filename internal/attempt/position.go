@@ -145,6 +145,22 @@ func (p *Position) Outward() iter.Seq[*Position] {
 	}
 }
 
+// Nearest returns the first position of [Position.Outward] for which match is true, or nil. The search ends at a position that
+// inbox.WithoutTx has detached, and detached is then true.
+func (p *Position) Nearest(match func(*Position) bool) (found *Position, detached bool) {
+	for q := range p.Outward() {
+		if q.Detached {
+			return nil, true
+		}
+
+		if match(q) {
+			return q, false
+		}
+	}
+
+	return nil, p.Detached
+}
+
 // Origins is [Position.Outward], continued through the attempts that have published the message in memory.
 func (p *Position) Origins() iter.Seq[*Position] {
 	return func(yield func(*Position) bool) {
