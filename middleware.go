@@ -298,9 +298,7 @@ func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublish
 	defer w.Attempt.Release()
 
 	ev := Event(w.Event.Event)
-	if err := w.Attempt.End(w.Summarize(result)); err != nil {
-		ib.logger.Error("Inbox found an attempt in an impossible state; report this as a bug", err, fieldsOf(ev))
-	}
+	w.Attempt.LogIllegal(w.Attempt.End(w.Summarize(result)))
 
 	switch result.State {
 	case process.Processed:

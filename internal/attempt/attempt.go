@@ -147,6 +147,13 @@ func (a *Attempt) applyLocked(c Change) (err error) {
 	return err
 }
 
+// LogIllegal logs the error of a change that the inbox has taken for legal. It does nothing if err is nil.
+func (a *Attempt) LogIllegal(err error) {
+	if err != nil {
+		a.DB.Settings.Logger.Error("Inbox found an attempt in an impossible state; report this as a bug", err, a.Event.LogFields())
+	}
+}
+
 // Remark is a [Change] that is legal in every state.
 type Remark interface {
 	Change

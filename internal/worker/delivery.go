@@ -152,7 +152,7 @@ func (d *delivery) settle(acked bool) completion {
 	answer.TakenBack = s.life.isEnding() || !d.hasSlot() && takenBack(d.arrived)
 
 	decision, err := d.Settle(answer)
-	d.logIllegal(err)
+	d.LogIllegal(err)
 	d.noteDecision(state, decision)
 	d.warnOfPoisonQueue(state, decision)
 
@@ -163,11 +163,5 @@ func (d *delivery) settle(acked bool) completion {
 	return completion{
 		Completion: store.Completion{Outcome: decision.Outcome, Delay: decision.Delay, Forgets: decision.Forgets},
 		delivery:   d, action: decision.Action, stage: decision.Stage, err: decision.Err, reported: decision.Reported,
-	}
-}
-
-func (d *delivery) logIllegal(err error) {
-	if err != nil {
-		d.sub.host.Logger.Error("Inbox found an attempt in an impossible state; report this as a bug", err, d.Event.LogFields())
 	}
 }
