@@ -31,7 +31,7 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 // metadata and ordering key, whatever the new payload says. [Entry].Original keeps the message as it was received.
 //
 // revision is the [Entry].Revision on which the edit is based. If the event is no longer that dead letter, nothing changes and
-// the error is [ErrChanged].
+// the error is [ErrChanged]. A dead letter whose outputs the broker has refused cannot be edited, because its handler has succeeded.
 func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, payload []byte) (err error) {
 	switch {
 	case revision == "":

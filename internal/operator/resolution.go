@@ -171,6 +171,9 @@ func (o *Operator) DiscardOlder(
 	}
 
 	entries = slices.DeleteFunc(entries, func(e Entry) bool { return !gone[e.Key] })
+	if err := o.dropOutputs(ctx, tx, entries); err != nil {
+		return 0, err
+	}
 
 	return len(gone), o.recordResolutions(ctx, tx, entries, kind, d)
 }

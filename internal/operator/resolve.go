@@ -33,6 +33,23 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 // ErrChanged is inbox.ErrChanged.
 var ErrChanged = errors.New("the dead letter has changed since it was read")
 
+var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, so an edit would have no effect; requeue or discard it")
+
+// dropOutputs empties the outputs of discarded events that were processed, so that a redelivery does not publish them again.
+func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []Entry) error {
+	for _, e := range discarded {
+		if e.ProcessedAt.IsZero() {
+			continue
+		}
+
+		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, wire.AppendOutputs(nil, wire.Outputs{})); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
 // OriginalStep names the step whose result is a message as it was before its first edit. As a step, the original outlives the
 // message and is purged with the event. The tab keeps the name apart from the printable names of handlers' steps.
 const OriginalStep = "\toriginal message"
@@ -56,6 +73,10 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 		entries, locked, err := o.lockEntries(ctx, c, keys, true)
 		if err != nil || !locked[key] || len(entries) == 0 || revision == "" || entries[0].Revision() != revision {
 			return 0, err
+		}
+
+		if !entries[0].ProcessedAt.IsZero() {
+			return 0, errHandled
 		}
 
 		content := entries[0].Stored

@@ -124,6 +124,28 @@ func TestRefusedOutput(t *testing.T) {
 		})
 	}
 
+	for mode, opts := range map[string][]inbox.SubscriberOption{"handled directly": nil, "stored first": {oneKey}} {
+		testdb.ForEachDialect(t, "cannot be edited, and stays discarded when it is delivered again, "+mode, func(t *testing.T, db *testdb.DB) {
+			s, pub := newServiceOn(t, db), new(publisher)
+			pub.setError("invoice e1", errTooLarge)
+			invoicings["given to Inbox.Publisher"](t, s, pub, append(opts, inbox.WithMaxAttempts(1))...)
+			s.broker.DeliverIDs(t, "e1")
+
+			letter := testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{s.awaitDead(t, 1)[0].Key}})[0]
+			require.ErrorNames(t, s.ib.RequeueEdited(t.Context(), letter.Key, letter.Revision, nil), "an edit would have no effect")
+
+			_, err := s.ib.Discard(t.Context(), letter.Key)
+			require.OK(t, err)
+
+			pub.setError("", nil)
+			s.broker.DeliverIDs(t, "e1")
+			s.awaitOnce(t, "e1")
+
+			published, _ := pub.state()
+			require.Equal(t, "published", published, nil)
+		})
+	}
+
 	t.Run("is reported once to the Dead hook, also if it is delivered again", func(t *testing.T) {
 		t.Parallel()
 
