@@ -164,7 +164,8 @@ func (d *delivery) noteDecision(state attempt.State, decision attempt.Decision) 
 		if state.Entered && d.afterFailure != nil && d.afterFailure == s.pendingFailure() {
 			s.calls.overcome.Store(d.afterFailure)
 		}
-	case outcome != store.Retry && outcome != store.Dead, decision.Stage != attempt.Handling, s.calls.has(attempt.Breaker | attempt.InnerBreaker):
+	case outcome != store.Retry && outcome != store.Dead, decision.Stage != attempt.Handling:
+	case s.calls.has(attempt.Breaker | attempt.InnerBreaker), !s.calls.has(attempt.Inspected): // the handler has a breaker, or may have one
 	case s.streak.add(d.Event.Key):
 		s.host.Logger.Error("Inbox sees every event fail, and all will become dead letters if that lasts; "+
 			"fix the cause, and add Watermill's CircuitBreaker, so that an outage of a dependency uses no attempts",

@@ -17,6 +17,8 @@
 //	complete.go                       one that records outcomes; postponing.mu
 //	slots (slots.go)                  the number of messages to lease; slots.mu
 //	delivery (delivery.go)            one message; atomics, and its attempt.Attempt
+//	breaker.go, values.go             what is known about the handler; atomics, streak.mu
+//	unstorable (unstorable.go)        deliveries of messages that could not be stored; unstorable.mu
 //	isolation (isolation.go)          suspects of a crash run alone, led by the goroutine that fetches; atomics
 //	lifetime (lifetime.go)            the end of a Subscribe; only channels and contexts
 //	Workers (workers.go)              the subscribers of one inbox; Workers.mu

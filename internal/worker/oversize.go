@@ -42,43 +42,42 @@ type oversizeError struct{ error }
 // window meanwhile, and the heartbeat shows it for only a minute after each refusal.
 const maxOversizePause = 30 * time.Second
 
-// oversized counts the deliveries of messages that are too large to store, for which the database cannot count attempts.
-type oversized struct {
+// unstorable counts the deliveries of messages that could not be stored, for which the database cannot count attempts.
+type unstorable struct {
 	mu       sync.Mutex
-	refusals map[oversizedID]int
+	refusals map[unstorableID]int
 }
 
-type oversizedID struct {
+type unstorableID struct {
 	event identity.Event
 	bytes int // tells most messages without an id apart
 }
 
 // count records a refusal, and returns the number of earlier refusals.
-func (o *oversized) count(id oversizedID) int {
+func (u *unstorable) count(id unstorableID) int {
 	const mostRemembered = 1024
 
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	u.mu.Lock()
+	defer u.mu.Unlock()
 
-	if o.refusals == nil || len(o.refusals) > mostRemembered {
-		o.refusals = make(map[oversizedID]int)
+	if u.refusals == nil || len(u.refusals) > mostRemembered {
+		u.refusals = make(map[unstorableID]int)
 	}
 
-	o.refusals[id]++
+	u.refusals[id]++
 
-	return o.refusals[id] - 1
+	return u.refusals[id] - 1
 }
 
 // noteUnstorable returns how long to keep a message that could not be stored before it is nacked.
 func (s *subscription) noteUnstorable(arrived *message.Message, cause error) time.Duration {
-	if !errors.As(cause, new(oversizeError)) {
-		return nackPause
-	}
-
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived)
 	ev.Time = time.Time{} // which == cannot compare
 
-	pause := s.settings.backoffAfter(s.oversized.count(oversizedID{ev, sizeOf(arrived)}))
+	earlier := s.unstorable.count(unstorableID{ev, sizeOf(arrived)})
+	if !errors.As(cause, new(oversizeError)) { // the cause may be gone at once
+		return min(nackPause<<min(earlier, 10), maxNackPause)
+	}
 
-	return max(nackPause, jitter(min(pause, maxOversizePause)))
+	return max(nackPause, jitter(min(s.settings.backoffAfter(earlier), maxOversizePause)))
 }

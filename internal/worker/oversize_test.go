@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -15,6 +16,12 @@ func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
 
 	s := &subscription{settings: Settings{InitialBackoff: time.Second, MaxBackoff: time.Hour}, receiver: receiver{routed: context.Background()}}
 	s.host.Identify = func(msg *message.Message, _ string) (identity.Event, error) { return identity.Event{ID: msg.UUID}, nil }
+
+	for _, want := range []time.Duration{nackPause, 2 * nackPause, 4 * nackPause} {
+		if got := s.noteUnstorable(message.NewMessage("e0", nil), errors.New("refused by a trigger")); got != want {
+			t.Errorf("got a pause of %s after a database's error, want %s", got, want)
+		}
+	}
 
 	for _, id := range []string{"e1", "e2"} {
 		for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {

@@ -32,7 +32,7 @@ type subscription struct {
 	leaseNumber atomic.Int64 // of the latest one
 	receiver    receiver
 	sizeLimit   sizeLimit
-	oversized   oversized
+	unstorable  unstorable
 	backlogs    backlogs
 	slots       slots
 	leases      leases
