@@ -31,6 +31,7 @@ func TestDecide(t *testing.T) {
 		forgets bool
 	}{
 		"a fresh success":                 {State{Stage: Processed, Claim: unstored}, ack, Ack, store.Done, false},
+		"a held message, which is acked":  {State{Claim: unstored, Held: true}, ack, Enqueue, store.Returned, false},
 		"a fresh failure":                 {State{Claim: unstored}, nack, Store, store.Retry, false},
 		"a fresh message at shutdown":     {State{Claim: unstored}, Answer{Interrupted: true, TakenBack: true}, Nack, store.Returned, false},
 		"a fresh message past a deadline": {State{Claim: unstored}, Answer{Interrupted: true}, Store, store.Returned, false},
