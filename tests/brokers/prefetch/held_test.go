@@ -19,6 +19,8 @@ import (
 func (w *work) addHandler(sub message.Subscriber, topic string, opts ...inbox.SubscriberOption) (stop func()) {
 	w.Helper()
 
+	const backoff = 200 * time.Millisecond // long enough for the next message of the key to arrive
+
 	router := message.NewDefaultRouter(watermill.NopLogger{})
 	_, err := w.inbox.AddConsumerHandler(router, "billing", topic, sub, w.handler(func(*message.Message) error {
 		if rand.IntN(20) == 0 {
@@ -26,7 +28,7 @@ func (w *work) addHandler(sub message.Subscriber, topic string, opts ...inbox.Su
 		}
 
 		return nil
-	}), append(opts, inbox.WithBackoff(10*time.Millisecond, 10*time.Millisecond))...)
+	}), append(opts, inbox.WithBackoff(backoff, backoff))...)
 	require.OK(w, err)
 
 	stopped := make(chan error, 1)
@@ -76,7 +78,7 @@ func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
 		t.Parallel()
 
 		tp, w := newTopic(t, address(t, "kafka"), 1, nil), newWork(t)
-		w.ordered(4, 30)
+		w.ordered(2, 50)
 
 		byKey := wmkafka.NewWithPartitioningMarshaler(func(_ string, msg *message.Message) (string, error) { return keyOf(msg), nil })
 		pub, err := wmkafka.NewPublisher(wmkafka.PublisherConfig{Brokers: tp.brokers, Marshaler: byKey}, nil)
