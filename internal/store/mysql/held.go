@@ -25,12 +25,15 @@ func isHeld(key string) string {
 
 // claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction, and then
 // replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A held key fails like
-// a duplicate.
-var claimOneUnlessHeld = `BEGIN NOT ATOMIC
-		DECLARE inbox_held BOOLEAN;
-		SELECT ` + isHeld(`?`) + ` INTO inbox_held;
+// a duplicate. The server answers MIN from the index without making a plan, which halves the cost of the test.
+const claimOneUnlessHeld = `BEGIN NOT ATOMIC
+		DECLARE inbox_unfinished, inbox_blocking BIGINT;
+		SELECT MIN(p.requeued) INTO inbox_unfinished ` + unfinishedOf + `?;
+		SELECT MIN(p.ordering_key) INTO inbox_blocking ` + blockingOf + `?;
 		ROLLBACK AND CHAIN NO RELEASE;
-		IF inbox_held THEN SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 1062, MESSAGE_TEXT = 'the ordering key is held'; END IF;
+		IF inbox_unfinished IS NOT NULL OR inbox_blocking IS NOT NULL THEN
+			SIGNAL SQLSTATE '23000' SET MYSQL_ERRNO = 1062, MESSAGE_TEXT = 'the ordering key is held';
+		END IF;
 		` + claimOne + `;
 	END`
 
