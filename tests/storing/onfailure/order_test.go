@@ -419,12 +419,9 @@ func TestOvertakingWithoutAKey(t *testing.T) {
 			s := newShop(t, db, "a1")
 			p := s.run(t, s.addHandler(test.opts...))
 
+			p.DeliverIDs(t, "b1")
 			p.DeliverIDs(t, "a1")
-			s.repair(t, p, "a1")
-			p.DeliverIDs(t, "b1")
-			s.breakOnly("a2")
-			p.DeliverIDs(t, "a2")
-			p.DeliverIDs(t, "b1")
+			p.DeliverIDs(t, "b1") // a duplicate overtakes nothing
 			require.Equal(t, "warnings before a message is overtaken", s.warningsOfOvertaking(), 0)
 
 			p.DeliverIDs(t, "b2")
@@ -488,6 +485,7 @@ func TestGroupProcessorKeepsItsOrderWithoutAKey(t *testing.T) {
 			}
 
 			s.repair(t, p, "placed")
+			require.Eventually(t, "placed is committed", func() bool { return s.commitsOf("placed") != "" })
 			require.Equal(t, "commits", s.commitsOf(""), test.want)
 			require.Equal(t, "warnings", s.warningsOfOvertaking(), 0)
 		})

@@ -1,0 +1,35 @@
+package worker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+func TestOvertaking_needs_a_later_arrival_while_the_failed_event_waits(t *testing.T) {
+	t.Parallel()
+
+	var (
+		o             overtaking
+		failed, other = identity.Key{1}, identity.Key{2}
+		arrived       = time.Now()
+		later         = arrived.Add(time.Second)
+	)
+
+	o.noteFailure(failed, arrived)
+
+	if o.noteEnd(other, arrived.Add(-time.Second), true) {
+		t.Error("an earlier arrival has overtaken")
+	}
+
+	if o.noteEnd(failed, arrived, false) || o.noteEnd(other, later, true) {
+		t.Error("a finished event was overtaken")
+	}
+
+	o.noteFailure(failed, arrived)
+
+	if first, second := o.noteEnd(other, later, true), o.noteEnd(other, later, true); !first || second {
+		t.Errorf("got the reports %t and %t, want only the first", first, second)
+	}
+}
