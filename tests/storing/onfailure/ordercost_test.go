@@ -96,32 +96,45 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 		require.Equal(t, fmt.Sprintf("further calls in %q than in %q", with, without), len(with)-len(without), extra)
 	})
 
-	testdb.ForEach(t, testdb.All, "in a batch are those without a key, and on MySQL one more per batch", func(t *testing.T, db *testdb.DB) {
-		count := func(db *testdb.DB, opts ...inbox.SubscriberOption) []string {
-			s, connector := countedShop(t, db)
-			release := make(chan struct{})
-			p := s.run(t, func(p shopProcess, r *message.Router) error {
-				_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
-					if strings.HasSuffix(msg.UUID, "-0") {
-						<-release
-					}
+	// The sizes of batches vary, so this looks for statements that test keys without claiming.
+	testdb.ForEach(t, testdb.All, "in a batch include no test of the key, except one per transaction on MySQL", func(t *testing.T, db *testdb.DB) {
+		s, connector := countedShop(t, db)
+		release := make(chan struct{})
+		p := s.run(t, func(p shopProcess, r *message.Router) error {
+			_, err := p.inbox.AddConsumerHandler(r, billing, orders, p.Broker, func(msg *message.Message) error {
+				if strings.HasSuffix(msg.UUID, "-0") {
+					<-release
+				}
 
-					return nil
-				}, opts...)
+				return nil
+			})
 
-				return err
-			}, inbox.WithBatching(8))
+			return err
+		}, inbox.WithBatching(8))
 
-			return fewest(connector, func(round int) { deliverLine(t, p, release, round, 5) })
+		const line = 5
+
+		var transactions, claims, lookups int
+
+		for _, call := range fewest(connector, func(round int) { deliverLine(t, p, release, round, line) }) {
+			switch tests := strings.Contains(call, "ordering_key"); {
+			case call == "begin":
+				transactions++
+			case tests && strings.Contains(call, "INSERT INTO"):
+				claims++
+			case tests:
+				lookups++
+			}
 		}
 
-		without, with, extra := count(db, inbox.WithoutOrder()), count(testdb.Open(t, db.Engine)), 0
-		if db.Engine.Dialect == inbox.MySQL {
-			extra = 2 - db.Int(t, "SELECT @@version LIKE '%MariaDB%'") // the first message is alone
+		if transactions >= line {
+			t.Errorf("%d messages took %d transactions", line, transactions)
 		}
 
-		if len(with)-len(without) > extra {
-			t.Errorf("got the calls %q, want at most %d more than %q", with, extra, without)
+		require.Equal(t, "tests of the key", claims+lookups, transactions)
+
+		if db.Engine.Dialect != inbox.MySQL {
+			require.Equal(t, "tests outside a claim", lookups, 0)
 		}
 	})
 }
