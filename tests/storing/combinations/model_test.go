@@ -189,8 +189,9 @@ func (e *event) callProvider() {
 }
 
 func (e *event) finishIf(found bool) bool {
-	if found {
+	if attempts := e.want.Attempts; found {
 		e.finish(inbox.StateProcessed)
+		e.want.Attempts = attempts // an operator's resolution keeps them
 	}
 
 	return found
