@@ -53,6 +53,8 @@ func TestLegalChanges(t *testing.T) {
 		"a deletion":                       {State{Open: InTx, Claim: leased}, Deleting{}, State{Stage: Deleted, Open: InTx, Claim: leased}},
 		"a failed deletion":                {State{Stage: Deleted}, DeletionFailed{}, State{}},
 		"a verdict keeps the last error":   {State{Err: errHandler}, Judged{Verdict: reject}, State{Err: errHandler, Call: Call{Verdict: reject}}},
+		"a held key":                       {State{Claim: unstored}, Held{}, State{Claim: unstored, Held: true}},
+		"the message reaches the inbox":    {State{}, Entered{}, State{Entered: true}},
 		"a skip":                           {State{}, Skip{}, State{Stage: Skipped}},
 		"a skip does not undo a commit":    {State{Stage: Publishing}, Skip{}, State{Stage: Publishing}},
 		"storing leases the message":       {State{Claim: unstored}, Stored{Claim: leased}, State{Claim: leased}},

@@ -115,7 +115,7 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 			nackInOrder(arrived)
 		case !ticket.AwaitTurn(): // already nacked
 		case s.needsLookup(a) && s.mayBeHeld(a), !s.dispatchUnstored(a):
-			s.storeAlone(a)
+			_ = s.storeAlone(a) // which has logged the error, and nacked the message
 		}
 	})
 
