@@ -179,16 +179,17 @@ func (ib *Inbox) rowsHook(hook func(context.Context, int64)) func(context.Contex
 
 // workerHooks returns the hooks in the form that internal/worker takes.
 func (ib *Inbox) workerHooks() worker.Hooks {
-	errorHook := func(hook func(context.Context, Event, error)) func(context.Context, identity.Event, error) {
-		return func(ctx context.Context, ev identity.Event, err error) { ib.callErrorHook(ctx, hook, Event(ev), err) }
-	}
-
 	return worker.Hooks{
-		Processed: func(ctx context.Context, ev identity.Event) { ib.callHook(ctx, ib.hooks.Processed, Event(ev)) },
+		Processed: func(ctx context.Context, ev identity.Event) {
+			ib.activity.Of(ev.Consumer).Succeeded.Add(1)
+			ib.callHook(ctx, ib.hooks.Processed, Event(ev))
+		},
 		Duplicate: func(ctx context.Context, ev identity.Event) { ib.reportDuplicate(ctx, Event(ev)) },
 		Collision: func(ctx context.Context, ev identity.Event) { ib.reportCollision(ctx, Event(ev)) },
-		Failed:    errorHook(ib.hooks.Failed),
-		Dead:      errorHook(ib.hooks.Dead),
+		Failed:    func(ctx context.Context, ev identity.Event, err error) { ib.reportFailure(ctx, Event(ev), err) },
+		Dead: func(ctx context.Context, ev identity.Event, err error) {
+			ib.callErrorHook(ctx, ib.hooks.Dead, Event(ev), err)
+		},
 		LeaseLost: func(ctx context.Context, ev identity.Event) { ib.callHook(ctx, ib.hooks.LeaseLost, Event(ev)) },
 	}
 }
@@ -210,6 +211,8 @@ func (ib *Inbox) timed(steps ...process.Step) {
 // afterCommit calls the AfterCommit functions and the Processed hook.
 func (ib *Inbox) afterCommit(tx *process.Tx) {
 	ev, fns := Event(tx.Work.Event.Event), tx.AfterCommitFuncs()
+	ib.activity.Of(ev.Consumer).Succeeded.Add(1)
+
 	if len(fns) == 0 && ib.hooks.Processed == nil {
 		return
 	}
@@ -224,8 +227,15 @@ func (ib *Inbox) afterCommit(tx *process.Tx) {
 
 // reportDuplicate tells that an event had been processed or stored before.
 func (ib *Inbox) reportDuplicate(ctx context.Context, ev Event) {
+	ib.activity.Of(ev.Consumer).Duplicates.Add(1)
 	ib.logger.Debug("Inbox skipped a duplicate", fieldsOf(ev))
 	ib.callHook(ctx, ib.hooks.Duplicate, ev)
+}
+
+// reportFailure tells that an attempt has failed.
+func (ib *Inbox) reportFailure(ctx context.Context, ev Event, err error) {
+	ib.activity.Of(ev.Consumer).Failed.Add(1)
+	ib.callErrorHook(ctx, ib.hooks.Failed, ev, err)
 }
 
 // guard calls a function of the user after the transaction has ended, when a panic must not fail the message any more.

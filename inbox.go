@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/broadcast"
+	"github.com/watermill-inbox/inbox/internal/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
 	"github.com/watermill-inbox/inbox/internal/process"
@@ -42,6 +43,9 @@ type Inbox struct {
 	joined    joinedDB
 
 	publishers *publish.Publishers
+
+	activity  heartbeat.Tracker
+	heartbeat *heartbeat.Writer
 
 	warned        warnings
 	collisionLogs sync.Map    // by consumer, the time.Time at which a collision was last logged
@@ -95,6 +99,7 @@ func newInbox(pool *sql.DB, c *config) *Inbox {
 	ib.skips = ib.newBroadcastDetector()
 	ib.workers = worker.New(ib.workerHost())
 
+	ib.heartbeat = heartbeat.NewWriter(db, &ib.activity)
 	ib.upkeep = ib.newUpkeep()
 
 	if c.retention > 0 {

@@ -167,6 +167,8 @@ func (ib *Inbox) identifyEvent(msg *message.Message) (store.Event, error) {
 	if err != nil {
 		if a, ok := attempt.From(msg.Context()).Dispatched(); ok {
 			a.Record(attempt.ErrorNoted{Err: err})
+		} else {
+			ib.activity.Of(ev.Consumer).Failed.Add(1)
 		}
 
 		return store.Event{}, err
@@ -257,6 +259,10 @@ func (r *handlerRun) callHandler(ctx context.Context, tx *process.Tx) (outputs [
 // processAndReport processes an event for the middleware or for InTx, and reports the result, also after a panic or Goexit.
 // The caller has begun the transaction of the event's attempt.
 func (ib *Inbox) processAndReport(w *process.Work, batches *process.Batches) (result process.Result) {
+	if !w.Attempt.IsDispatched() { // otherwise the subscriber tracks the whole attempt
+		defer ib.activity.Of(w.Consumer).Begin(w.ID).End()
+	}
+
 	_ = call.Observe(func() error {
 		result = ib.processor.Process(w, batches)
 
@@ -313,7 +319,7 @@ func (ib *Inbox) reportResult(w *process.Work, result process.Result) (unpublish
 		}
 	case process.Failed:
 		if !w.InTx && w.TimeoutErr() == nil { // the subscriber reports timeouts, and nacks after InTx, from which a handler may recover
-			ib.callErrorHook(w.Context, ib.hooks.Failed, ev, result.Err)
+			ib.reportFailure(w.Context, ev, result.Err)
 		}
 
 		ib.reportIfLost(w.Message, w.Event.Event, result.Err)

@@ -79,6 +79,9 @@ func (c *config) checkUpkeep() error {
 // 15 s. Failures are logged once and retried with backoff. The only error is [ErrNotMigrated], if the tables are
 // missing at the start; it is logged as well.
 //
+// Every process that calls Run also writes a heartbeat every 3 s, see [Inbox.Processes]. Wait for Run to return before the
+// process exits, so that it is listed as stopped instead of silent.
+//
 // With [WithOutbox], Run also checks once that the outbox tables belong to this PostgreSQL cluster.
 func (ib *Inbox) Run(ctx context.Context) error {
 	if ib.upkeepWarning != nil {
@@ -209,6 +212,8 @@ func (ib *Inbox) newUpkeep() *upkeep.Upkeep {
 				ib.guard(Event{}, "hook", func() { ib.hooks.Upkept(ctx, duty, err) })
 			}
 		},
+		Beside:   ib.heartbeat.Run,
+		Leading:  func(ctx context.Context) { ib.heartbeat.Lead(ctx, operator.For(ib.db).Backlog) },
 		Archived: ib.rowsHook(ib.hooks.Archived),
 		Purged:   ib.rowsHook(ib.hooks.Purged),
 		Purging: func(rows int64, read float64) {

@@ -304,6 +304,7 @@ func (ib *Inbox) workerHost() worker.Host {
 		DB:         ib.db,
 		Processor:  ib.processor,
 		Publishers: ib.publishers,
+		Activity:   &ib.activity,
 		Logger:     ib.logger,
 		Batching:   ib.batching,
 		Identify: func(msg *message.Message, consumer string) (identity.Event, error) {

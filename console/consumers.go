@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// consumersPage has all consumers with unfinished events, or with events in the last hour.
+// consumersPage has all consumers with unfinished events, with events in the last hour, or in a live process.
 type consumersPage struct {
 	Consumers []consumer
 	Live      bool // the browser loads the page again and again
@@ -22,12 +22,21 @@ type consumersPage struct {
 	AtLeast           bool
 	Oldest            time.Duration
 	Failing           []inbox.UpkeepStats // duties of the upkeep
+
+	Reported bool // some process has written a heartbeat
+	Alive    int  // processes
+	Stalls   []string
 }
 
 type consumer struct {
 	inbox.ConsumerStats
 	Rate   chart
 	Paused bool
+
+	Activity       *activityChart // nil unless heartbeats have counted something
+	Reported       bool           // by a process, alive or not
+	Alive          int            // processes
+	LongestAttempt time.Duration
 }
 
 // Busy reports whether any of its events is neither processed nor dead.
@@ -43,10 +52,12 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 	reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // meanwhile, since each may take 50 ms
 
 	stats, err := c.ib.Stats(ctx)
+	processes, processesErr := c.ib.Processes(ctx)
+	activity, activityErr := c.ib.Activity(ctx)
 
 	reading.Wait()
 
-	if err := cmp.Or(err, ratesErr); err != nil {
+	if err := cmp.Or(err, ratesErr, processesErr, activityErr); err != nil {
 		return nil, err
 	}
 
@@ -64,6 +75,12 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 		p.consumer(rate.Consumer).Rate = newChart(rate)
 	}
 
+	for _, a := range activity {
+		p.consumer(a.Consumer).Activity = newActivityChart(a)
+	}
+
+	p.addProcesses(processes)
+
 	for _, name := range stats.Paused {
 		p.consumer(name).Paused = true
 	}
@@ -77,6 +94,44 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 	}
 
 	return p, nil
+}
+
+func (p *consumersPage) addProcesses(processes []inbox.Process) {
+	p.Reported, p.Stalls = len(processes) > 0, stallsOf(processes)
+
+	for _, process := range processes {
+		alive := process.State == inbox.ProcessAlive
+		if alive {
+			p.Alive++
+		} else if process.Replaced {
+			continue
+		}
+
+		for _, reported := range process.Consumers {
+			c := p.consumer(reported.Consumer)
+			if c.Reported = true; alive && !reported.Unsubscribed {
+				c.Alive, c.LongestAttempt = c.Alive+1, max(c.LongestAttempt, reported.LongestAttempt)
+			}
+		}
+	}
+}
+
+// IsSlow reports whether an attempt has been running for longer than attempts usually do.
+func (c consumer) IsSlow() bool { return c.LongestAttempt >= 5*time.Second }
+
+// Outcomes returns the chart of successes and failures, or nil if no heartbeat has counted an outcome. Only the ledger knows of
+// events that were handled by a process without heartbeats.
+func (c consumer) Outcomes() *activityChart {
+	if a := c.Activity; a != nil && a.MostAttempts+a.Duplicates > 0 {
+		return a
+	}
+
+	return nil
+}
+
+// HasUnknownOutcomes reports whether a chart shows events whose outcomes no heartbeat has counted.
+func (p consumersPage) HasUnknownOutcomes() bool {
+	return slices.ContainsFunc(p.Consumers, func(c consumer) bool { return c.Outcomes() == nil && c.Rate.Total > 0 })
 }
 
 // consumer returns the consumer with a name, and adds it if it has no unfinished events.
@@ -95,7 +150,6 @@ type chart struct {
 	Bars  string // the path of an SVG image, which is barsWidth x barsHeight
 	Total int64
 	Most  int64 // of one minute
-	Last  int64 // of the last minute
 
 	Estimated bool
 }
@@ -109,13 +163,13 @@ func newChart(rate inbox.Rate) chart {
 	var b strings.Builder
 
 	minutes := rate.Minutes
-	c := chart{Most: slices.Max(minutes), Last: minutes[len(minutes)-1], Estimated: rate.Estimated}
+	c := chart{Most: slices.Max(minutes), Estimated: rate.Estimated}
 
 	for i, n := range minutes {
 		c.Total += n
 
 		if n > 0 {
-			height := max(1, float64(n)*barsHeight/float64(c.Most))
+			height := barHeight(n, c.Most)
 			fmt.Fprintf(&b, "M%d %dv-%.1fh2v%.1fz", 3*i, barsHeight, height, height)
 		}
 	}

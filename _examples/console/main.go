@@ -68,6 +68,7 @@ func serve(ctx context.Context, ib *inbox.Inbox, address string, write bool, std
 
 	pages, err := console.New(ib,
 		console.WithName("Northwind Outdoor, demo"),
+		console.WithUser(func(*http.Request) string { return "demo user" }),
 		console.WithAuthorize(allowed),
 		console.WithAuthorizeEdit(allowed),
 		console.WithAuthorizeCancel(allowed),

@@ -10,6 +10,8 @@ import (
 
 // Upkeep has what the maintenance of the tables needs.
 type Upkeep interface {
+	NoteStatements
+
 	// Clock returns the time.
 	Clock(ctx context.Context, tx *Tx) (Time, error)
 	// Lead takes or extends the right to do the upkeep, for a duration from now on, and locks it until the transaction ends.

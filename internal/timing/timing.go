@@ -46,6 +46,8 @@ type Durations struct {
 
 	// UpkeepLease is the duration of the upkeep's lease. Another process takes over within 1.5 times that.
 	UpkeepLease time.Duration
+	// Heartbeat is the pause between two heartbeats of a process. After four times that, the process counts as silent.
+	Heartbeat time.Duration
 	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
 	UpkeepRetry time.Duration
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires.
@@ -76,6 +78,7 @@ func Default() Durations {
 		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
 		MaxProbeBackoff: 3 * time.Second,
 		UpkeepLease:     10 * time.Second,
+		Heartbeat:       3 * time.Second,
 		UpkeepRetry:     time.Second,
 		Resign:          time.Second,
 		UpkeepWarning:   time.Minute,

@@ -38,6 +38,9 @@ type Upkeep struct {
 	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
 	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
 
+	// Beside runs in every process while Run does, and Leading while the process has the lease. Both may be nil.
+	Beside, Leading func(ctx context.Context)
+
 	// The functions below are told what happened. None is nil.
 
 	Upkept   func(ctx context.Context, duty string, err error)
@@ -86,6 +89,13 @@ func (u *Upkeep) Run(ctx context.Context) error {
 		return err
 	}
 
+	var beside sync.WaitGroup
+	defer beside.Wait()
+
+	if u.Beside != nil {
+		beside.Go(func() { u.Beside(ctx) })
+	}
+
 	owner := identity.Key(uuid.New()) // of the lease
 	failing := false                  // to reach the database, which is logged once
 
@@ -118,6 +128,10 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 	var duties sync.WaitGroup
 	for _, d := range u.duties() {
 		duties.Go(func() { u.do(leading, d) })
+	}
+
+	if u.Leading != nil {
+		duties.Go(func() { u.Leading(leading) })
 	}
 
 	err := u.renewUntilLost(ctx, owner)

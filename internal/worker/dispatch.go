@@ -70,6 +70,8 @@ func (s *subscription) dispatched(d *delivery) {
 
 // await waits for the message's ack or nack, and decides about its outcome. It returns false if the subscription gives up before.
 func (s *subscription) await(d *delivery, start time.Time) (c completion, ok bool) {
+	defer s.host.Activity.Of(s.consumer).Begin(d.Event.ID).End()
+
 	dispatched := time.Now()
 	defer func() {
 		if c.took = max(time.Since(dispatched), 1); ok {

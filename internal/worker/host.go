@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/process"
 	"github.com/watermill-inbox/inbox/internal/publish"
@@ -21,6 +22,7 @@ type Host struct {
 	DB         *store.DB
 	Processor  *process.Processor
 	Publishers *publish.Publishers
+	Activity   *heartbeat.Tracker
 	Logger     watermill.LoggerAdapter
 	Batching   int // most calls of InTx in one transaction
 

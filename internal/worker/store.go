@@ -336,6 +336,7 @@ func (s *subscription) store(lease *store.Lease, arrivals []store.Arrival) error
 // tellDead reports a message that was stored as a dead letter.
 func (s *subscription) tellDead(a store.Arrival) {
 	s.host.Logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", a.Refused, a.LogFields())
+	s.host.Activity.Of(s.consumer).Failed.Add(1)
 	s.host.Hooks.Dead(a.Message.Context(), a.Event.Event, a.Refused)
 }
 

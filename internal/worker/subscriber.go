@@ -105,8 +105,10 @@ func (s *subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 	}
 
 	s.workers.start(sub)
+	s.host.Activity.Of(s.consumer).AddSubscriptions(1)
 	s.subscriptions.Go(func() {
 		sub.run()
+		s.host.Activity.Of(s.consumer).AddSubscriptions(-1)
 		s.workers.release(s)
 		close(sub.out) // only now may the reader add the consumer again
 		s.workers.stop(sub)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 func (a *app) pause() *cobra.Command {
@@ -22,7 +23,9 @@ The consumer then handles the messages that were stored during the pause.`)
 }
 
 func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx context.Context, consumer string) error, short, long string) *cobra.Command {
-	return &cobra.Command{
+	var force bool
+
+	c := &cobra.Command{
 		Use:   verb + " CONSUMER",
 		Short: short,
 		Long:  short + ".\n" + long,
@@ -41,15 +44,17 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 			}
 
 			if verb == "resume" && !slices.Contains(before.Paused, consumer) {
-				return answerNo("%q is not paused", consumer)
+				return answerNo("%q is not paused%s", consumer, suggest(consumer, before.Paused))
+			}
+
+			if verb == "pause" && !force {
+				if err := a.checkConsumer(c.Context(), ib, consumer, before); err != nil {
+					return err
+				}
 			}
 
 			if err := do(ib, c.Context(), consumer); err != nil {
 				return err
-			}
-
-			if verb == "pause" && !slices.ContainsFunc(before.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == consumer }) {
-				fmt.Fprintf(a.err, "warning: %q has no stored messages; check the consumer name\n", consumer)
 			}
 
 			if a.flags.json {
@@ -61,4 +66,89 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 			return err
 		},
 	}
+
+	if verb == "pause" {
+		c.Flags().BoolVar(&force, "force", false, "pause an unknown consumer whose name resembles a known name")
+	}
+
+	return c
+}
+
+// checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be paused
+// before its first start.
+func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer string, stats inbox.Stats) error {
+	if slices.ContainsFunc(stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == consumer }) {
+		return nil
+	}
+
+	known, err := ib.Consumers(ctx)
+	if err != nil {
+		return err
+	}
+
+	if slices.Contains(known, consumer) {
+		return a.warnUnlessSubscribed(ctx, ib, consumer)
+	}
+
+	if suggestion := suggest(consumer, known); suggestion != "" {
+		return answerNo("no consumer %q is known%s Nothing was paused; add --force if the name is right", consumer, suggestion)
+	}
+
+	fmt.Fprintf(a.err, "warning: no consumer %q is known; check the consumer name\n", consumer)
+
+	return nil
+}
+
+func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consumer string) error {
+	processes, err := ib.Processes(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, p := range processes {
+		if slices.ContainsFunc(p.Consumers, func(c inbox.ProcessConsumer) bool { return c.Consumer == consumer && (c.Subscribed || c.Unsubscribed) }) {
+			return nil
+		}
+	}
+
+	fmt.Fprintf(a.err, "warning: %q has no stored messages, and no process reports a subscriber for it; a pause does not stop the middleware alone\n", consumer)
+
+	return nil
+}
+
+// suggest returns a question that offers the most similar known name, or "" if no name is similar.
+func suggest(name string, known []string) (question string) {
+	typed := []rune(bridge.FoldName(name))
+	limit := min(len(typed)/3, 2) // edits
+
+	for _, candidate := range known {
+		if distance := editDistance(typed, []rune(bridge.FoldName(candidate))); distance <= limit {
+			question, limit = fmt.Sprintf("; did you mean %q?", candidate), distance-1
+		}
+	}
+
+	return question
+}
+
+// editDistance returns the Levenshtein distance.
+func editDistance(a, b []rune) int {
+	row := make([]int, len(b)+1)
+	for j := range row {
+		row[j] = j
+	}
+
+	for i := range a {
+		diagonal := row[0]
+		row[0]++
+
+		for j := range b {
+			if a[i] != b[j] {
+				diagonal++
+			}
+
+			diagonal, row[j+1] = row[j+1], min(diagonal, row[j]+1, row[j+1]+1)
+		}
+	}
+
+	return row[len(b)]
 }

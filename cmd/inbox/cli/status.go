@@ -21,6 +21,9 @@ type status struct {
 	Partitions      int              `json:"partitions"`
 	OldestPartition *time.Time       `json:"oldest_partition_ends,omitempty"`
 	Bytes           int64            `json:"bytes"`
+	Processes       []processStatus  `json:"processes"`
+	Activity        []activityStatus `json:"activity"`
+	Stalls          []string         `json:"stalls"` // sentences for people
 }
 
 type consumerStatus struct {
@@ -49,13 +52,17 @@ func (a *app) status() *cobra.Command {
 
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show unfinished events, dead letters and the state of the upkeep",
-		Long: `Show unfinished events, dead letters and the state of the upkeep (the background
-maintenance that Inbox.Run performs). A number with a + is a lower bound.
+		Short: "Show unfinished events, dead letters, processes and the upkeep",
+		Long: `Show unfinished events and dead letters, each consumer's last hour, the processes
+that call Inbox.Run, and the state of its upkeep (the background maintenance).
+A number with a + is a lower bound. ALIVE counts a consumer's live processes,
+SUCCESS is its last success, and RUNNING its longest running attempt.
 
-For cron jobs and probes, --fail-if-stale 10m sets the exit code to 1 if an
-event has been unprocessed for longer than that, and --fail-if-dead 5 if there
-are 5 or more dead letters.`,
+For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
+5 or more dead letters. --fail-if-stale 10m does so if, for longer than that,
+  - an event has been unprocessed, or an attempt has been running,
+  - all attempts of a consumer have failed, or
+  - a process has been silent, and no other process has taken over.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if c.Flags().Changed("watch") && watch <= 0 || failIfDead < 0 {
@@ -73,12 +80,22 @@ are 5 or more dead letters.`,
 					return err
 				}
 
-				if err := a.printStatus(stats, watch > 0); err != nil {
+				var live liveness
+
+				if live.processes, err = ib.Processes(c.Context()); err != nil {
+					return err
+				}
+
+				if live.activity, err = ib.Activity(c.Context()); err != nil {
+					return err
+				}
+
+				if err := a.printStatus(stats, live, watch > 0); err != nil {
 					return err
 				}
 
 				if watch == 0 {
-					return check(stats, failIfStale, failIfDead)
+					return check(stats, live, failIfStale, failIfDead)
 				}
 
 				if err := sleep(c.Context(), watch); err != nil {
@@ -89,13 +106,13 @@ are 5 or more dead letters.`,
 	}
 	c.Flags().Var((*durationFlag)(&watch), "watch", "repeat at this interval")
 	c.Flags().Lookup("watch").NoOptDefVal = "2s"
-	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if an event has been unprocessed for longer")
+	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if an event or a process has stalled for longer")
 	c.Flags().Int64Var(&failIfDead, "fail-if-dead", 0, "exit with 1 if there are this many dead letters")
 
 	return c
 }
 
-func check(stats inbox.Stats, stale time.Duration, dead int64) error {
+func check(stats inbox.Stats, live liveness, stale time.Duration, dead int64) error {
 	var letters int64
 
 	for _, s := range stats.Consumers {
@@ -106,6 +123,10 @@ func check(stats inbox.Stats, stale time.Duration, dead int64) error {
 		}
 	}
 
+	if stalls := live.stalls(stale); stale > 0 && len(stalls) > 0 {
+		return answerNo("%s", stalls[0])
+	}
+
 	if dead > 0 && letters >= dead {
 		return answerNo("there are %d dead letters", letters)
 	}
@@ -113,9 +134,9 @@ func check(stats inbox.Stats, stale time.Duration, dead int64) error {
 	return nil
 }
 
-func (a *app) printStatus(stats inbox.Stats, again bool) error {
+func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 	if a.flags.json {
-		return a.printJSON(statusOf(stats))
+		return a.printJSON(statusOf(stats, live))
 	}
 
 	if again && isTerminal(a.out) {
@@ -174,6 +195,10 @@ func (a *app) printStatus(stats inbox.Stats, again bool) error {
 
 	fmt.Fprintln(a.out)
 
+	if err := a.printLiveness(live); err != nil {
+		return err
+	}
+
 	if len(duties) == 0 {
 		fmt.Fprintln(a.out, "Upkeep has never run: call Inbox.Run in your service.")
 	}
@@ -187,11 +212,20 @@ func (a *app) printStatus(stats inbox.Stats, again bool) error {
 	return err
 }
 
-func statusOf(stats inbox.Stats) status {
+func statusOf(stats inbox.Stats, live liveness) status {
 	s := status{
 		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
 		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
+		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: live.stalls(0),
 	}
+	for _, p := range live.processes {
+		s.Processes = append(s.Processes, processStatusOf(p))
+	}
+
+	for _, a := range live.activity {
+		s.Activity = append(s.Activity, activityStatusOf(a))
+	}
+
 	for _, c := range stats.Consumers {
 		s.Consumers = append(s.Consumers, consumerStatus{
 			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys,

@@ -112,7 +112,7 @@ func TestPause(t *testing.T) {
 
 		out, complaint := s.run(t, done, "pause", "billing")
 		requireLine(t, out, "paused")
-		requireLine(t, complaint, `"billing" has no stored messages`)
+		requireLine(t, complaint, `no consumer "billing" is known`)
 		out, _ = s.run(t, done, "status")
 		requireHas(t, out, "billing is paused: inbox resume billing")
 		out, _ = s.run(t, done, "resume", "billing")

@@ -21,6 +21,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -31,6 +32,8 @@ var binary string
 
 func TestMain(m *testing.M) {
 	const name = "inbox"
+
+	process.Main(serviceVariable, runService)
 
 	if filepath.Base(os.Args[0]) == name {
 		cli.Main()

@@ -25,7 +25,7 @@ var floors = [][]string{
 	{"internal/worker", "internal/upkeep", "internal/registry", "internal/doctor", "internal/chain", "internal/broadcast"},
 	{"internal/process"},
 	{"internal/attempt"},
-	{"internal/join", "internal/operator"},
+	{"internal/heartbeat", "internal/join", "internal/operator"},
 	{"internal/bypass"},
 	{"internal/session", "internal/publish", "internal/schema"},
 	{"internal/store"},

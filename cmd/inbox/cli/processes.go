@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// liveness is what the heartbeats say.
+type liveness struct {
+	processes []inbox.Process
+	activity  []inbox.Activity
+}
+
+func (l liveness) stalls(tolerance time.Duration) []string {
+	stalls := []string{}
+	for _, p := range l.processes {
+		stalls = append(stalls, p.Stalls(tolerance)...)
+	}
+
+	return stalls
+}
+
+// consumerWork sums up a consumer over all processes. Its counts cover the last hour.
+type consumerWork struct {
+	alive                         int
+	succeeded, failed, duplicates int64
+	lastSuccess                   time.Time
+	longestAttempt                time.Duration
+}
+
+func (l liveness) workByConsumer() map[string]consumerWork {
+	all := make(map[string]consumerWork)
+
+	for _, a := range l.activity {
+		var w consumerWork
+		for _, m := range a.Minutes {
+			w.succeeded, w.failed, w.duplicates = w.succeeded+m.Succeeded, w.failed+m.Failed, w.duplicates+m.Duplicates
+		}
+
+		all[a.Consumer] = w
+	}
+
+	for _, p := range l.processes {
+		for _, c := range p.Consumers {
+			w := all[c.Consumer]
+			if c.LastSuccess.After(w.lastSuccess) {
+				w.lastSuccess = c.LastSuccess
+			}
+
+			if p.State == inbox.ProcessAlive && !c.Unsubscribed {
+				w.alive, w.longestAttempt = w.alive+1, max(w.longestAttempt, c.LongestAttempt)
+			}
+
+			all[c.Consumer] = w
+		}
+	}
+
+	return all
+}
+
+func (a *app) printLiveness(l liveness) error {
+	if len(l.processes) == 0 {
+		_, err := fmt.Fprint(a.out, "No process has reported: only Inbox.Run writes heartbeats.\n\n")
+
+		return err
+	}
+
+	var consumers, processes [][]string
+
+	work := l.workByConsumer()
+	for _, name := range slices.Sorted(maps.Keys(work)) {
+		w := work[name]
+		consumers = append(consumers, []string{
+			cut(name, 18), strconv.Itoa(w.alive), fmt.Sprint(w.succeeded), fmt.Sprint(w.failed), fmt.Sprint(w.duplicates),
+			timeOrDash(w.lastSuccess), durationOrDash(w.longestAttempt),
+		})
+	}
+
+	for _, p := range l.processes {
+		state := string(p.State)
+		if p.Replaced {
+			state = "replaced"
+		}
+
+		var names []string
+		for _, c := range p.Consumers {
+			names = append(names, c.Consumer)
+		}
+
+		processes = append(processes, []string{
+			cut(p.Host, 32), strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
+			strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),
+		})
+	}
+
+	if err := a.printTable("LAST-HOUR ALIVE HANDLED FAILED DUPLICATES SUCCESS RUNNING", consumers); err != nil {
+		return err
+	}
+
+	if len(consumers) > 0 {
+		fmt.Fprintln(a.out)
+	}
+
+	if err := a.printTable("HOST PID STATE HEARTBEAT STARTED", processes); err != nil {
+		return err
+	}
+
+	if l.processes[0].State != inbox.ProcessAlive { // live processes come first
+		fmt.Fprintln(a.out, "\nNo process is alive.")
+	}
+
+	for _, stall := range l.stalls(0) {
+		fmt.Fprintf(a.out, "\nwarning:\n%s\n", a.indent(bridge.Escape(stall)))
+	}
+
+	_, err := fmt.Fprintln(a.out)
+
+	return err
+}
+
+func timeOrDash(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+
+	return ago(t)
+}
+
+func durationOrDash(d time.Duration) string {
+	if d == 0 {
+		return "-"
+	}
+
+	return short(d)
+}
+
+// processStatus is the JSON form of a process. Fields are never removed or renamed.
+type processStatus struct {
+	ID             string                  `json:"id"`
+	Host           string                  `json:"host"`
+	PID            int                     `json:"pid"`
+	Program        string                  `json:"program"`
+	Version        string                  `json:"version"`
+	LibraryVersion string                  `json:"library_version"`
+	State          string                  `json:"state"`
+	Replaced       bool                    `json:"replaced"`
+	StartedAt      time.Time               `json:"started_at"`
+	LastHeartbeat  time.Time               `json:"last_heartbeat"`
+	Consumers      []processConsumerStatus `json:"consumers"`
+}
+
+type processConsumerStatus struct {
+	Consumer       string     `json:"consumer"`
+	Subscribed     bool       `json:"subscribed,omitempty"`
+	Unsubscribed   bool       `json:"unsubscribed,omitempty"`
+	Succeeded      int64      `json:"succeeded"`
+	Failed         int64      `json:"failed"`
+	Duplicates     int64      `json:"duplicates"`
+	LastSuccess    *time.Time `json:"last_success"`
+	LastFailure    *time.Time `json:"last_failure"`
+	FailingSeconds float64    `json:"failing_seconds"`
+	Running        int        `json:"running"`
+	LongestSeconds float64    `json:"longest_attempt_seconds"`
+	LongestEventID string     `json:"longest_event_id,omitempty"`
+	StuckEventID   string     `json:"stuck_event_id,omitempty"`
+	StuckError     string     `json:"stuck_error,omitempty"`
+}
+
+// activityStatus is the JSON form of a consumer's last hour. Its lists have one element per minute, the oldest first.
+type activityStatus struct {
+	Consumer   string    `json:"consumer"`
+	From       time.Time `json:"from"`
+	Succeeded  []int64   `json:"succeeded"`
+	Failed     []int64   `json:"failed"`
+	Duplicates []int64   `json:"duplicates"`
+	Backlog    []*int64  `json:"backlog"` // null if it was not measured
+}
+
+func processStatusOf(p inbox.Process) processStatus {
+	s := processStatus{
+		p.ID, p.Host, p.PID, p.Program, p.Version, p.LibraryVersion, string(p.State), p.Replaced, p.StartedAt, p.LastHeartbeat,
+		[]processConsumerStatus{},
+	}
+
+	for _, c := range p.Consumers {
+		s.Consumers = append(s.Consumers, processConsumerStatus{
+			c.Consumer, c.Subscribed, c.Unsubscribed, c.Succeeded, c.Failed, c.Duplicates, orNull(c.LastSuccess), orNull(c.LastFailure),
+			c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError,
+		})
+	}
+
+	return s
+}
+
+func activityStatusOf(a inbox.Activity) activityStatus {
+	s := activityStatus{Consumer: a.Consumer, From: a.Minutes[0].Start, Backlog: make([]*int64, len(a.Minutes))}
+
+	for i, m := range a.Minutes {
+		s.Succeeded, s.Failed, s.Duplicates = append(s.Succeeded, m.Succeeded), append(s.Failed, m.Failed), append(s.Duplicates, m.Duplicates)
+
+		if m.HasBacklog {
+			s.Backlog[i] = &m.Backlog
+		}
+	}
+
+	return s
+}

@@ -1,0 +1,146 @@
+package heartbeat
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// The types in this file are stored as JSON that other versions read, so fields may only be added. Times are on the database's clock.
+
+// Beat is the latest heartbeat of a process.
+type Beat struct {
+	ID      string `json:"id"`
+	Host    string `json:"host"`
+	PID     int    `json:"pid"`
+	Program string `json:"program"`
+	Version string `json:"version"`
+	Library string `json:"library"`
+
+	Started  store.Time    `json:"started"`
+	At       store.Time    `json:"at"`
+	Interval time.Duration `json:"interval"`
+	Stopped  bool          `json:"stopped,omitempty"`
+
+	Consumers map[string]ConsumerState `json:"consumers,omitempty"` // by printable name
+	Recent    map[string]Series        `json:"recent,omitempty"`    // counts that the consumers' documents do not have yet
+}
+
+// ConsumerState is the state of a consumer in one process. inbox.ProcessConsumer documents its fields.
+type ConsumerState struct {
+	Counts
+
+	Subscribed   bool `json:"subscribed,omitempty"`
+	Unsubscribed bool `json:"unsubscribed,omitempty"`
+
+	LastSuccess  store.Time `json:"last_success,omitempty"`
+	LastFailure  store.Time `json:"last_failure,omitempty"`
+	FailingSince store.Time `json:"failing_since,omitempty"`
+
+	Running        int           `json:"running,omitempty"`
+	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
+	LongestEventID string        `json:"longest_event_id,omitempty"`
+
+	StuckFor     time.Duration `json:"stuck_for,omitempty"`
+	StuckEventID string        `json:"stuck_event_id,omitempty"`
+	StuckError   string        `json:"stuck_error,omitempty"`
+}
+
+// follow derives the times of a state from the counts of the previous heartbeat, so that handlers need not record them. It
+// returns the counts since then.
+func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
+	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
+	s.LastSuccess, s.LastFailure, s.FailingSince = previous.LastSuccess, previous.LastFailure, previous.FailingSince
+
+	if between(s.LastFailure, now) > maxRepeatPause {
+		s.FailingSince = 0
+	}
+
+	if added.Failed > 0 {
+		if s.LastFailure = now; s.FailingSince == 0 {
+			s.FailingSince = now
+		}
+	}
+
+	if added.Succeeded > 0 {
+		s.LastSuccess, s.FailingSince = now, 0
+	}
+
+	return added
+}
+
+// FailingFor returns for how long all attempts have failed.
+func (s ConsumerState) FailingFor() time.Duration {
+	if s.FailingSince == 0 {
+		return 0
+	}
+
+	return between(s.FailingSince, s.LastFailure)
+}
+
+func between(from, to store.Time) time.Duration { return time.Duration(to-from) * time.Microsecond }
+
+// Counts are the outcomes of attempts.
+type Counts struct {
+	Succeeded  int64 `json:"s,omitempty"`
+	Failed     int64 `json:"f,omitempty"`
+	Duplicates int64 `json:"d,omitempty"`
+}
+
+// Minute counts the minutes since 1970.
+type Minute int64
+
+// Minutes is the length of a consumer's history.
+const Minutes = 60
+
+func minuteOf(t store.Time) Minute { return Minute(t.Time().Unix() / 60) }
+
+// Start returns the beginning of the minute.
+func (m Minute) Start() time.Time { return time.Unix(int64(m)*60, 0).UTC() }
+
+// Point is one minute of a consumer.
+type Point struct {
+	Counts
+
+	Backlog int64 `json:"b,omitempty"`
+}
+
+// Series has the minutes in which a consumer did something or had a backlog.
+type Series map[Minute]Point
+
+// merge returns the sum of two series, without the minutes that have left the hour before now. It changes neither series.
+func (s Series) merge(other Series, now Minute) Series {
+	sum := make(Series, len(s)+1)
+	maps.Copy(sum, s)
+
+	for minute, p := range other {
+		q := sum[minute]
+		sum[minute] = Point{Counts{p.Succeeded + q.Succeeded, p.Failed + q.Failed, p.Duplicates + q.Duplicates}, max(p.Backlog, q.Backlog)}
+	}
+
+	maps.DeleteFunc(sum, func(minute Minute, _ Point) bool { return minute <= now-Minutes || minute > now+1 })
+
+	return sum
+}
+
+// hasEndedMinute reports whether a series has a minute before now.
+func hasEndedMinute(recent map[string]Series, now Minute) bool {
+	for _, s := range recent {
+		if slices.ContainsFunc(slices.Collect(maps.Keys(s)), func(m Minute) bool { return m < now }) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// history is the document of a consumer. The document of the name sampledMinutes has a point for each minute in which the backlog was
+// measured.
+type history struct {
+	Consumer string `json:"consumer"`
+	Series   Series `json:"minutes"`
+}
+
+const sampledMinutes = ""

@@ -1,0 +1,185 @@
+// Package heartbeat tells operators which processes are alive, and how their consumers fare.
+//
+// Handlers only count in memory, in a [Tracker]. While Inbox.Run runs, a [Writer] stores the counts every few seconds in the
+// process's own document, and once a minute moves them into one document per consumer, which covers the last hour. The process
+// that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of it.
+//
+// Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents are changed
+// under the lock of one row. In memory, Tracker.mu guards additions to the tracker, and Consumer.mu a consumer's running attempts.
+package heartbeat
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// maxConsumers bounds a heartbeat, since WithConsumer may invent names. Further consumers share the name otherConsumers.
+const (
+	maxConsumers   = 256
+	otherConsumers = "(other consumers)"
+)
+
+// Tracker counts the work of one inbox's consumers. It is safe for concurrent use, and its zero value is ready.
+type Tracker struct {
+	mu        sync.Mutex
+	consumers atomic.Pointer[map[string]*Consumer] // replaced, never changed
+}
+
+// Of returns a consumer's counters.
+func (t *Tracker) Of(consumer string) *Consumer {
+	known := t.all()
+	if c := known[consumer]; c != nil {
+		return c
+	}
+
+	if c := known[otherConsumers]; c != nil {
+		return c
+	}
+
+	return t.add(consumer)
+}
+
+func (t *Tracker) all() map[string]*Consumer {
+	if known := t.consumers.Load(); known != nil {
+		return *known
+	}
+
+	return nil
+}
+
+func (t *Tracker) add(consumer string) *Consumer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	known := t.all()
+	if known[consumer] == nil && len(known) >= maxConsumers {
+		consumer = otherConsumers
+	}
+
+	if known[consumer] != nil {
+		return known[consumer]
+	}
+
+	grown := map[string]*Consumer{consumer: new(Consumer)}
+	maps.Copy(grown, known)
+	t.consumers.Store(&grown)
+
+	return grown[consumer]
+}
+
+// Consumer has the counters of one consumer. It is safe for concurrent use.
+type Consumer struct {
+	Succeeded, Failed, Duplicates atomic.Int64
+
+	mu             sync.Mutex
+	oldest, newest *Attempt // the running attempts
+	running        int
+	subscriptions  int
+	hasSubscribed  bool
+	stuck          stuckMessage
+}
+
+// Attempt is a running attempt.
+type Attempt struct {
+	consumer     *Consumer
+	eventID      string
+	began        time.Time
+	older, newer *Attempt
+}
+
+// Begin notes the beginning of an attempt. The caller must call End once.
+func (c *Consumer) Begin(eventID string) *Attempt {
+	a := &Attempt{consumer: c, eventID: eventID, began: time.Now()}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if a.older = c.newest; a.older == nil {
+		c.oldest = a
+	} else {
+		a.older.newer = a
+	}
+
+	c.newest = a
+	c.running++
+
+	return a
+}
+
+// End notes the end of the attempt.
+func (a *Attempt) End() {
+	c := a.consumer
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if a.older == nil {
+		c.oldest = a.newer
+	} else {
+		a.older.newer = a.newer
+	}
+
+	if a.newer == nil {
+		c.newest = a.older
+	} else {
+		a.newer.older = a.older
+	}
+
+	c.running--
+}
+
+// AddSubscriptions counts subscriptions of the inbox's subscriber that begin, or with a negative n that end.
+func (c *Consumer) AddSubscriptions(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.subscriptions += n
+	c.hasSubscribed = true
+}
+
+// stuckMessage is a message that can be neither handled nor stored, so that the broker delivers it again and again.
+type stuckMessage struct {
+	eventID, cause string
+	first, last    time.Time
+}
+
+// maxRepeatPause is the longest pause between two failures that count as one lasting problem.
+const maxRepeatPause = time.Minute
+
+// NoteStuck notes that a message had to go back to the broker, because it could not be stored. Call it for each delivery.
+func (c *Consumer) NoteStuck(eventID string, cause error) {
+	now := time.Now()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if now.Sub(c.stuck.last) > maxRepeatPause {
+		c.stuck.first = now
+	}
+
+	c.stuck.eventID, c.stuck.cause, c.stuck.last = identity.Printable(eventID), identity.LastError(cause), now
+}
+
+// observe returns the consumer's totals and its present state.
+func (c *Consumer) observe() (s ConsumerState) {
+	s.Counts = Counts{Succeeded: c.Succeeded.Load(), Failed: c.Failed.Load(), Duplicates: c.Duplicates.Load()}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	s.Subscribed, s.Unsubscribed = c.subscriptions > 0, c.hasSubscribed && c.subscriptions == 0
+
+	if s.Running = c.running; c.oldest != nil {
+		s.LongestAttempt, s.LongestEventID = time.Since(c.oldest.began), identity.Printable(c.oldest.eventID)
+	}
+
+	if time.Since(c.stuck.last) <= maxRepeatPause {
+		s.StuckFor, s.StuckEventID, s.StuckError = c.stuck.last.Sub(c.stuck.first), c.stuck.eventID, c.stuck.cause
+	}
+
+	return s
+}

@@ -1,0 +1,171 @@
+package heartbeat
+
+import (
+	"context"
+	"crypto/rand"
+	"os"
+	"runtime/debug"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Writer stores the heartbeat of one inbox. It is safe for concurrent use.
+type Writer struct {
+	db      *store.DB
+	tracker *Tracker
+	created time.Time
+
+	turn chan struct{} // holds a value while a call of Run writes
+	last Beat          // as it was committed; guarded by turn
+
+	warnedOfGrowth atomic.Bool
+}
+
+// NewWriter returns a writer without connecting.
+func NewWriter(db *store.DB, t *Tracker) *Writer {
+	return &Writer{db: db, tracker: t, created: time.Now(), turn: make(chan struct{}, 1)}
+}
+
+// limits keep a frozen process from holding up the others.
+var limits = store.Limits{Lock: time.Second}
+
+// Run writes heartbeats until ctx ends, and then records that the process has stopped. Concurrent calls take turns.
+func (w *Writer) Run(ctx context.Context) {
+	select {
+	case w.turn <- struct{}{}:
+		defer func() { <-w.turn }()
+	case <-ctx.Done():
+		return
+	}
+
+	for tidied := false; ctx.Err() == nil; store.Sleep(ctx, w.db.Timing.Heartbeat) {
+		if w.db.Outages.IsUnavailable() {
+			continue
+		}
+
+		if w.beat(ctx, false) && !tidied { // also in a crash loop, where no process lives long enough to lead the upkeep
+			tidied = true
+
+			w.deleteExpired(ctx)
+		}
+	}
+
+	if w.last.At != 0 && !w.db.Outages.IsUnavailable() {
+		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.db.Timing.Resign)
+		defer cancel()
+
+		w.beat(stopping, true)
+	}
+}
+
+// beat writes one heartbeat, and reports whether it has. Counts that it fails to write go into the next heartbeat.
+func (w *Writer) beat(ctx context.Context, stopped bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, w.db.Timing.ProbeTimeout)
+	defer cancel()
+
+	err := w.write(ctx, stopped, true)
+	if w.db.Engine.ClassifyError(err) == store.Locked { // another process's lock must not make this process look dead
+		err = w.write(ctx, stopped, false)
+	}
+
+	w.logFailure(ctx, "Inbox could not write its heartbeat", err)
+
+	return err == nil
+}
+
+// logFailure logs at debug level: the upkeep's lease is in the same table, and the upkeep reports the cause.
+func (w *Writer) logFailure(ctx context.Context, text string, err error) {
+	if err != nil && ctx.Err() == nil {
+		w.db.Settings.Logger.Debug(text, watermill.LogFields{"err": err.Error()})
+	}
+}
+
+func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
+	var next Beat
+
+	err := w.db.Within(ctx, limits, func(tx *store.Tx) error {
+		now, err := w.db.Upkeep.Clock(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		next = w.observe(now, stopped)
+
+		var rows []store.Note
+
+		if mayLock && len(next.Recent) > 0 && (stopped || hasEndedMinute(next.Recent, minuteOf(now))) {
+			if rows, err = addToHistories(ctx, w.db, tx, next.Recent, minuteOf(now)); err != nil {
+				return err
+			}
+
+			next.Recent = nil
+		}
+
+		return writeRows(ctx, w.db, tx, append(rows, encode(beatPrefix+next.ID, next)...))
+	})
+	if err == nil {
+		w.last = next
+	}
+
+	return err
+}
+
+// observe returns the heartbeat that follows the last committed heartbeat.
+func (w *Writer) observe(now store.Time, stopped bool) Beat {
+	if w.last.ID == "" {
+		w.last = describeProcess()
+		w.last.Started = now - store.Time(time.Since(w.created).Microseconds())
+	}
+
+	next := w.last
+	next.At, next.Interval, next.Stopped = now, w.db.Timing.Heartbeat, stopped
+	next.Consumers, next.Recent = make(map[string]ConsumerState), make(map[string]Series)
+
+	for consumer, counters := range w.tracker.all() {
+		name := identity.Printable(consumer)
+		if _, taken := next.Consumers[name]; taken || name == "" { // long names may be cut to the same text
+			continue
+		}
+
+		state, added := counters.observe(), Series{}
+		if counts := state.follow(w.last.Consumers[name], now); counts != (Counts{}) {
+			added[minuteOf(now)] = Point{Counts: counts}
+		}
+
+		next.Consumers[name] = state
+
+		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {
+			next.Recent[name] = recent
+		}
+	}
+
+	return next
+}
+
+const libraryPath = "github.com/watermill-inbox/inbox"
+
+func describeProcess() Beat {
+	host, _ := os.Hostname() // a process without a name is still worth reporting
+	b := Beat{ID: strings.ToLower(rand.Text()), Host: identity.Printable(host), PID: os.Getpid()}
+
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return b
+	}
+
+	b.Program, b.Version = identity.Printable(info.Path), info.Main.Version
+
+	for _, module := range append(info.Deps, &info.Main) {
+		if module.Path == libraryPath {
+			b.Library = module.Version
+		}
+	}
+
+	return b
+}

@@ -1,0 +1,336 @@
+package cli_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
+	"github.com/watermill-inbox/inbox/console"
+	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const serviceVariable = "INBOX_TEST_SERVICE"
+
+func beatFast(d *timing.Durations) { d.Heartbeat = 50 * time.Millisecond }
+
+type serviceSpec struct {
+	Driver, DSN, Table string
+	Dialect            inbox.Dialect
+}
+
+// runService is an idle service in a process of its own.
+func runService(spec serviceSpec) error {
+	timing.Set(nil, beatFast)
+
+	db, err := sql.Open(spec.Driver, spec.DSN)
+	if err != nil {
+		return err
+	}
+
+	ib, err := inbox.New(db, spec.Dialect, inbox.WithTable(spec.Table))
+	if err != nil {
+		return err
+	}
+
+	sub, err := ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil))
+	if err != nil {
+		return err
+	}
+
+	if _, err := sub.Subscribe(context.Background(), "orders"); err != nil {
+		return err
+	}
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+
+	go func() {
+		defer stop()
+
+		_ = process.UntilStopped()
+	}()
+
+	return ib.Run(ctx)
+}
+
+// startRun runs the inbox until stop is called, or the test ends.
+func startRun(t testing.TB, ib *inbox.Inbox) (stop func()) {
+	t.Helper()
+
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+
+	go func() {
+		defer close(ended)
+
+		if err := ib.Run(ctx); err != nil {
+			t.Error(err)
+		}
+	}()
+
+	stop = func() {
+		cancel()
+		<-ended
+	}
+	t.Cleanup(stop)
+
+	return stop
+}
+
+// awaitStatus repeats inbox status until it has an exit code and prints all words, and returns its output.
+func (s *station) awaitStatus(t testing.TB, tolerance string, wantCode int, words ...string) (text string) {
+	t.Helper()
+
+	defer func() {
+		if t.Failed() {
+			t.Log(text)
+		}
+	}()
+
+	require.Eventually(t, fmt.Sprintf("status exits with %d and prints %q", wantCode, words), func() bool {
+		var out bytes.Buffer
+
+		c := s.command("status", "--fail-if-stale", tolerance)
+		code := cli.Run(t.Context(), c.Args[1:], getenvOf(c), strings.NewReader(""), &out, &out)
+		text = strings.Join(strings.Fields(out.String()), " ")
+
+		return code == wantCode && !slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
+	})
+
+	return text
+}
+
+func (s *station) page(t testing.TB, path string) string {
+	t.Helper()
+
+	pages, err := console.New(s.ib)
+	require.OK(t, err)
+
+	response := httptest.NewRecorder()
+	pages.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
+	require.Equal(t, "status of /"+path, response.Code, http.StatusOK)
+
+	return response.Body.String()
+}
+
+func TestAKilledService(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "is reported until another process takes over", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		spec := serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect}
+
+		s.awaitStatus(t, "1ms", done, "No process has reported")
+
+		first := process.Start(t, serviceVariable, spec)
+		s.awaitStatus(t, "1ms", done, " alive ", "billing 1 0 0 0")
+
+		_, complaint := s.run(t, negative, "pause", "biling")
+		requireLine(t, complaint, `no consumer "biling" is known`, `did you mean "billing"?`, "Nothing was paused")
+
+		_, complaint = s.run(t, done, "pause", "billing")
+		require.Equal(t, "warning for an idle subscriber", complaint, "")
+		s.run(t, done, "resume", "billing")
+
+		first.Kill(t)
+		s.awaitStatus(t, "1ms", negative, " silent ", "billing 0 0 0 0", "No process is alive", "(billing) is gone or stalled")
+		s.awaitStatus(t, "1h", done, "(billing) is gone or stalled")
+		requireHas(t, s.page(t, ""), "is gone or stalled", "not running")
+		requireHas(t, s.page(t, "processes"), `"state dead">silent`)
+
+		second := process.Start(t, serviceVariable, spec)
+		s.awaitStatus(t, "1ms", done, " alive ", " replaced ")
+
+		second.Stop(t)
+		s.awaitStatus(t, "1ms", done, " stopped ", "No process is alive")
+
+		s.deliver(t, "e1")
+		startRun(t, s.ib)
+		require.Eventually(t, "the stopped process is deleted", func() bool {
+			stopped := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE last_error LIKE '%stopped%'")
+
+			return stopped == 0
+		})
+	})
+}
+
+func TestAHungFirstAttempt(t *testing.T) {
+	t.Parallel()
+
+	for _, mode := range []string{"middleware", "AddHandler"} {
+		forEachDatabase(t, "fails the status check under "+mode, func(t *testing.T, db *testdb.DB) {
+			db.SetTiming(t, beatFast)
+
+			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
+			startRun(t, s.ib)
+
+			router, err := message.NewRouter(message.RouterConfig{}, nil)
+			require.OK(t, err)
+
+			hanging, release := context.WithCancel(t.Context())
+			defer release()
+
+			broker := running.NewBroker()
+			hang := func(*message.Message) error {
+				<-hanging.Done()
+
+				return nil
+			}
+
+			if mode == "middleware" {
+				router.AddConsumerHandler("billing", "orders", broker, hang).AddMiddleware(s.ib.Middleware)
+			} else {
+				_, err = s.ib.AddConsumerHandler(router, "billing", "orders", broker, hang)
+				require.OK(t, err)
+			}
+
+			running.Run(t, router)
+			s.awaitStatus(t, "100ms", done, " alive ")
+
+			broker <- message.NewMessage("e1", nil)
+
+			want := `"billing" has been handling event "e1" for`
+			if db.Engine.Dialect == inbox.SQLite { // the handler keeps all other writers out
+				want = "is gone or stalled"
+			}
+
+			s.awaitStatus(t, "100ms", negative, want)
+			release()
+			s.awaitStatus(t, "100ms", done, "billing 1 1 0 0")
+		})
+	}
+}
+
+func TestActivity(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "tells failures from successes, and outlasts the process", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, beatFast)
+
+		s := newStation(t, db)
+		s.deliver(t, "requeued")
+		s.run(t, done, "requeue", "requeued")
+
+		stop := startRun(t, s.ib)
+		s.deliver(t, "dead")
+
+		s.broken = false
+		for _, id := range []string{"e1", "e2", "e3", "e1"} {
+			s.deliver(t, id)
+		}
+
+		s.awaitStatus(t, "1h", done, "billing 0 3 2 1") // no subscription is left
+		require.Eventually(t, "the backlog is measured", func() bool { return strings.Contains(s.page(t, ""), "backlog up to 1") })
+		stop()
+
+		other := newStation(t, db)
+		other.broken = false
+		startRun(t, other.ib)
+		other.deliver(t, "e4")
+		s.awaitStatus(t, "1h", done, "billing 1 4 2 1")
+
+		requireHas(t, s.page(t, ""), "4 handled", "2 failed", "1 duplicate<", `class="failed" d="M`)
+
+		out, _ := s.run(t, done, "status", "--json")
+		requireHas(t, out, `"processes":[{"id":`, `"activity":[{"consumer":"billing"`, `"backlog":[null,`)
+		requireLacks(t, out, `"duty":"heartbeat`)
+	})
+}
+
+func TestAConsumerThatOnlyFails(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.SQLite)
+	db.SetTiming(t, beatFast)
+
+	s := newStation(t, db)
+	startRun(t, s.ib)
+
+	fail := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("declined") })
+
+	require.Eventually(t, "the failures are a stall", func() bool {
+		for _, id := range []string{"e1", ""} { // as a broker redelivers them
+			_, err := fail(message.NewMessage(id, nil))
+			require.Equal(t, "it fails", err != nil, true)
+		}
+
+		processes, err := s.ib.Processes(t.Context())
+		require.OK(t, err)
+
+		return len(processes) == 1 && processes[0].Consumers[0].FailingFor > 10*time.Millisecond
+	})
+	s.awaitStatus(t, "10ms", negative, `"billing" has failed every attempt`)
+
+	s.broken = false
+	s.deliver(t, "e1")
+	s.awaitStatus(t, "10ms", done, "billing 1 1")
+
+	_, complaint := s.run(t, done, "pause", "billing")
+	requireLine(t, complaint, "does not stop the middleware alone")
+}
+
+func TestAHeartbeatWithManyConsumers(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "spans several rows", func(t *testing.T, db *testdb.DB) {
+		const consumers = 20
+
+		ib := db.New(t, inbox.WithConsumer(func(msg *message.Message) string { return strings.Repeat(`ü"😀\`, 20) + msg.UUID }))
+		handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
+
+		for i := range consumers {
+			_, err := handle(message.NewMessage(fmt.Sprint(i), nil))
+			require.OK(t, err)
+		}
+
+		startRun(t, ib)
+
+		require.Eventually(t, "all consumers are reported", func() bool {
+			activity, err := ib.Activity(t.Context())
+			require.OK(t, err)
+
+			return len(activity) == consumers && activity[0].Consumer == strings.Repeat(`ü"😀\`, 20)+"0"
+		})
+	})
+}
+
+func TestPausingAnUnknownConsumer(t *testing.T) {
+	t.Parallel()
+
+	s := newStation(t, testdb.Open(t, testdb.SQLite))
+	s.deliver(t, "e1")
+
+	for _, name := range []string{"Billing", "bilingg", "billing "} {
+		_, complaint := s.run(t, negative, "pause", name)
+		requireLine(t, complaint, `did you mean "billing"?`)
+	}
+
+	_, complaint := s.run(t, done, "pause", "mailer") // before its first start
+	requireLine(t, complaint, `warning: no consumer "mailer" is known`)
+	s.run(t, done, "pause", "billing2", "--force")
+
+	_, complaint = s.run(t, negative, "resume", "maler")
+	requireLine(t, complaint, `did you mean "mailer"?`)
+
+	stats, err := s.ib.Stats(t.Context())
+	require.OK(t, err)
+	require.Equal(t, "paused", stats.Paused, []string{"billing2", "mailer"})
+}
