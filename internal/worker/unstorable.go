@@ -74,8 +74,12 @@ func (s *subscription) noteUnstorable(arrived *message.Message, cause error) tim
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived)
 	ev.Time = time.Time{} // which == cannot compare
 
-	earlier := s.unstorable.count(unstorableID{ev, sizeOf(arrived)})
-	if !errors.As(cause, new(oversizeError)) { // the cause may be gone at once
+	earlier, isOversize := s.unstorable.count(unstorableID{ev, sizeOf(arrived)}), errors.As(cause, new(oversizeError))
+	if isOversize || earlier > 0 {
+		s.host.Activity.Of(s.consumer).NoteStuck(ev.ID, cause)
+	}
+
+	if !isOversize { // the cause may be gone at once
 		return min(nackPause<<min(earlier, 10), maxNackPause)
 	}
 

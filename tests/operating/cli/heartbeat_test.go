@@ -162,8 +162,9 @@ func TestAKilledService(t *testing.T) {
 		second.Stop(t)
 		s.awaitStatus(t, "1ms", done, " stopped ", "No process is alive")
 
-		s.deliver(t, "e1")
-		startRun(t, s.ib)
+		third := newStation(t, db)
+		third.deliver(t, "e1")
+		startRun(t, third.ib)
 		require.Eventually(t, "the stopped process is deleted", func() bool {
 			stopped := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE last_error LIKE '%stopped%'")
 

@@ -2,6 +2,7 @@ package failures_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,6 +34,21 @@ func TestMessageTooLargeToStore(t *testing.T) {
 
 		require.Eventually(t, "the refusal", func() bool { return len(s.logged("max_allowed_packet")) == 1 })
 		s.broker.DeliverIDs(t, "e1")
+
+		running, stop := context.WithCancel(t.Context())
+		defer stop()
+
+		stopped := make(chan error, 1)
+		go func() { stopped <- s.ib.Run(running) }()
+
+		require.Eventually(t, "the heartbeat reports the message", func() bool {
+			processes, err := s.ib.Processes(t.Context())
+			require.OK(t, err)
+
+			return len(processes) == 1 && strings.Contains(strings.Join(processes[0].Stalls(0), ""), `is stuck on event "huge"`)
+		})
+		stop()
+		require.OK(t, require.Await(t, "the end of Run", stopped))
 
 		select {
 		case <-huge.Nacked():
