@@ -80,7 +80,7 @@ func newClientEvents(logger watermill.LoggerAdapter) *clientEvents {
 // install must run after the user's options.
 func (e *clientEvents) install(o *nats.Options) {
 	onDisconnect, onError := o.DisconnectedErrCB, o.AsyncErrorCB
-	deprecated := o.DisconnectedCB //nolint:staticcheck // the client ignores it once DisconnectedErrCB is set
+	deprecated := o.DisconnectedCB // the client ignores it once DisconnectedErrCB is set
 
 	o.DisconnectedErrCB = func(conn *nats.Conn, err error) {
 		d := e.next.Swap(&disconnect{happened: make(chan struct{})})

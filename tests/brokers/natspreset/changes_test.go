@@ -85,6 +85,29 @@ func TestADeletedStreamIsLeftToTheOperator(t *testing.T) {
 	v.awaitReady()
 }
 
+// A restore adds the stream first, and its consumers afterwards.
+func TestAStreamThatReturnsWithItsConsumerIsReadFromThatConsumersPosition(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+
+	v := s.start()
+	config := s.consumer(s.presetConsumer()).Config
+	require.OK(t, s.js.DeleteStream(s.stream))
+	v.awaitNotReady("was deleted")
+
+	s.addStream(natsgo.StreamConfig{})
+	s.publish("handled", "unhandled")
+
+	config.DeliverPolicy, config.OptStartSeq = natsgo.DeliverByStartSequencePolicy, 2
+	_, err := s.js.AddConsumer(s.stream, &config)
+	require.OK(t, err)
+
+	v.handle("unhandled")
+	v.awaitReady()
+}
+
 // The sequences of the new stream start at 1, so the old position would skip its first messages.
 func TestAStreamThatIsReplacedBetweenTwoChecksIsReadFromItsStart(t *testing.T) {
 	t.Parallel()
