@@ -2,6 +2,7 @@ package prefetch_test
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -72,6 +73,35 @@ func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
 			start()
 			w.requireOrder()
 		})
+	})
+
+	t.Run("while members of a Kafka group join and leave", func(t *testing.T) {
+		t.Parallel()
+
+		const partitions, keys, rounds = 3, 6, 6 // each key stays in one partition
+
+		tp, w := newTopic(t, address(t, "kafka"), partitions, nil), newWork(t)
+		w.ordered(keys, 10*rounds)
+
+		join := func() (leave func()) {
+			w.inbox = w.db.New(t) // members share only the database
+
+			return w.addHandler(tp.subscriber(tp.config(), kafka.WithOrderingKey(keyOf)), tp.name)
+		}
+
+		leave := join()
+
+		for batch := range slices.Chunk(w.ids, len(w.ids)/rounds) {
+			tp.spread(partitions, batch...)
+			require.Eventually(t, "the round has begun", func() bool { return w.runsOf(batch[0]) > 0 })
+
+			older := leave
+			leave = join()
+
+			older()
+		}
+
+		w.requireOrder()
 	})
 
 	t.Run("that is the record key behind Watermill's Kafka subscriber", func(t *testing.T) {
