@@ -218,6 +218,10 @@ func rollingDeployFrom(t *testing.T, commit string) {
 
 		// Roll back, with messages that the current code has stored.
 		outputs := seed(t, current, db, []string{"late"})
+		for _, data := range queryStrings(t, db, "SELECT message FROM "+db.Table("inbox_payloads")) {
+			require.Equal(t, "the message has broker data", strings.Contains(data, "test.offset"), true)
+		}
+
 		ib := openInbox(t, db)
 		_, err := ib.Requeue(t.Context(), testdb.Dead(t, ib)[0].Key)
 		require.OK(t, err)

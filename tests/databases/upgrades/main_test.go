@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 }
 
 // buildReleased builds the service inside the tree of commit $1. It uses today's versions of the dependencies, which are already
-// in the build cache.
+// in the build cache, and does not optimize the commit's own packages.
 const buildReleased = `set -e
 mkdir "$2.src"
 git -C ../../.. archive -o "$2.tar" "$1"
@@ -58,14 +58,14 @@ requires=$(go list -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{en
 cd "$2.src"
 export GOWORK=off
 go mod edit $requires
-go build -mod=mod -tags "$1" -ldflags='-s -w' -o "$2" ./service`
+go build -mod=mod -tags "$1" -gcflags='./...=-N -l -dwarf=false' -ldflags='-s -w' -o "$2" ./service`
 
 func buildService(commit string) (string, error) {
 	binary := filepath.Join(buildDir, commit)
 
 	cmd := exec.Command("sh", "-c", buildReleased, "sh", commit, binary)
 	if commit == current {
-		cmd = exec.Command("go", "build", "-ldflags=-s -w", "-o", binary, "./testdata/service")
+		cmd = exec.Command("go", "build", "-tags", current, "-ldflags=-s -w", "-o", binary, "./testdata/service")
 	}
 
 	if output, err := cmd.CombinedOutput(); err != nil {

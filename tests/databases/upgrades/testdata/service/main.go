@@ -35,7 +35,8 @@ var (
 	failing   = flag.Bool("failing", false, "make mailer and audit fail")
 	eventTime = flag.Bool("event-time", false, "use WithEventTime")
 
-	options []inbox.Option
+	options    []inbox.Option
+	subscribed = context.Background() // the broker's messages have its values
 )
 
 func main() {
@@ -72,7 +73,7 @@ func main() {
 		}).AddMiddleware(ib.Middleware)
 	}
 
-	go func() { check(router.Run(context.Background())) }()
+	go func() { check(router.Run(subscribed)) }()
 
 	<-router.Running()
 	fmt.Println("running")
