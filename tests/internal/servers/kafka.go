@@ -28,7 +28,8 @@ func NewKafka(dir string) *Kafka {
 
 // NewKafkaCluster returns three nodes that are brokers and controllers, and keep
 // their data below dir. Topics have three replicas, of which two must be in sync.
-// Start the nodes at the same time: each waits for a quorum.
+// The cluster has no ACLs. Start the nodes at the same time: each waits for a
+// quorum.
 func NewKafkaCluster(dir string) []*Kafka {
 	ports := []int{reservePort(), reservePort(), reservePort()}
 	nodes := make([]*Kafka, len(ports))
@@ -95,7 +96,10 @@ func (k *Kafka) properties() []byte {
 	for i, port := range k.controllerPorts {
 		voters[i] = fmt.Sprintf("%d@%s", i+1, loopback(port))
 	}
-	replicas := len(voters)
+	replicas, authorizer := len(voters), "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+	if len(voters) > 1 { // it would refuse the votes that the quorum needs to load the ACLs
+		authorizer = ""
+	}
 	return fmt.Appendf(nil, `process.roles=%[4]s
 node.id=%[5]d
 controller.quorum.voters=%[2]s
@@ -124,9 +128,9 @@ group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
 log.cleaner.backoff.ms=500
 
-authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+authorizer.class.name=%[9]s
 allow.everyone.if.no.acl.found=true
-`, k.port, strings.Join(voters, ","), k.path("data"), roles, k.nodeID, controller, replicas, replicas/2+1)
+`, k.port, strings.Join(voters, ","), k.path("data"), roles, k.nodeID, controller, replicas, replicas/2+1, authorizer)
 }
 
 // ping asks for the metadata of the cluster (Metadata request, version 1,
