@@ -54,6 +54,12 @@
 // consumer. Before RabbitMQ 4.3, this requeuing counts towards the delivery limit of a quorum queue, so set the limit
 // above the number of restarts that a message may have to survive.
 //
+// # Clusters
+//
+// The URL may be a comma-separated list with a URL for each node. All URLs must have the same scheme and vhost. The nodes
+// are tried in order, for 10 s each unless the URL sets connection_timeout. After a lost connection, the next node is
+// tried first.
+//
 // # Consumer timeout
 //
 // If a message stays unacked for longer than the server's consumer_timeout, 30 minutes by default, the server closes
