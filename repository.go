@@ -3,6 +3,7 @@ package inbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -62,6 +63,10 @@ type Entry struct {
 	History []HistoryRecord
 	// Blocking reports that a dead letter blocks its ordering key, see [WithStrictOrder].
 	Blocking bool
+	// OrderingKey is the printable key that a dead letter blocks, and Behind the number of messages that wait for it, up to
+	// [MaxBehind]. If the key's text is unknown, OrderingKey is "#" followed by its hash. Both need [Filter].Keys.
+	OrderingKey string
+	Behind      int64
 	// Revision identifies the current state of a dead letter, for [Inbox.RequeueEdited]. Original is the message as it was
 	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
 	Revision string
@@ -73,6 +78,9 @@ type Entry struct {
 	// Erasure is set if the event's data was erased, whether or not the event had been handled.
 	Erasure *Resolution
 }
+
+// MaxBehind is the limit at which [Entry].Behind stops counting.
+const MaxBehind = operator.MaxBehind
 
 // HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
 type HistoryRecord struct {
@@ -104,8 +112,9 @@ const (
 type Filter struct {
 	State    State
 	Consumer string
-	EventID  string
-	Keys     []Key // see [KeyOf]
+	// EventID also finds a UUID in lower or upper case, unless the same consumer and source have it in the given case.
+	EventID string
+	Keys    []Key // see [KeyOf]
 	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
 	OlderThan time.Duration
 	// Limit is the maximum number of events. Zero means no limit.
@@ -118,6 +127,9 @@ type Filter struct {
 	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead, and
 	// excludes Newest.
 	Blocking bool
+	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and the event's
+	// outputs, steps and original. It is for lists, requires Keys, and takes precedence over Brief.
+	WithoutPayloads bool
 }
 
 func (f Filter) check() error {
@@ -128,6 +140,8 @@ func (f Filter) check() error {
 		return fmt.Errorf("Filter.OlderThan %s must not be negative", f.OlderThan)
 	case f.Blocking && (f.State != StateDead || f.Newest):
 		return fmt.Errorf("Filter.Blocking needs Filter.State %q, without Filter.Newest", StateDead)
+	case f.WithoutPayloads && f.Keys == nil:
+		return errors.New("Filter.WithoutPayloads needs Filter.Keys")
 	case f.Newest && f.State != StateDead:
 		return fmt.Errorf("Filter.Newest needs Filter.State %q", StateDead)
 	}
@@ -143,7 +157,7 @@ func (f Filter) check() error {
 func (f Filter) internal() operator.Filter {
 	converted := operator.Filter{
 		State: string(f.State), Consumer: f.Consumer, EventID: f.EventID, OlderThan: f.OlderThan,
-		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking,
+		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking, WithoutPayloads: f.WithoutPayloads,
 	}
 	if f.Keys != nil {
 		converted.Keys = identityKeys(f.Keys)
@@ -196,7 +210,8 @@ type DeadLetterQuery struct {
 	Cursor string
 }
 
-// SearchDeadLetters returns matching dead letters, newest first, without their messages and topics.
+// SearchDeadLetters returns matching dead letters, newest first, without their messages and topics. [Inbox.SearchMessages] also
+// searches other events.
 //
 // Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads or skip other
 // consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of
@@ -245,7 +260,7 @@ func entryOf(f operator.Entry) Entry {
 		Key: Key(f.Key), Event: Event(f.Event), State: State(f.State), Topic: f.Topic,
 		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
 		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message, Blocking: f.Blocking,
-		Resolution: resolutionOf(f.Resolution), Erasure: resolutionOf(f.Erasure),
+		Resolution: resolutionOf(f.Resolution), Erasure: resolutionOf(f.Erasure), OrderingKey: f.OrderingKey, Behind: f.Behind,
 	}
 
 	if e.State == StateWaiting || e.State == StateReceived {
@@ -262,7 +277,7 @@ func entryOf(f operator.Entry) Entry {
 // detailedEntry also reads the outputs and steps, if wanted.
 func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
 	e = entryOf(f)
-	if filter.Keys == nil {
+	if filter.Keys == nil || filter.WithoutPayloads {
 		return e, nil
 	}
 

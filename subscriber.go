@@ -260,7 +260,8 @@ func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 // [WithStoreOnFailure] with a preset that has an ordering key or with a group processor of cqrsinbox.
 //
 // [WithDeadLetterRetention] never deletes a blocking dead letter, so watch [ConsumerStats].BlockedKeys. Adding or removing the
-// option does not affect existing dead letters.
+// option does not affect existing dead letters. To name the blocked key for operators, the inbox calls the function of WithOrderingKey
+// again when a message becomes a dead letter.
 func WithStrictOrder() SubscriberOption {
 	return subscriberOptionFunc(func(s *worker.Settings) error {
 		s.StrictOrder = true

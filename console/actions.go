@@ -96,9 +96,13 @@ func resolveAs(kind inbox.ResolutionKind) decision {
 	}
 }
 
-// requeueOrDiscard returns an action on the event, or the group of dead letters, that the form names.
+// requeueOrDiscard returns an action on the event, the group of dead letters, or the matches that the form names.
 func requeueOrDiscard(done string, do decision) action {
 	return func(c *console, r *http.Request) (string, error) {
+		if r.PostFormValue("keys") != "" {
+			return c.decideSelection(r, done, do)
+		}
+
 		until := timeOf(r.PostFormValue("until"))
 
 		if key, ok := keyOf(r.PostFormValue("key")); ok {
@@ -124,9 +128,13 @@ func requeueOrDiscard(done string, do decision) action {
 
 var errNoKey = problem{http.StatusBadRequest, "Nothing was changed", "The request has no valid key."}
 
-// cancelOrErase returns an action on the event that the form names.
+// cancelOrErase returns an action on the event or the matches that the form names.
 func cancelOrErase(done string, do decision) action {
 	return func(c *console, r *http.Request) (string, error) {
+		if r.PostFormValue("keys") != "" {
+			return c.decideSelection(r, done, do)
+		}
+
 		key, ok := keyOf(r.PostFormValue("key"))
 		if !ok {
 			return "", errNoKey
@@ -152,7 +160,7 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 		return nil
 	}
 
-	found, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}, Brief: true}))
+	found, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}, WithoutPayloads: true}))
 	if err == nil && len(found) > 0 && found[0].DeadAt.After(until) {
 		return problem{http.StatusConflict, "Nothing was changed", "The event has failed again since you opened the page. Review its new error first."}
 	}

@@ -122,7 +122,7 @@ var pages = map[string]struct {
 	"dead":      {"Dead letters", (*console).dead},
 	"events":    {"Unprocessed", (*console).events},
 	"event":     {"Event", (*console).event},
-	"search":    {"Search dead letters", (*console).search},
+	"search":    {"Search", (*console).search},
 	"blocked":   {"Blocked ordering keys", (*console).blocked},
 	"edit":      {"Edit and requeue", (*console).edit},
 	"processes": {"Processes", (*console).processes},

@@ -474,7 +474,7 @@ func TestSearch(t *testing.T) {
 	requireHas(t, page, "1 match.", first)
 	requireLacks(t, page, second)
 	requireHas(t, s.page(t, "search?error=DOMAIN"), first, second)
-	requireHas(t, s.page(t, "search?payload=4711&consumer=billing"), "No dead letter matches")
+	requireHas(t, s.page(t, "search?payload=4711&consumer=billing"), "No event matches")
 	requireHas(t, s.page(t, "event?id=4711"), `href="search?payload=4711"`)
 	requireHas(t, s.page(t, "event?id=e1+"), first)
 }

@@ -16,6 +16,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // eventPage tells what happened to an event, for each consumer that has it on record.
@@ -128,6 +129,17 @@ func (c *console) find(ctx context.Context, id, consumer, source string) (found 
 	if len(keys) > 0 {
 		found, err = collect(c.ib.Entries(ctx, inbox.Filter{Keys: keys}))
 		if err != nil || len(found) > 0 {
+			return found, err
+		}
+	}
+
+	for _, otherCase := range bridge.Spellings(id)[1:] {
+		if consumer == "" {
+			break
+		}
+
+		key := inbox.KeyOf(inbox.Event{Consumer: consumer, Source: source, ID: otherCase})
+		if found, err = collect(c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}})); err != nil || len(found) > 0 {
 			return found, err
 		}
 	}

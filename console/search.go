@@ -2,7 +2,9 @@ package console
 
 import (
 	"context"
+	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -10,31 +12,51 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// searchPage lists the dead letters that match a query, newest first.
+// searchPage lists the events that match a query.
 type searchPage struct {
-	inbox.DeadLetterQuery
-	Entries []inbox.Entry
-	Next    string // the cursor for older dead letters, or ""
+	inbox.MessageQuery
+	Matches []inbox.Match
+	Next    string // the cursor for the rows that were not searched, or ""
 }
 
-// search scans only the newest dead letters at first. A continued search goes on until it finds a match or scanTimeout passes.
+// query returns the query string of the same search from a cursor on.
+func (p searchPage) query(cursor string) string {
+	values := url.Values{"cursor": {cursor}, "error": {p.Error}, "consumer": {p.Consumer}, "payload": {p.Payload}, "state": {string(p.State)}}
+	maps.DeleteFunc(values, func(_ string, value []string) bool { return value[0] == "" })
+
+	return values.Encode()
+}
+
+// NextURL continues the search.
+func (p searchPage) NextURL() string {
+	return "search?cursor=" + url.QueryEscape(p.Next) + "&" + p.query("")
+}
+
+// search scans only the newest rows at first. A continued search goes on until it finds a match or scanTimeout passes.
 func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
-	q := inbox.DeadLetterQuery{Consumer: field("consumer"), Error: field("error"), Payload: field("payload"), Cursor: field("cursor"), Limit: maxListed}
+	q := inbox.MessageQuery{
+		State: inbox.State(field("state")), Consumer: field("consumer"), Error: field("error"), Payload: field("payload"),
+		Cursor: field("cursor"), Limit: maxListed,
+	}
 
 	if q.Payload != "" && !c.allows(r, mayReadPayloads) { // even the number of matches would reveal a payload, guess by guess
 		return nil, errForbidden
 	}
 
-	p := searchPage{DeadLetterQuery: q}
+	if !slices.Contains([]inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed}, q.State) {
+		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed or processed."}
+	}
+
+	p := searchPage{MessageQuery: q}
 
 	for began := time.Now(); ; q.Cursor = p.Next {
 		var err error
-		if p.Entries, p.Next, err = c.ib.SearchDeadLetters(ctx, q); err != nil {
+		if p.Matches, p.Next, err = c.ib.SearchMessages(ctx, q); err != nil {
 			return nil, err
 		}
 
-		if len(p.Entries) > 0 || p.Next == "" || p.Cursor == "" || time.Since(began) > scanTimeout {
+		if len(p.Matches) > 0 || p.Next == "" || p.Cursor == "" || time.Since(began) > scanTimeout {
 			return p, nil
 		}
 	}
@@ -49,6 +71,10 @@ type blockedPage struct {
 // blocked reads at most maxRead dead letters, because no index finds the blocked keys of one consumer.
 func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}))
+	if err != nil {
+		return nil, err
+	}
+
 	more := len(found) == maxRead
 
 	if consumer := r.FormValue("consumer"); consumer != "" {
@@ -57,5 +83,8 @@ func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 
 	slices.SortFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
 
-	return blockedPage{found[:min(len(found), maxListed)], more || len(found) > maxListed}, err
+	listed := keysOf(found[:min(len(found), maxListed)]) // only a lookup by key describes the blocked keys
+	entries, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: listed, State: inbox.StateDead, Blocking: true, WithoutPayloads: true}))
+
+	return blockedPage{entries, more || len(found) > maxListed}, err
 }

@@ -20,6 +20,13 @@ var functions = template.FuncMap{
 			Count, Until int64
 		}{Key: l.Key, Until: l.DeadAt.UnixMicro()}
 	},
+	"behind": func(n int64) string {
+		if n == inbox.MaxBehind {
+			return number(n) + "+"
+		}
+
+		return number(n)
+	},
 	"escape":      bridge.Escape,
 	"destination": bridge.DescribeDestination,
 	"duty":        func(name string) string { return duties[name] },

@@ -32,7 +32,7 @@ func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error)
 
 	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
 
-	entries, err := operator.For(d.DB).Find(ctx, overdue, false) // only the message has the topic
+	entries, err := operator.For(d.DB).Summarize(ctx, overdue) // only the message has the topic
 	for _, e := range entries {
 		findings = append(findings, describeOverdue(e, paused))
 	}

@@ -3,9 +3,11 @@ package operator
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/producer"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -15,6 +17,7 @@ type Filter struct {
 	Keys                     []identity.Key
 	OlderThan                time.Duration
 	Newest, Brief, Blocking  bool
+	WithoutPayloads          bool
 }
 
 // The values of inbox.State that decide which listing is read.
@@ -37,8 +40,14 @@ func (f Filter) matches(e Entry) bool {
 	return (f.State == "" || f.State == e.State || f.State == stateUnprocessed && isUnprocessed(e.State)) &&
 		(!f.Blocking || e.Blocking) &&
 		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&
-		(f.EventID == "" || identity.Printable(e.Event.ID) == identity.Printable(f.EventID)) &&
+		(f.EventID == "" || f.matchesID(e.Event.ID)) &&
 		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
+}
+
+func (f Filter) matchesID(id string) bool {
+	spellings := producer.Spellings(identity.Printable(f.EventID))
+
+	return slices.Contains(spellings[:], identity.Printable(id))
 }
 
 // List calls yield for each event that matches, until yield returns false.
@@ -54,6 +63,8 @@ func (o *Operator) listCandidates(ctx context.Context, f Filter, each func(Entry
 	)
 
 	switch {
+	case f.WithoutPayloads:
+		entries, err = o.Summarize(ctx, f.Keys)
 	case f.Keys != nil:
 		entries, err = o.Find(ctx, f.Keys, f.Brief)
 	case f.EventID != "":

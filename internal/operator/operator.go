@@ -23,6 +23,8 @@ func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(State
 // Statements are the operator's statements that need no ordering lock.
 type Statements interface {
 	ResolutionStatements
+	SearchStatements
+	SummaryStatements
 
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
@@ -38,8 +40,8 @@ type Statements interface {
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
 	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text, unless it is empty.
 	ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]Candidate, error)
-	// Search returns the keys of events with a printable id, from one key to another. It reads all events between them.
-	Search(ctx context.Context, tx *store.Tx, id string, lowest, highest identity.Key) ([]identity.Key, error)
+	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events between them.
+	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
 	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time, in the

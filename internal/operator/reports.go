@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/producer"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
@@ -30,6 +31,9 @@ type Entry struct {
 	IsStored    bool // it has a message, which may not have been read
 
 	Resolution, Erasure *wire.Resolution
+
+	OrderingKey string
+	Behind      int64
 }
 
 // ScanEntry reads an entry from the columns key, consumer, source, event id, event type, state, received, processed, due,
@@ -51,11 +55,16 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 	stored, err := wire.DecodeStored(data)
 	if err == nil {
 		e.Stored = stored
-	} else { // an unreadable message must not hide the other entries
-		e.LastError = errors.Join(errors.New(e.LastError), err).Error()
+	} else {
+		e.noteUnreadable(err)
 	}
 
 	return nil
+}
+
+// noteUnreadable reports a message that cannot be decoded in its entry, since an error would hide the other entries.
+func (e *Entry) noteUnreadable(err error) {
+	e.LastError = errors.Join(errors.New(e.LastError), err).Error()
 }
 
 func keysOf(positions []store.Position) []identity.Key {
@@ -70,18 +79,16 @@ func keysOf(positions []store.Position) []identity.Key {
 // Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are messages if
 // brief.
 func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
-	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
-	sortByPlace(entries, placesOf(keys))
-
-	return entries, err
+	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
 }
 
-// FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their messages.
+// FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their messages. A
+// UUID also matches in another case, unless the same consumer and source have it in the given case.
 func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
 	entries, err = store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
-		keys, err := o.Search(ctx, tx, identity.Printable(id), lowest, highest)
+		keys, err := o.Search(ctx, tx, producer.Spellings(identity.Printable(id)), lowest, highest)
 		if err != nil {
 			return nil, err
 		}
@@ -89,6 +96,15 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 		return o.entriesOf(ctx, tx, keys, !brief)
 	})
 
+	exact := make(map[[2]string]bool)
+
+	for _, e := range entries {
+		if e.Event.ID == id {
+			exact[[2]string{e.Event.Consumer, e.Event.Source}] = true
+		}
+	}
+
+	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.Event.ID != id && exact[[2]string{e.Event.Consumer, e.Event.Source}] })
 	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
 
 	return entries, err

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -50,16 +51,7 @@ var ErrUnrecorded = errors.New("the resolution could not be stored")
 
 // AddResolutions completes the entries of processed events. It costs no statement if there are none.
 func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []Entry) error {
-	var keys []identity.Key
-
-	byKey := make(map[identity.Key]*Entry)
-
-	for i, e := range entries {
-		if e.State == stateProcessed {
-			keys, byKey[e.Key] = append(keys, e.Key), &entries[i]
-		}
-	}
-
+	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.State == stateProcessed })
 	if len(keys) == 0 {
 		return nil
 	}
@@ -121,6 +113,17 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	return []wire.Resolution{earlier, r}
 }
 
+// encodeResolution escapes as little as possible, so that a search finds the last error's text.
+func encodeResolution(r wire.Resolution) []byte {
+	var encoded bytes.Buffer
+
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(r) // cannot fail before the year 10000
+
+	return encoded.Bytes()
+}
+
 // stepsPerStatement keeps a statement within the packet size of old MySQL servers.
 const stepsPerStatement = 50
 
@@ -139,9 +142,8 @@ func (o *Operator) recordResolutions(ctx context.Context, tx *store.Tx, entries 
 
 	for _, e := range entries {
 		for _, r := range d.resolutionsOf(e, kind, now.Time()) {
-			encoded, _ := json.Marshal(r) // cannot fail before the year 10000
 			name := fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano))
-			steps = append(steps, EventStep{e.Key, store.Step{Name: name, Result: encoded}})
+			steps = append(steps, EventStep{e.Key, store.Step{Name: name, Result: encodeResolution(r)}})
 		}
 	}
 

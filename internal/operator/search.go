@@ -1,7 +1,6 @@
 package operator
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"slices"
@@ -12,14 +11,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
-// Search selects dead letters. inbox.DeadLetterQuery documents its fields.
+// Search selects events. inbox.MessageQuery documents its fields.
 type Search struct {
-	Consumer, Error string
-	Payload         []byte
-	Limit           int
+	State, Consumer, Error string
+	Payload                []byte
+	Limit                  int
 }
 
-// Candidate is a dead letter that a search has scanned.
+// Candidate is a row that a search has scanned.
 type Candidate struct {
 	store.Position
 
@@ -33,7 +32,7 @@ func ScanCandidate(rows *sql.Rows, c *Candidate) error {
 	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.LastError, &c.BytesRead, &c.HasText)
 }
 
-// No index can find a substring, so one call scans a limited number of dead letters and bytes.
+// No index can find a substring, so one call scans a limited number of rows and bytes.
 const (
 	scanPage        = 250
 	maxScanned      = 5_000
@@ -43,60 +42,89 @@ const (
 	maxMisses = 1_500
 )
 
+// budget is the work that a call may still do on each shard.
+type budget struct{ rows, bytes, misses int }
+
+func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 0 }
+
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
 // continue. That position is zero if all dead letters have been scanned.
 func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.Position) (found []Entry, next store.Position, err error) {
-	var matches []listed
+	s.State = stateDead
 
-	err = o.db.EachShard(ctx, func(shard *store.DB) error {
-		more, reached, err := For(shard).searchShard(ctx, s, from)
-		if matches = append(matches, more...); comparePositions(reached, next) > 0 {
-			next = reached // all shards are scanned down to here
-		}
-
-		return err
-	})
-
-	slices.SortFunc(matches, func(a, b listed) int { return comparePositions(b.position, a.position) })
-
-	if matches = slices.DeleteFunc(matches, func(m listed) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
-		matches, next = matches[:s.Limit], matches[s.Limit-1].position
-	}
-
+	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &budget{maxScanned, maxScannedBytes, maxMisses})
 	for _, m := range matches {
-		found = append(found, m.entry)
+		found = append(found, m.Entry)
 	}
 
 	return found, next, err
 }
 
-func (o *Operator) searchShard(ctx context.Context, s Search, from store.Position) (found []listed, next store.Position, err error) {
+// placed is a match with its position in a place.
+type placed struct {
+	position store.Position
+	match    Match
+}
+
+// searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the budget
+// by the work of the busiest shard.
+func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (found []Match, next store.Position, err error) {
+	var matches []placed
+
+	initial := *left
+
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		more, reached, rest, err := For(shard).searchShard(ctx, s, from, initial)
+		if matches = append(matches, more...); comparePositions(reached, next) > 0 {
+			next = reached // all shards are scanned down to here
+		}
+
+		*left = budget{min(left.rows, rest.rows), min(left.bytes, rest.bytes), min(left.misses, rest.misses)}
+
+		return err
+	})
+
+	slices.SortFunc(matches, func(a, b placed) int { return comparePositions(b.position, a.position) })
+
+	if matches = slices.DeleteFunc(matches, func(m placed) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
+		matches, next = matches[:s.Limit], matches[s.Limit-1].position
+	}
+
+	for _, m := range matches {
+		found = append(found, m.match)
+	}
+
+	return found, next, err
+}
+
+func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []placed, next store.Position, left budget, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
-		found, next = nil, from
+		found, next, left = nil, from.Position, initial
 
-		for rows, size, misses := 0, 0, 0; rows < maxScanned && size < maxScannedBytes && misses < maxMisses; rows += scanPage {
-			page, err := o.ScanDeadLetters(ctx, tx, next, scanPage, s.Payload)
+		for scan := o.scannerOf(ctx, tx, from.Place, s.Payload); left.remains(); {
+			page, err := scan(next)
 			if err != nil {
 				return err
 			}
 
-			matches, read, err := o.readMatches(ctx, tx, s, page, s.Limit-len(found))
+			matches, read, err := o.readMatches(ctx, tx, s, from.Place, page, s.Limit-len(found))
 			if err != nil {
 				return err
 			}
 
-			misses += read - len(matches)
+			left.rows, left.misses = left.rows-len(page), left.misses-read+len(matches)
 
 			for _, c := range page {
 				if len(found) == s.Limit {
 					return nil
 				}
 
-				if e, ok := matches[c.Key]; ok {
-					found = append(found, listed{c.Position, e})
+				if m, ok := matches[c.Key]; ok {
+					found = append(found, placed{c.Position, m})
+					delete(matches, c.Key) // an event may have several steps
 				}
 
-				next, size = c.Position, size+c.BytesRead
+				next, left.bytes = c.Position, left.bytes-c.BytesRead
 			}
 
 			if len(page) < scanPage {
@@ -109,50 +137,63 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from store.Positio
 		return nil
 	})
 
-	return found, next, err
+	return found, next, left, err
 }
 
-// readMatches returns the entries of the candidates that match, and the number of entries read. It may stop once it has the
-// wanted number.
-func (o *Operator) readMatches(ctx context.Context, tx *store.Tx, s Search, page []Candidate, wanted int) (map[identity.Key]Entry, int, error) {
+// readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted number.
+func (o *Operator) readMatches(
+	ctx context.Context, tx *store.Tx, s Search, place Place, page []Candidate, wanted int,
+) (map[identity.Key]Match, int, error) {
 	var (
 		keys      []identity.Key
 		read      int
 		largest   = 1
+		isMessage = place == InUnfinished || place == InDeadLetters
 		errorText = strings.ToLower(s.Error)
-		matches   = make(map[identity.Key]Entry)
+		filter    = Filter{State: s.State, Consumer: s.Consumer}
+		matches   = make(map[identity.Key]Match)
 	)
 
+	hasError := func(lastError string) bool {
+		return errorText == "" || strings.Contains(strings.ToLower(lastError), errorText)
+	}
+
 	for _, c := range page {
-		if c.HasText && (errorText == "" || strings.Contains(strings.ToLower(c.LastError), errorText)) {
+		if c.HasText && (!isMessage || hasError(c.LastError)) {
 			keys, largest = append(keys, c.Key), max(largest, c.BytesRead)
 		}
 	}
 
-	for chunk := range slices.Chunk(keys, max(maxScannedBytes/largest, 1)) {
+	for chunk := range slices.Chunk(slices.Compact(keys), max(maxScannedBytes/largest, 1)) {
 		if len(matches) >= wanted {
 			break
 		}
 
-		entries, err := o.entriesOf(ctx, tx, chunk, len(s.Payload) > 0)
+		entries, err := o.entriesOf(ctx, tx, chunk, isMessage && len(s.Payload) > 0)
 		if err != nil {
 			return nil, 0, err
 		}
 
-		read += len(entries)
-
 		for _, e := range entries {
-			if s.matches(e) {
+			if len(matches) >= wanted {
+				break
+			}
+
+			if read++; !filter.matches(e) || !isMessage && !hasError(e.LastError) {
+				continue
+			}
+
+			part, err := o.findPart(ctx, tx, place, e, s.Payload)
+			if err != nil {
+				return nil, 0, err
+			}
+
+			if part != "" {
 				e.Stored = wire.Stored{Event: e.Event}
-				matches[e.Key] = e
+				matches[e.Key] = Match{e, part}
 			}
 		}
 	}
 
 	return matches, read, nil
-}
-
-func (s Search) matches(e Entry) bool {
-	return !e.DeadAt.IsZero() && (s.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(s.Consumer)) &&
-		(len(s.Payload) == 0 || e.Message != nil && bytes.Contains(e.Message.Payload, s.Payload))
 }

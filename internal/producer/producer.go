@@ -180,3 +180,14 @@ func Suggest(metadata map[string]string, body []byte) string {
 
 	return ""
 }
+
+// Spellings returns an id, and its forms in lower and in upper case if it is a hyphenated UUID. Otherwise all three are the same.
+func Spellings(id string) [3]string {
+	const hyphenated = 36
+
+	if len(id) != hyphenated || uuid.Validate(id) != nil {
+		return [3]string{id, id, id}
+	}
+
+	return [3]string{id, strings.ToLower(id), strings.ToUpper(id)}
+}

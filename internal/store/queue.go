@@ -333,6 +333,7 @@ type Completion struct {
 	Err         string
 	History     HistoryWrite // zero if there is nothing to record
 	Blocks      bool         // as a dead letter, the message blocks its ordering key
+	BlockedName string       // the printable ordering key that it blocks, or ""
 	Published   bool         // the event's outputs, so they can be deleted
 	Forgets     bool         // with Done: the event is not on record afterwards
 }
@@ -474,6 +475,10 @@ func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (
 
 		if released[c.Key] && c.Blocks && c.Outcome.IsDead() {
 			blocking = append(blocking, c.Key)
+
+			if err := tx.keepBlockedName(ctx, c); err != nil {
+				return nil, err
+			}
 		}
 	}
 

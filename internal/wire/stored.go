@@ -51,23 +51,50 @@ func AppendStored(b []byte, s Stored) []byte {
 	return AppendRecords(b, s.History...)
 }
 
-// DecodeStored reverses AppendStored. With an error, it returns the fields that it could read, without the message.
-func DecodeStored(b []byte) (s Stored, err error) {
+// decodeEvent reads the event and the topic, and returns a decoder for the rest.
+func decodeEvent(b []byte) (s Stored, d decoder, err error) {
 	if len(b) == 0 {
-		return s, ErrTruncated
+		return s, d, ErrTruncated
 	}
 
 	if b[0] != storedVersion {
-		return s, ErrVersion
+		return s, d, ErrVersion
 	}
 
-	d := decoder{rest: b[1:]}
+	d.rest = b[1:]
 	for _, text := range []*string{&s.Event.Consumer, &s.Event.Source, &s.Event.ID, &s.Event.Type, &s.Topic} {
 		*text = d.text()
 	}
 
 	if err := s.Event.Time.UnmarshalBinary([]byte(d.text())); err != nil {
+		return s, d, ErrTruncated
+	}
+
+	return s, d, nil
+}
+
+// DecodeHead reads the beginning of an encoding. The message that it returns has only its UUID.
+func DecodeHead(b []byte) (Stored, error) {
+	s, d, err := decodeEvent(b)
+	if err != nil {
+		return s, err
+	}
+
+	count, uuid := d.number(), d.text()
+	if d.failed || count != 1 {
 		return s, ErrTruncated
+	}
+
+	s.Message = message.NewMessage(uuid, nil)
+
+	return s, nil
+}
+
+// DecodeStored reverses AppendStored. With an error, it returns the fields that it could read, without the message.
+func DecodeStored(b []byte) (Stored, error) {
+	s, d, err := decodeEvent(b)
+	if err != nil {
+		return s, err
 	}
 
 	messages := d.messages()

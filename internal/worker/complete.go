@@ -57,6 +57,10 @@ func (s *subscription) complete(c completion) {
 		c.Err = lastErrorOf(c.err)
 	}
 
+	if c.Blocks && c.Outcome.IsDead() {
+		c.BlockedName = d.nameOrderingKey()
+	}
+
 	c.History = c.historyWrite()
 
 	if again && c.Delay == 0 {

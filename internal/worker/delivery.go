@@ -29,6 +29,8 @@ type delivery struct {
 	row      fetchedRow
 	snapshot *message.Message // as it was dispatched, for a sample of messages; otherwise nil
 
+	keySource *message.Message // as it was dispatched, with WithStrictOrder: an abandoned handler may still change its own copy
+
 	afterFailure *time.Time // the subscription's pendingFailure when the message was dispatched
 
 	leaseEnd atomic.Pointer[time.Time] // on the clock of this process, and not later than on the database's
@@ -93,6 +95,10 @@ func (s *subscription) newDelivery(ctx context.Context, ev store.Event, msg *mes
 
 	if s.settings.HandlerTimeout > 0 {
 		setup.Watchdog = attempt.NewWatchdog(s.settings.HandlerTimeout)
+	}
+
+	if s.settings.StrictOrder {
+		d.keySource = copyOf(msg)
 	}
 
 	if s.snapshots.Next() {

@@ -78,6 +78,7 @@ func pages(ctx context.Context, b bench) error {
 		{"blocked keys", "blocked"},
 		{"unprocessed", "events"},
 		{"event", event},
+		{"processes", "processes"},
 		{"upkeep", "upkeep"},
 		{"search for an id that has no time", "event?id=4711"},
 	} {

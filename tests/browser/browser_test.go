@@ -100,7 +100,7 @@ func TestPagesFitEveryScreen(t *testing.T) {
 	pages := map[string]string{
 		"consumers": "", "dead": "dead", "group": group, "waiting": "events?state=waiting", "received": "events?state=received",
 		"letter": letter, "payload": letter + "&payload=1", "event": first("events?state=waiting", "tbody a.id"), "upkeep": "upkeep", "processes": "processes",
-		"unknown": "event?id=order-4711", "search": "event", "problem": "nothing", "no-match": "search?payload=nothing",
+		"unknown": "event?id=order-4711", "search": "event", "problem": "nothing", "no-match": "search?payload=nothing", "matches": "search?payload=4821",
 		"blocked": "blocked", "blocking": first("blocked", "tbody a.id"), "panic": first("search?error=panic", "tbody a.id"),
 	}
 

@@ -29,7 +29,8 @@ func TestFromAnOrderNumberToAProcessedEvent(t *testing.T) {
 			checkLayout(ctx, t, fmt.Sprintf("repair-%s-%d", name, width))
 		}
 
-		do(ctx, t, chromedp.Navigate(address+"dead"), chromedp.SendKeys("input[name=payload]", ":"+order+kb.Enter))
+		do(ctx, t, chromedp.Navigate(address+"dead"), chromedp.SendKeys("input[name=consumer]", "mailer"),
+			chromedp.SendKeys("input[name=payload]", ":"+order+kb.Enter))
 		step("search", "1 match.", "no such domain")
 
 		do(ctx, t, chromedp.Click("tbody a.id"))
@@ -65,15 +66,32 @@ func TestReleasingABlockedKey(t *testing.T) {
 	id := ask(ctx, t, chromedp.Text("tbody a.id"))
 
 	do(ctx, t, chromedp.Click("tbody a.id"))
-	waitForText(ctx, t, "This dead letter blocks its ordering key")
-	do(ctx, t, chromedp.Click(`details:has([action=discard]) summary`), chromedp.Click("details[open] button.danger"))
-	waitForText(ctx, t, "1 event discarded.")
+	waitForText(ctx, t, "This dead letter blocks its ordering key", "@example", "behind it")
+	do(ctx, t, chromedp.Click(`details:has([action=discard]) summary`), chromedp.SendKeys("details[open] [name=reason]", "Refunded by hand"+kb.Enter))
+	waitForText(ctx, t, "1 event discarded.", "given up, not handled", "by demo user", "Refunded by hand")
+
+	for _, width := range []int64{1280, 360} {
+		resize(ctx, t, width)
+		checkLayout(ctx, t, fmt.Sprintf("discarded-%d", width))
+	}
 
 	do(ctx, t, chromedp.Navigate(address+"blocked"))
 
 	if text := ask(ctx, t, chromedp.Text("#main")); strings.Contains(text, id) {
 		t.Errorf("%s still blocks its key:\n%s", id, text)
 	}
+}
+
+func TestDiscardingSearchResults(t *testing.T) {
+	t.Parallel()
+
+	address, ctx := start(t), open(t)
+
+	resize(ctx, t, 360)
+	do(ctx, t, chromedp.Navigate(address+"search?error=expired&state=dead"), chromedp.Click(`details:has([action=discard]) summary`))
+	checkLayout(ctx, t, "bulk-360")
+	do(ctx, t, chromedp.Click("details[open] button.danger"))
+	waitForText(ctx, t, "events discarded.")
 }
 
 // replace types over a part of the payload, and submits the form.

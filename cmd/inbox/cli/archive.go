@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/archive"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 func (a *app) archive() *cobra.Command {
@@ -122,7 +124,7 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 				failures int
 			)
 
-			for e, err := range store.Search(c.Context(), q) {
+			for e, err := range searchInAnyCase(c.Context(), store, q) {
 				if err != nil { // what is asked for may be in another object
 					unread = cmp.Or(unread, err)
 
@@ -170,6 +172,26 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 	c.Flags().StringVar(&to, "to", "", "only events before this time")
 
 	return c
+}
+
+// searchInAnyCase repeats a search for a UUID in another case, as long as nothing is found.
+func searchInAnyCase(ctx context.Context, store *archive.Archive, q archive.Query) iter.Seq2[inbox.Entry, error] {
+	return func(yield func(inbox.Entry, error) bool) {
+		for _, id := range bridge.Spellings(q.ID) {
+			q, found := q, false
+			q.ID = id
+
+			for e, err := range store.Search(ctx, q) {
+				if found = found || err == nil; !yield(e, err) {
+					return
+				}
+			}
+
+			if found {
+				return
+			}
+		}
+	}
 }
 
 func timeOf(text string) (t time.Time, err error) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -38,7 +39,7 @@ func (a *app) dead() *cobra.Command {
 				page  []inbox.Entry
 			)
 
-			for e, err := range f.list(c.Context(), ib, time.Now(), a.isBrief()) {
+			for e, err := range f.list(c.Context(), ib, time.Now()) {
 				if err != nil {
 					return err
 				}
@@ -51,8 +52,8 @@ func (a *app) dead() *cobra.Command {
 
 				found++
 
-				if page = append(page, withoutPayload(e)); len(page) == 200 {
-					if err := a.printDead(page); err != nil {
+				if page = append(page, e); len(page) == 200 {
+					if err := a.printDead(c.Context(), ib, page); err != nil {
 						return err
 					}
 
@@ -66,7 +67,7 @@ func (a *app) dead() *cobra.Command {
 				return answerNo("no dead letter matches")
 			}
 
-			return a.printDead(page)
+			return a.printDead(c.Context(), ib, page)
 		},
 	}
 	f.addTo(c, inbox.StateDead)
@@ -75,7 +76,11 @@ func (a *app) dead() *cobra.Command {
 	return c
 }
 
-func (a *app) printDead(entries []inbox.Entry) error {
+func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.Entry) error {
+	if err := a.completeList(ctx, ib, entries); err != nil {
+		return err
+	}
+
 	var rows [][]string
 
 	for _, e := range entries {
@@ -92,12 +97,22 @@ func (a *app) printDead(entries []inbox.Entry) error {
 			why = "rejected"
 		}
 
+		blockage := ""
 		if e.Blocking {
-			why += ", blocks its ordering key"
+			blockage = "blocks " + describeBlockage(e)
 		}
 
-		rows = append(rows, []string{e.Key.String(), short(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError})
+		rows = append(rows, []string{e.Key.String(), short(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError, blockage})
 	}
 
 	return a.printTable("KEY DEAD EVENT", rows)
+}
+
+func describeBlockage(e inbox.Entry) string {
+	behind := plural(e.Behind, "message")
+	if e.Behind == inbox.MaxBehind {
+		behind = "at least " + behind
+	}
+
+	return fmt.Sprintf("its ordering key %s with %s behind it", e.OrderingKey, behind)
 }

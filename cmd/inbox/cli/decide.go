@@ -197,7 +197,7 @@ func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, eve
 // decideMatching applies a decision to the matching events, or to the oldest of them if limit is positive.
 func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f *filter, limit int64, yes bool) error {
 	now := time.Now()
-	total, newest, err := count(f.list(ctx, ib, now, true), limit)
+	total, newest, err := count(f.list(ctx, ib, now), limit)
 	a.warnOfOtherCase(f)
 
 	switch {
@@ -216,7 +216,7 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 	var done int64
 
 	bar := a.progress(d.done, total)
-	err = inBatches(f.list(ctx, ib, now, true), total, newest, func(batch []inbox.Entry) error {
+	err = inBatches(f.list(ctx, ib, now), total, newest, func(batch []inbox.Entry) error {
 		if limit > 0 { // the operator will want to follow these events
 			bar.end()
 			a.listOnStderr(batch)

@@ -30,12 +30,12 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 	f.scope.addTo(c)
 	c.Flags().StringVar(&f.errorText, "error", "", "only events whose last error contains this `text`")
 	c.Flags().BoolVar(&f.ignoreCase, "ignore-case", false, "match --error in any case, as the console does")
+	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains this `text`")
 
 	if state != inbox.StateDead {
 		return
 	}
 
-	c.Flags().StringVar(&f.payload, "payload", "", "only events whose payload contains this `text`")
 	c.Flags().BoolVar(&f.blocking, "blocking", false, "only dead letters that block an ordering key")
 	c.Flags().Var((*durationFlag)(&f.olderThan), "older-than", "only events that have been dead for longer than this")
 	c.Flags().Var((*durationFlag)(&f.newerThan), "newer-than", "only events that have been dead for less than this")
@@ -69,11 +69,11 @@ func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
 		(f.newerThan == 0 || now.Sub(e.DeadAt) < f.newerThan)
 }
 
-// list iterates over the events that match at the time now, oldest first.
-func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time, brief bool) iter.Seq2[inbox.Entry, error] {
-	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: brief})
+// list iterates over the events that match at the time now, oldest first and without their messages.
+func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.Seq2[inbox.Entry, error] {
+	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: true})
 	if f.payload != "" {
-		candidates = searchPayloads(ctx, ib, inbox.DeadLetterQuery{Consumer: f.consumer, Payload: f.payload}, brief)
+		candidates = searchPayloads(ctx, ib, inbox.MessageQuery{State: f.states[0], Consumer: f.consumer, Payload: f.payload})
 	} else if f.blocking {
 		candidates = sortByDeadAt(candidates)
 	}
@@ -101,46 +101,30 @@ func (a *app) warnOfOtherCase(f *filter) {
 	}
 }
 
-// searchPayloads searches all dead letters in bounded steps, and then yields the matches oldest first.
-func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.DeadLetterQuery, brief bool) iter.Seq2[inbox.Entry, error] {
+// searchPayloads searches all messages of a state in bounded steps, and then yields the matches oldest first.
+func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		var found []inbox.Entry
 
-		for more := true; more; more = q.Cursor != "" {
-			page, next, err := ib.SearchDeadLetters(ctx, q)
+		for m, err := range searchAll(ctx, ib, q) {
 			if err != nil {
 				yield(inbox.Entry{}, err)
 
 				return
 			}
 
-			found, q.Cursor = append(found, page...), next
+			found = append(found, m.Entry)
 		}
 
 		for _, e := range slices.Backward(found) {
-			var err error
-			if !brief {
-				e, err = withMessage(ctx, ib, e)
-			}
-
-			if !yield(e, err) {
+			if !yield(e, nil) {
 				return
 			}
 		}
 	}
 }
 
-// withMessage adds the message and topic, which a search omits.
-func withMessage(ctx context.Context, ib *inbox.Inbox, e inbox.Entry) (inbox.Entry, error) {
-	found, err := byKey(ctx, ib, e.Key)
-	if len(found) > 0 {
-		e.Message, e.Topic = found[0].Message, found[0].Topic
-	}
-
-	return e, err
-}
-
-// sortByDeadAt reads all dead letters, and then yields them oldest first, without payloads.
+// sortByDeadAt reads all dead letters, and then yields them oldest first.
 func sortByDeadAt(letters iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		var found []inbox.Entry
@@ -152,7 +136,7 @@ func sortByDeadAt(letters iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, 
 				return
 			}
 
-			found = append(found, withoutPayload(e))
+			found = append(found, e)
 		}
 
 		slices.SortStableFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })

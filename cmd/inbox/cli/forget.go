@@ -34,6 +34,11 @@ func (a *app) forget() *cobra.Command {
 			}
 
 			found, err := byKey(c.Context(), ib, inbox.KeyOf(ev))
+			if err == nil && len(found) == 0 {
+				if found, err = byKey(c.Context(), ib, keysInOtherCase(ev)...); len(found) > 0 {
+					ev.ID = found[0].Event.ID
+				}
+			}
 
 			switch {
 			case err != nil:

@@ -2,10 +2,13 @@ package cli
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -222,6 +225,9 @@ type entry struct {
 	Original    []byte            `json:"original_payload,omitempty"` // before the first edit
 	Revision    string            `json:"revision,omitempty"`
 	Blocking    bool              `json:"blocking,omitempty"`
+	OrderingKey string            `json:"ordering_key,omitempty"` // that a dead letter blocks
+	Behind      int64             `json:"behind,omitempty"`       // messages that wait for it
+	FoundIn     string            `json:"found_in,omitempty"`     // by inbox search
 	History     []historyRecord   `json:"history,omitempty"`
 	Resolution  *resolution       `json:"resolution,omitempty"` // of a processed event that was not handled
 	Erasure     *resolution       `json:"erasure,omitempty"`
@@ -233,7 +239,7 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
 		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
-		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure),
+		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure), OrderingKey: e.OrderingKey, Behind: e.Behind,
 	}
 
 	if payload && e.Original != nil {
@@ -250,8 +256,35 @@ func entryOf(e inbox.Entry, payload bool) entry {
 	return j
 }
 
-// isBrief reports whether a list needs no messages: only JSON has their topics and UUIDs.
-func (a *app) isBrief() bool { return !a.flags.json }
+// completeList adds to brief entries the facts that a list prints: the topics and UUIDs of JSON, and blocked keys.
+func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox.Entry) error {
+	incomplete := make(map[inbox.Key]*inbox.Entry)
+
+	for i, e := range entries {
+		if a.flags.json || e.Blocking {
+			incomplete[e.Key] = &entries[i]
+		}
+	}
+
+	if len(incomplete) == 0 {
+		return nil
+	}
+
+	for found, err := range ib.Entries(ctx, inbox.Filter{Keys: slices.Collect(maps.Keys(incomplete)), WithoutPayloads: true}) {
+		if err != nil {
+			return err
+		}
+
+		e := incomplete[found.Key] // it keeps the state in which it was listed
+		e.Event, e.Topic, e.Message, e.OrderingKey, e.Behind = found.Event, found.Topic, found.Message, found.OrderingKey, found.Behind
+
+		if found.Message == nil && found.State == e.State {
+			e.LastError = found.LastError // which says why the message is unreadable
+		}
+	}
+
+	return nil
+}
 
 // withoutPayload is for lists, which would otherwise keep up to 256 MB of each message.
 func withoutPayload(e inbox.Entry) inbox.Entry {

@@ -137,6 +137,7 @@ func (a *app) resolve(ctx context.Context, ib *inbox.Inbox, s scope, names []str
 
 	for _, name := range names {
 		matches := slices.DeleteFunc(slices.Clone(candidates[name]), func(e inbox.Entry) bool { return !s.contains(e) })
+		matches = preferGivenCase(matches, name)
 
 		switch {
 		case len(matches) == 0:
@@ -166,7 +167,9 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 			found, err = collect(ib.Entries(ctx, inbox.Filter{EventID: name, Brief: true}))
 			found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return !hasID(e, name) })
 		default:
-			unindexed[bridge.Printable(name)] = append(unindexed[bridge.Printable(name)], name)
+			for _, id := range bridge.Spellings(bridge.Printable(name)) {
+				unindexed[id] = append(unindexed[id], name)
+			}
 		}
 
 		if err != nil {
@@ -212,7 +215,7 @@ func (s *scope) lookUpKey(ctx context.Context, ib *inbox.Inbox, name string) ([]
 		return nil, nil
 	}
 
-	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys, Brief: true}))
+	return collect(ib.Entries(ctx, inbox.Filter{Keys: keys, WithoutPayloads: true}))
 }
 
 // hasID reports whether a brief entry has an id. Long ids can share a printable form, so their keys decide.
@@ -220,7 +223,16 @@ func hasID(e inbox.Entry, id string) bool {
 	named := e.Event
 	named.ID = id
 
-	return e.Event.ID == id || inbox.KeyOf(named) == e.Key
+	return slices.Contains(bridge.Spellings(id), e.Event.ID) || inbox.KeyOf(named) == e.Key
+}
+
+// preferGivenCase drops an event whose UUID differs in case if its consumer and source also have the id as it was given.
+func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
+	return slices.DeleteFunc(slices.Clone(events), func(e inbox.Entry) bool {
+		return e.Event.ID != id && slices.ContainsFunc(events, func(other inbox.Entry) bool {
+			return other.Event.ID == id && other.Event.Consumer == e.Event.Consumer && other.Event.Source == e.Event.Source
+		})
+	})
 }
 
 // listOnStderr identifies events without changing the output that scripts read.

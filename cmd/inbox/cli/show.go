@@ -122,6 +122,10 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 	}
 
 	entries, err := byKey(ctx, ib, keys...)
+	if err == nil && len(entries) == 0 && ev.Consumer != "" && !scan {
+		entries, err = byKey(ctx, ib, keysInOtherCase(ev)...)
+	}
+
 	if err != nil || len(entries) > 0 || ev.Consumer != "" && ev.Source != "" && !scan {
 		return entries, err
 	}
@@ -149,6 +153,15 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return !within.contains(e) })
 
 	return byKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
+}
+
+// keysInOtherCase returns the keys of an event whose id is a UUID in the other spellings of that id.
+func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
+	for _, ev.ID = range bridge.Spellings(ev.ID)[1:] {
+		keys = append(keys, inbox.KeyOf(ev))
+	}
+
+	return keys
 }
 
 // isTimed reports whether an event's id contains its time, see [inbox.KeyOf].
@@ -249,7 +262,7 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 	when("dead since", e.DeadAt)
 
 	if e.Blocking {
-		field("blocks", "its ordering key, until it is requeued or discarded")
+		field("blocks", describeBlockage(e)+", until it is requeued or discarded")
 	}
 
 	if e.Attempts > 0 {

@@ -25,16 +25,20 @@ At most the oldest 1,000 events are listed.`,
 
 			var entries []inbox.Entry
 
-			for e, err := range ib.Entries(c.Context(), inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: a.isBrief()}) {
+			for e, err := range ib.Entries(c.Context(), inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}) {
 				if err != nil {
 					return err
 				}
 
-				entries = append(entries, withoutPayload(e))
+				entries = append(entries, e)
 			}
 
 			if len(entries) == 0 {
 				return answerNo("no event has waited for longer than %s", short(age))
+			}
+
+			if err := a.completeList(c.Context(), ib, entries); err != nil {
+				return err
 			}
 
 			return a.printList(entries)

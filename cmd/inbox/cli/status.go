@@ -53,8 +53,8 @@ func (a *app) status() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show unfinished events, dead letters, processes and the upkeep",
-		Long: `Show unfinished events and dead letters, each consumer's last hour, the processes
-that call Inbox.Run, and the state of its upkeep (the background maintenance).
+		Long: `Show unfinished events and dead letters, each consumer's last hour, the
+processes that call Inbox.Run, and its upkeep (the background maintenance).
 A number with a + is a lower bound. ALIVE counts a consumer's live processes,
 SUCCESS is its last success, and RUNNING its longest running attempt.
 

@@ -137,9 +137,9 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after 
 }
 
 // Search reads all rows between the keys.
-func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highest identity.Key) (found []identity.Key, err error) {
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT l.key FROM {ledger} AS l WHERE l.event_id = ? AND l.key BETWEEN ? AND ?`, id, lowest[:], highest[:])
+		`SELECT l.key FROM {ledger} AS l WHERE l.event_id IN (?, ?, ?) AND l.key BETWEEN ? AND ?`, ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
 // attempted holds for a message p that has failed, or that pauses after an attempt that did not count.

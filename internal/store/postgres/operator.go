@@ -132,13 +132,13 @@ func unprocessedIn(table string) string {
 }
 
 // Search reads the table in whatever way the planner likes: it may be most of it.
-func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highest identity.Key) (found []identity.Key, err error) {
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
 	if _, err := tx.Exec(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
 		return nil, err
 	}
 
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT key FROM {ledger} WHERE event_id = $1 AND key BETWEEN $2 AND $3`, id, lowest.String(), highest.String())
+		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`, ids[0], ids[1], ids[2], lowest.String(), highest.String())
 }
 
 // attempted holds for a message that has failed, or that pauses after an attempt that did not count.

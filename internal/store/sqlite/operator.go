@@ -109,8 +109,9 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after 
 }
 
 // Search reads all rows between the keys.
-func (Engine) Search(ctx context.Context, tx *store.Tx, id string, lowest, highest identity.Key) (found []identity.Key, err error) {
-	return store.Rows(ctx, tx, store.ScanValue[identity.Key], `SELECT key FROM {ledger} WHERE event_id = ?1 AND key BETWEEN ?2 AND ?3`, id, lowest[:], highest[:])
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`, ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
 // entryState is that of an event l with message p.

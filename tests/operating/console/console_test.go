@@ -70,6 +70,51 @@ func TestPagesReadLittle(t *testing.T) {
 	})
 }
 
+func TestSearchesAndBlockedKeysReadLittle(t *testing.T) {
+	t.Parallel()
+
+	const (
+		letters  = 20_000
+		mostRead = 15_000 // a search reads 5,000 rows, and the page of blocked keys counts up to 1,000
+	)
+
+	db := testdb.Open(t, testdb.PGX)
+	db.New(t)
+
+	// Many dead letters, of which the first blocks 1,200 messages, each with a step.
+	filling := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+	filling.Exec(t, `INSERT INTO `+db.Table("inbox")+` (key, consumer, source, event_id, event_type)
+		SELECT md5(i::text)::uuid, 'mailer', 'orders', 'event-' || i, '' FROM generate_series(1, $1::int + 1200) AS i`, letters)
+	filling.Exec(t, `INSERT INTO `+db.Table("inbox_payloads")+` (key, queue, ordering_key, not_before, attempts, dead_at, last_error, message)
+		SELECT md5(i::text)::uuid, md5('')::uuid, CASE WHEN i > $1::int THEN 1 ELSE i END, CASE i WHEN 1 THEN timestamptz '9999-12-31 23:59:59+00' END, 0,
+			CASE WHEN i <= $1::int THEN now() END, 'timeout', '' FROM generate_series(1, $1::int + 1200) AS i`, letters)
+	filling.Exec(t, `INSERT INTO `+db.Table("inbox_steps")+` (key, step, result) SELECT md5(i::text)::uuid, 's', '' FROM generate_series(1, $1::int) AS i`, letters)
+	require.OK(t, filling.Close())
+
+	pool := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+	pool.SetMaxOpenConns(1) // so that all counts are published at once
+
+	handler, err := console.New(pool.New(t))
+	require.OK(t, err)
+
+	for path, want := range map[string]string{
+		"search?payload=absent&state=unprocessed": "No event matches",
+		"search?payload=absent&state=processed":   "No match so far",
+		"blocked":                                 ">1,000+<",
+	} {
+		if !strings.Contains(html.UnescapeString(get(handler, path)), want) {
+			t.Errorf("no %q in /%s", want, path)
+		}
+	}
+
+	require.OK(t, pool.Close())
+	require.Eventually(t, "what was read is published", func() bool { return read(t, db) >= 5000 })
+
+	if n := read(t, db); n > mostRead {
+		t.Errorf("%d rows and index entries were read, more than %d", n, mostRead)
+	}
+}
+
 func TestASearchContinuesBeyondItsFirstScan(t *testing.T) {
 	t.Parallel()
 

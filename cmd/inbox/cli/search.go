@@ -1,0 +1,109 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) search() *cobra.Command {
+	var q inbox.MessageQuery
+
+	c := &cobra.Command{
+		Use:   "search TEXT",
+		Short: "Find events by a text in their payloads, originals or outputs",
+		Long: `Find events by an exact text, such as an order number or a mail address. The
+search covers the payloads of unprocessed events and dead letters, the originals
+of edited events, step results, outputs, and the last errors of events that were
+given up. It reads all of them, so it may take long.
+
+To change the matches, pass them on:
+  inbox search ann@example.com --json | inbox erase - --yes`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if q.Payload = trimLineEnd(args[0]); q.Payload == "" {
+				return usage("the text is empty")
+			}
+
+			if err := refuseEmpty(c); err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			var matches []inbox.Match
+
+			for m, err := range searchAll(c.Context(), ib, q) {
+				if err != nil { // a part of the matches would pass for all of them in a pipe
+					return err
+				}
+
+				matches = append(matches, m)
+			}
+
+			if len(matches) == 0 {
+				return answerNo("nothing contains the text; the search is case-sensitive, and the inbox keeps no payload of a processed event")
+			}
+
+			return a.printMatches(matches)
+		},
+	}
+	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
+
+	return c
+}
+
+// searchAll continues a search to its end, and yields each event once.
+func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) iter.Seq2[inbox.Match, error] {
+	return func(yield func(inbox.Match, error) bool) {
+		seen := make(map[inbox.Key]bool)
+
+		for q, more := q, true; more; more = q.Cursor != "" {
+			page, next, err := ib.SearchMessages(ctx, q)
+			if err != nil {
+				yield(inbox.Match{}, err)
+
+				return
+			}
+
+			for _, m := range page {
+				if !seen[m.Key] && !yield(m, nil) {
+					return
+				}
+
+				seen[m.Key] = true
+			}
+
+			q.Cursor = next
+		}
+	}
+}
+
+func (a *app) printMatches(matches []inbox.Match) error {
+	var rows [][]string
+
+	for _, m := range matches {
+		if !a.flags.json {
+			event := fmt.Sprintf("event %s of %s", m.Event.ID, m.Event.Consumer)
+			rows = append(rows, []string{m.Key.String(), shortState(m.Entry), ago(m.ReceivedAt), string(m.Part), event})
+
+			continue
+		}
+
+		object := entryOf(m.Entry, false)
+		object.FoundIn = string(m.Part)
+
+		if err := a.printJSON(object); err != nil {
+			return err
+		}
+	}
+
+	return a.printTable("KEY STATE RECEIVED FOUND-IN", rows)
+}

@@ -1,0 +1,109 @@
+package console
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// selection is the part of a search's listed matches to which an action applies.
+type selection struct {
+	Keys   string // separated by spaces
+	Listed int64
+	Until  int64  // when the newest dead letter among them was given up, in microseconds; 0 unless the action needs dead letters
+	Query  string // of the search, to which the browser returns
+}
+
+func (p searchPage) selectMatches(condition func(m inbox.Match) bool) *selection {
+	var keys []string
+
+	for _, m := range p.Matches {
+		if condition(m) {
+			keys = append(keys, m.Key.String())
+		}
+	}
+
+	if len(keys) == 0 {
+		return nil
+	}
+
+	return &selection{Keys: strings.Join(keys, " "), Listed: int64(len(keys)), Query: p.query(p.Cursor)}
+}
+
+// Dead selects the dead letters, or returns nil if there are none.
+func (p searchPage) Dead() *selection {
+	s := p.selectMatches(func(m inbox.Match) bool { return m.State == inbox.StateDead })
+
+	for _, m := range p.Matches {
+		if m.State == inbox.StateDead {
+			s.Until = max(s.Until, m.DeadAt.UnixMicro())
+		}
+	}
+
+	return s
+}
+
+// Cancellable selects the events that wait, or returns nil if there are none.
+func (p searchPage) Cancellable() *selection {
+	return p.selectMatches(func(m inbox.Match) bool { return m.State == inbox.StateWaiting || m.State == inbox.StateReceived })
+}
+
+// All selects all listed matches.
+func (p searchPage) All() *selection {
+	return p.selectMatches(func(inbox.Match) bool { return true })
+}
+
+// decideSelection applies a decision to the matches that a search has listed, and returns to that search.
+func (c *console) decideSelection(r *http.Request, done string, do decision) (string, error) {
+	keys, err := c.keysOfSelection(r, timeOf(r.PostFormValue("until")))
+	if err != nil {
+		return "", err
+	}
+
+	n, err := do(c, r, keys...)
+	if errors.Is(err, inbox.ErrInFlight) {
+		err = problem{http.StatusConflict, "Some events are in a handler", events(n) + " " + done + ". Search again when the handlers have returned."}
+	}
+
+	query, _ := url.ParseQuery(r.PostFormValue("query")) // a damaged query only leads to another search
+	query.Set(done, strconv.FormatInt(n, 10))
+
+	return "search?" + query.Encode(), err
+}
+
+// keysOfSelection returns the keys in a form. With until, it leaves out the events that are no longer dead, or have failed again.
+func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
+	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
+		key, ok := keyOf(text)
+		if keys = append(keys, key); !ok || len(keys) > maxListed {
+			return nil, errNoKey
+		}
+	}
+
+	if len(keys) == 0 {
+		return nil, errNoKey
+	}
+
+	if until.IsZero() {
+		return keys, nil
+	}
+
+	letters, err := collect(c.ib.Entries(r.Context(), inbox.Filter{Keys: keys, State: inbox.StateDead, WithoutPayloads: true}))
+
+	return keysOf(slices.DeleteFunc(letters, func(e inbox.Entry) bool { return e.DeadAt.After(until) })), err
+}
+
+func keysOf(entries []inbox.Entry) []inbox.Key {
+	keys := make([]inbox.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	return keys
+}
