@@ -35,7 +35,7 @@ var wirings = []wiring{
 	wire(viaMiddleware, storeFirst, renamed, outputs, timeout, repository),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
 	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage, breaker),
-	wire(viaAddHandler, storeOrdered, audit, outputs, broadcast, deadline, repository),
+	wire(viaAddHandler, storeOrdered, audit, outputs, broadcast, deadline, idlePoisonQueue, repository),
 	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated),
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions, breaker),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout, repository),

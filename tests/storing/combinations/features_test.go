@@ -92,7 +92,7 @@ type feature struct {
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
-	breaker,
+	breaker, idlePoisonQueue,
 	repository,
 }
 
@@ -172,6 +172,12 @@ var (
 		name:       "circuit breaker",
 		middleware: middleware.NewCircuitBreaker(gobreaker.Settings{ReadyToTrip: func(gobreaker.Counts) bool { return false }}).Middleware,
 	}
+	// idlePoisonQueue has a filter that leaves every failure to the inbox.
+	idlePoisonQueue = &feature{name: "filtered poison queue", middleware: func(h message.HandlerFunc) message.HandlerFunc {
+		queue, _ := middleware.PoisonQueueWithFilter(nil, "poison", func(error) bool { return false }) // fails only without a topic
+
+		return queue(h)
+	}}
 	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
 	// lateEventID sets an id after the subscriber has identified the event. A copy with another id would be another event.
 	lateEventID = &feature{
