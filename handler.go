@@ -24,6 +24,9 @@ import (
 // order, and an [Inbox.Middleware] among them does nothing for this handler. If h calls Ack, the ack still waits for the
 // commit; if h calls Nack, the attempt fails.
 //
+// While Watermill's CircuitBreaker is open, new messages wait in the broker and stored messages use no attempts. The context of
+// a retry has the presets' broker data, but no other values that sub has set; the inbox warns if h reads such a value.
+//
 // name is also the consumer, which is part of each event's identity, so it must not change. sub needs a queue or consumer
 // group that no other handler reads. A nil argument, an invalid name or option, and a name that the router already has
 // are errors.

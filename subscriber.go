@@ -163,7 +163,7 @@ func WithStoreOnFailure() SubscriberOption {
 // with its payload and its last error. n must be at least 1, and defaults to 20. Once a message is stored, an attempt
 // that crashes the process also counts. Infrastructure failures do not count: a database outage, a lock timeout, or
 // Watermill's open circuit breaker. This exemption requires the error to pass through the middleware, [InTx] or
-// [RecordErrors].
+// [RecordErrors], except that the inbox also notices an open breaker in front of the middleware or of [Inbox.AddHandler].
 //
 // Messages whose leases expire repeatedly run one at a time, and only a message that kills the process while it runs
 // alone becomes a dead letter for that. If other messages were running when its last attempt crashed, a message gets
