@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -15,6 +16,7 @@ func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
 	t.Parallel()
 
 	s := &subscription{settings: Settings{InitialBackoff: time.Second, MaxBackoff: time.Hour}, receiver: receiver{routed: context.Background()}}
+	s.host.Activity = new(heartbeat.Tracker)
 	s.host.Identify = func(msg *message.Message, _ string) (identity.Event, error) { return identity.Event{ID: msg.UUID}, nil }
 
 	for _, want := range []time.Duration{nackPause, 2 * nackPause, 4 * nackPause} {
