@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/registry"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -17,25 +19,21 @@ import (
 //
 // Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used only
 // with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or [ErrNoEventID], and so
-// does an error from events.
+// does an error from events. Import logs an error for each mismatch or doubt that [Inbox.CheckImport] would find; call
+// that first to import nothing in such a case.
 //
 // Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated after
 // an error. If events reads from the same database, the pool needs a second connection, and SQLite needs WAL mode.
 func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (imported int64, err error) {
 	const batchSize = 1000
 
-	if events == nil {
-		return 0, errors.New("inbox: Import: events is nil")
+	check, err := ib.beginImport(ctx, "Import", events)
+	if err != nil {
+		return 0, err
 	}
+	defer ib.logFindings(check)
 
-	if ib.db.IsSharded() {
-		return 0, errShardedImport
-	}
-
-	var (
-		batch []store.Event
-		read  int64
-	)
+	var batch []store.Event
 
 	flush := func() error {
 		n, err := operator.For(ib.db).Import(ctx, batch)
@@ -48,18 +46,12 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 		return nil
 	}
 
-	for ev, err := range events {
-		read++
-
-		if err == nil {
-			err = ev.validate()
-		}
-
+	for ev, err := range ib.asImported(events, check) {
 		if err != nil {
-			return imported, fmt.Errorf("inbox: importing event number %d: %w", read, err)
+			return imported, err
 		}
 
-		if batch = append(batch, ib.asDelivered(ev).withKey()); len(batch) == batchSize {
+		if batch = append(batch, ev.withKey()); len(batch) == batchSize {
 			if err := flush(); err != nil {
 				return imported, err
 			}
@@ -69,6 +61,102 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 	err = flush()
 
 	return imported, err
+}
+
+// ImportCheck is the result of [Inbox.CheckImport]. Each mismatch and doubt is a sentence that names its cause.
+type ImportCheck struct {
+	// Events is the number of events.
+	Events int64
+	// First has the first five events, as Import would record them.
+	First []Event
+	// Mismatches contradict what a consumer has recorded, or show the traces of an export, such as quotes around an id.
+	// The consumer would probably handle these events again.
+	Mismatches []string
+	// Doubts can also arise for a correct import, for example if a consumer has not run yet or has several sources.
+	Doubts []string
+}
+
+// CheckImport reads events as [Inbox.Import] does, but writes nothing. It compares them with what the database has on their
+// consumers: the name, the topic, the identity options, and the source and the spelling of the id in a recent event. A process
+// records these two seconds after a consumer's first message. If a consumer uses [WithKnownProducers], both methods convert its
+// UUIDs to lower case.
+func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]) (ImportCheck, error) {
+	const shown = 5
+
+	check, err := ib.beginImport(ctx, "CheckImport", events)
+	if err != nil {
+		return ImportCheck{}, err
+	}
+
+	var result ImportCheck
+
+	for ev, err := range ib.asImported(events, check) {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return ImportCheck{}, err
+		}
+
+		if result.Events++; result.Events <= shown {
+			result.First = append(result.First, ev)
+		}
+	}
+
+	for _, f := range check.Findings() {
+		if f.Certainty == registry.Mismatch {
+			result.Mismatches = append(result.Mismatches, f.Text)
+		} else {
+			result.Doubts = append(result.Doubts, f.Text)
+		}
+	}
+
+	return result, nil
+}
+
+func (ib *Inbox) beginImport(ctx context.Context, method string, events iter.Seq2[Event, error]) (*registry.ImportCheck, error) {
+	if events == nil {
+		return nil, fmt.Errorf("inbox: %s: events is nil", method)
+	}
+
+	if ib.db.IsSharded() {
+		return nil, errShardedImport
+	}
+
+	check, err := ib.registry.CheckImport(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: reading the consumers of %s: %w", ib.tables.Ledger, err)
+	}
+
+	return check, nil
+}
+
+// asImported yields the events with the identities that their deliveries would get, up to the first error.
+func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.ImportCheck) iter.Seq2[Event, error] {
+	return func(yield func(Event, error) bool) {
+		var read int64
+
+		for ev, err := range events {
+			read++
+
+			if err = cmp.Or(err, ev.validate()); err != nil {
+				yield(Event{}, fmt.Errorf("inbox: importing event number %d: %w", read, err))
+
+				return
+			}
+
+			if !yield(Event(check.Add(identity.Event(ib.asDelivered(ev)))), nil) {
+				return
+			}
+		}
+	}
+}
+
+// logFindings omits what could not be checked: a service may import its ids before its first message.
+func (ib *Inbox) logFindings(check *registry.ImportCheck) {
+	for _, f := range check.Findings() {
+		if f.Certainty != registry.Unchecked {
+			ib.logger.Error("Inbox has imported events that their consumer may handle again; correct the events, and import them again",
+				errors.New(f.Text), nil)
+		}
+	}
 }
 
 // asDelivered returns the identity that a delivery of the event would get.

@@ -19,6 +19,13 @@ type record struct {
 	Schema        string     `json:"schema"` // in which the service finds its own tables
 	Recorded      store.Time `json:"recorded"`
 	Conflict      conflict   `json:"conflict,omitzero"` // the latest
+	Sample        *sample    `json:"sample,omitempty"`  // nil from earlier versions
+}
+
+// sample describes the first event of a process, for the check of imports.
+type sample struct {
+	Source   string   `json:"source"`
+	Notation notation `json:"notation"` // of the id
 }
 
 type conflict struct {

@@ -49,6 +49,7 @@ type Registry struct {
 type sighting struct {
 	consumer, topic string
 	topicIsSource   bool
+	sample          sample
 }
 
 // New returns a registry without connecting.
@@ -67,7 +68,7 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 		return
 	}
 
-	s := sighting{consumer: name}
+	s := sighting{consumer: name, sample: sample{Source: identity.Printable(ev.Source), Notation: notationOf(ev.ID)}}
 
 	if message.HandlerNameFromCtx(ctx) == ev.Consumer { // a name from WithConsumer may span topics
 		topic := message.SubscribeTopicFromCtx(ctx)
@@ -124,7 +125,7 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 
 		current := record{
 			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource, Program: programName(), Schema: schema,
-			Recorded: now, Conflict: stored[s.consumer].Conflict,
+			Recorded: now, Conflict: stored[s.consumer].Conflict, Sample: &s.sample,
 		}
 
 		if found = r.findConflict(s.consumer, current, stored); found.Problem != "" {

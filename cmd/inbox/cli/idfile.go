@@ -29,6 +29,9 @@ type layout struct {
 	headerLine      int
 	delimiter       rune
 	column, columns int
+	header          []string // without surrounding space
+
+	selects func(cells []string) (bool, error) // nil for all rows
 }
 
 // readIDFile calls add for each id in a CSV file or a plain list.
@@ -74,14 +77,29 @@ func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
 	return r
 }
 
+// idColumn matches the folded names that a column of event ids usually has.
+var idColumn = regexp.MustCompile(`^(event|message|msg)?(id|uuid|guid)$`)
+
+// mayBeRowID reports whether a column may be the table's own key: "id" beside any column, or "uuid" beside another id or key.
+func mayBeRowID(header []string, column int) bool {
+	name := bridge.FoldName(header[column])
+
+	return slices.ContainsFunc(slices.Delete(slices.Clone(header), column, column+1), func(other string) bool {
+		other = bridge.FoldName(other)
+
+		return name == "id" && other != "" || (name == "uuid" || name == "guid") && (strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key"))
+	})
+}
+
 // findLayout looks for a line that names the column.
 func findLayout(lines []string, column string) (layout, error) {
-	names := []string{"eventid", "messageid", "uuid", "id"}
-	if column != "" {
-		names = []string{bridge.FoldName(column)}
-	}
+	isID := func(cell string) bool {
+		if column != "" {
+			return bridge.FoldName(cell) == bridge.FoldName(column)
+		}
 
-	isID := func(cell string) bool { return slices.Contains(names, bridge.FoldName(strings.TrimSpace(cell))) }
+		return idColumn.MatchString(bridge.FoldName(cell))
+	}
 
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
@@ -91,13 +109,11 @@ func findLayout(lines []string, column string) (layout, error) {
 			continue
 		}
 
-		// Beside other columns, "id" is often the row's number.
-		named := slices.DeleteFunc(slices.Clone(cells), isBlank)
-		if slices.ContainsFunc(cells[i+1:], isID) || column == "" && len(named) > 1 && strings.EqualFold(strings.TrimSpace(cells[i]), "id") {
-			return layout{}, fmt.Errorf("line %d: it is unclear which column has the event ids: name it with --column", n+1)
+		if slices.ContainsFunc(cells[i+1:], isID) || column == "" && mayBeRowID(cells, i) {
+			return layout{}, fmt.Errorf("line %d: it is unclear which of the columns %q has the event ids: name it with --column", n+1, cells)
 		}
 
-		return layout{headerLine: n + 1, delimiter: delimiter, column: i, columns: len(cells)}, nil
+		return layout{headerLine: n + 1, delimiter: delimiter, column: i, columns: len(cells), header: cells}, nil
 	}
 
 	if column != "" {
@@ -113,6 +129,10 @@ func splitHeader(line string) (cells []string, delimiter rune) {
 		if split, err := newCSVReader(strings.NewReader(line), d).Read(); err == nil && len(split) > len(cells) {
 			cells, delimiter = split, d
 		}
+	}
+
+	for i := range cells {
+		cells[i] = strings.TrimSpace(cells[i])
 	}
 
 	return cells, delimiter
@@ -131,21 +151,39 @@ func (l layout) readRows(rows *csv.Reader, add func(id string) error) error {
 			return fmt.Errorf("line %d: %w", l.headerLine+malformed.StartLine, malformed.Err)
 		case err != nil:
 			return err
-		case isBlank(strings.Join(cells, "")):
+		case frame.MatchString(strings.Join(cells, "")):
 			continue
 		}
 
-		id, err := l.idOf(cells)
-		if err == nil {
-			err = add(id)
-		}
-
-		if err != nil {
+		if err := l.readRow(cells, add); err != nil {
 			line, _ := rows.FieldPos(0)
 
 			return fmt.Errorf("line %d: %w", l.headerLine+line, err)
 		}
 	}
+}
+
+// frame matches a blank row, and the rules and row counts around the tables that database clients print.
+var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|\(\d+ rows?( affected)?\)|\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
+
+func (l layout) readRow(cells []string, add func(id string) error) error {
+	id, err := l.idOf(cells)
+	if err != nil {
+		return err
+	}
+
+	if l.selects != nil {
+		if selected, err := l.selects(cells); !selected {
+			return err
+		}
+	}
+
+	return add(id)
+}
+
+// isNull also knows how COPY, INTO OUTFILE and graphical clients write NULL.
+func isNull(text string) bool {
+	return bridge.IsPlaceholder(text) || slices.Contains([]string{`\n`, "(null)", "[null]", "<null>"}, strings.ToLower(text))
 }
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
@@ -181,7 +219,7 @@ func (l layout) idOf(cells []string) (string, error) {
 // checkID refuses values that no delivery would have as its id.
 func checkID(id string) error {
 	switch {
-	case bridge.IsPlaceholder(id):
+	case isNull(id):
 		return fmt.Errorf("%q is not an id", bridge.Printable(id))
 	case strings.ContainsFunc(id, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }):
 		return fmt.Errorf("%q is not printable text in UTF-8", bridge.Printable(id))

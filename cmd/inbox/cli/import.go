@@ -7,13 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // importer is one run of inbox import.
@@ -22,7 +27,8 @@ type importer struct {
 
 	consumer, source    string
 	file, column, query string
-	dryRun              bool
+	where               []string
+	dryRun, force       bool
 }
 
 func (a *app) importIDs() *cobra.Command {
@@ -37,8 +43,10 @@ The ids come from --query, or from FILE ("-" is standard input), which is a CSV
 file with a header or a list with one id per line. All ids are checked before
 the first is imported. Services may keep running, and you can repeat the import.
 
-Ids must be spelled as the service sees them: with WithKnownProducers, UUIDs are
-in lower case. A service with WithEventTime must call Inbox.Import instead.`,
+The consumer, the source and the spelling of the ids are compared with what the
+service has recorded, and a mismatch imports nothing. So does a file with rows
+of other consumers, of several sources, or of unfinished events; choose its rows
+with --where. A service with WithEventTime must call Inbox.Import instead.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
@@ -46,8 +54,8 @@ in lower case. A service with WithEventTime must call Inbox.Import instead.`,
 				return usage("--consumer and --source are required; by default they are the handler's name and its topic")
 			case (len(args) == 0) == (im.query == ""):
 				return usage("give either a file or --query")
-			case im.query != "" && im.column != "":
-				return usage("--column is for files; --query must return one column")
+			case im.query != "" && (im.column != "" || len(im.where) > 0):
+				return usage("--column and --where are for files; --query must return one column")
 			case len(args) == 1:
 				im.file = args[0]
 			}
@@ -59,7 +67,9 @@ in lower case. A service with WithEventTime must call Inbox.Import instead.`,
 	c.Flags().StringVar(&im.source, "source", "", "the `name` of the events' source, usually the topic")
 	c.Flags().StringVar(&im.query, "query", "", "`SQL` that returns the ids from the same database")
 	c.Flags().StringVar(&im.column, "column", "", "the CSV column's `name`, unless it is event_id or message_id")
-	c.Flags().BoolVar(&im.dryRun, "dry-run", false, "only check and count the ids")
+	c.Flags().StringArrayVar(&im.where, "where", nil, "only rows of the file with this `COLUMN=VALUE`; may be repeated")
+	c.Flags().BoolVar(&im.dryRun, "dry-run", false, "only check the ids, and show the first ids as they would be stored")
+	c.Flags().BoolVar(&im.force, "force", false, "import although the ids do not match what the service has recorded")
 
 	return c
 }
@@ -71,7 +81,7 @@ func (im importer) run(ctx context.Context) error {
 		return err
 	}
 
-	db, ib, err := im.connectTo(ctx, dsn, im.flags.table)
+	db, ib, err := im.connectTo(ctx, dsn, im.flags.table, inbox.WithLogger(watermill.NopLogger{})) // check prints the findings
 	if err != nil {
 		return err
 	}
@@ -87,28 +97,45 @@ func (im importer) run(ctx context.Context) error {
 
 	defer func() { _, _ = spool.Close(), os.Remove(spool.Name()) }()
 
-	read, err := im.collect(ctx, db, spool)
-	if err != nil {
+	in, err := im.collect(ctx, db, spool)
+
+	switch {
+	case err != nil:
+		return err
+	case in.Read == 0 && in.Skipped > 0:
+		return answerNo("none of the %d rows matches --where; they have values such as %q", in.Skipped, in.skipped.values)
+	case in.Read == 0:
+		return answerNo("the input has no ids")
+	case in.skipped.similar != "":
+		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n", in.skipped.similar)
+	}
+
+	if in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read)); err != nil {
 		return err
 	}
 
-	if read == 0 {
-		return answerNo("the input has no ids")
-	}
-
-	var imported int64
-
 	if !im.dryRun {
-		if imported, err = im.write(ctx, ib, io.NewSectionReader(spool, 0, math.MaxInt64), read); err != nil {
-			return partlyDone{fmt.Errorf("stopped after %d new ids; run the command again: %w", imported, err)}
+		if in.Imported, err = ib.Import(ctx, im.events(spool, "imported", in.Read)); err != nil {
+			return partlyDone{fmt.Errorf("stopped after %d new ids; run the command again: %w", in.Imported, err)}
 		}
 	}
 
-	return im.report(read, imported)
+	return im.report(in)
+}
+
+// importResult is the command's output. Only a dry run has the column and the first ids.
+type importResult struct {
+	Read     int64    `json:"read"`
+	Imported int64    `json:"imported"`
+	Skipped  int64    `json:"skipped,omitempty"` // by --where
+	Column   string   `json:"column,omitempty"`
+	First    []string `json:"first,omitempty"`
+
+	skipped skippedRows
 }
 
 // collect checks the ids, and writes one per line.
-func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (read int64, err error) {
+func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (in importResult, err error) {
 	lines, bar := bufio.NewWriter(spool), im.progress("checked", 0)
 	defer bar.end()
 
@@ -117,8 +144,8 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (re
 			return err
 		}
 
-		read++
-		bar.at(read)
+		in.Read++
+		bar.at(in.Read)
 
 		_, err := fmt.Fprintln(lines, id)
 
@@ -127,30 +154,94 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (re
 
 	if im.query != "" {
 		err = queryIDs(ctx, db, im.query, add)
-	} else if err = im.readFile(add); err != nil {
+	} else if in.Column, in.skipped, err = im.readFile(add); err != nil {
 		err = usageError{err}
 	}
 
 	if err != nil {
-		return 0, err
+		return in, err
 	}
 
-	return read, lines.Flush()
+	in.Skipped = in.skipped.count
+
+	return in, lines.Flush()
 }
 
-func (im importer) readFile(add func(id string) error) error {
-	findColumn := func(lines []string) (layout, error) { return findLayout(lines, im.column) }
+// readFile returns the name of the ids' column, which is "" for a plain list.
+func (im importer) readFile(add func(id string) error) (column string, skipped skippedRows, err error) {
+	text := im.in
 
-	if im.file == "-" {
-		return readIDFile(im.in, findColumn, add)
+	if im.file != "-" {
+		file, err := os.Open(im.file)
+		if err != nil {
+			return "", skipped, err
+		}
+		defer file.Close()
+
+		text = file
 	}
 
-	file, err := os.Open(im.file)
+	var filter *rowFilter
+
+	err = readIDFile(text, func(lines []string) (l layout, err error) {
+		if l, err = findLayout(lines, im.column); err != nil {
+			return l, err
+		}
+
+		if l.header != nil {
+			column = l.header[l.column]
+		}
+
+		filter, err = newRowFilter(l, im.consumer, im.where)
+		l.selects = filter.selects
+
+		return l, err
+	}, add)
 	if err != nil {
-		return err
+		return "", skipped, err
 	}
 
-	return errors.Join(readIDFile(file, findColumn, add), file.Close())
+	return column, filter.skipped, nil
+}
+
+// check refuses mismatches unless forced, warns of the rest, and returns the first ids as they will be stored.
+func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error]) (first []string, err error) {
+	found, err := ib.CheckImport(ctx, events)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(found.Mismatches)+len(found.Doubts) > 0 && !im.force {
+		if err := im.refusal(ctx, ib, found.Mismatches); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, warning := range append(found.Mismatches, found.Doubts...) {
+		fmt.Fprintln(im.err, "warning:", bridge.Escape(warning))
+	}
+
+	for _, ev := range found.First {
+		first = append(first, ev.ID)
+	}
+
+	return first, nil
+}
+
+// refusal returns an error for mismatches, and for a consumer that looks mistyped.
+func (im importer) refusal(ctx context.Context, ib *inbox.Inbox, mismatches []string) error {
+	known, err := ib.Consumers(ctx)
+
+	switch suggestion := suggest(im.consumer, known); {
+	case err != nil:
+		return err
+	case suggestion != "" && !slices.Contains(known, im.consumer):
+		return answerNo("no consumer %q is known%s Nothing was imported; add --force if the name is right", im.consumer, suggestion)
+	case len(mismatches) > 0:
+		return answerNo("%s. Nothing was imported; add --force if the input is right", strings.Join(mismatches, ". Also, "))
+	default:
+		return nil
+	}
 }
 
 // queryIDs calls add for each row, in a transaction that it rolls back.
@@ -208,12 +299,13 @@ func scanID(rows *sql.Rows) (string, error) {
 	}
 }
 
-func (im importer) write(ctx context.Context, ib *inbox.Inbox, spool io.Reader, total int64) (int64, error) {
-	bar := im.progress("imported", total)
-	defer bar.end()
+// events reads the spool from its beginning, and shows the progress.
+func (im importer) events(spool io.ReaderAt, doing string, total int64) iter.Seq2[inbox.Event, error] {
+	return func(yield func(inbox.Event, error) bool) {
+		bar := im.progress(doing, total)
+		defer bar.end()
 
-	return ib.Import(ctx, func(yield func(inbox.Event, error) bool) {
-		lines := bufio.NewScanner(spool)
+		lines := bufio.NewScanner(io.NewSectionReader(spool, 0, math.MaxInt64))
 		lines.Buffer(nil, math.MaxInt)
 
 		for done := int64(0); lines.Scan(); done++ {
@@ -227,18 +319,41 @@ func (im importer) write(ctx context.Context, ib *inbox.Inbox, spool io.Reader, 
 		if err := lines.Err(); err != nil {
 			yield(inbox.Event{}, err)
 		}
-	})
+	}
 }
 
-func (im importer) report(read, imported int64) (err error) {
-	switch {
-	case im.flags.json:
-		err = im.printJSON(map[string]int64{"read": read, "imported": imported})
-	case im.dryRun:
-		_, err = fmt.Fprintf(im.out, "%d ids are valid; nothing was imported\n", read)
-	default:
-		_, err = fmt.Fprintf(im.out, "%d ids imported, %d already on record\n", imported, read-imported)
+func (im importer) report(r importResult) error {
+	if !im.dryRun {
+		r.Column, r.First = "", nil
 	}
+
+	if im.flags.json {
+		return im.printJSON(r)
+	}
+
+	var text strings.Builder
+
+	if r.Column != "" {
+		fmt.Fprintf(&text, "column: %s\n", bridge.Printable(r.Column))
+	}
+
+	if im.dryRun {
+		text.WriteString("first ids, as they would be stored:\n")
+
+		for _, id := range r.First {
+			fmt.Fprintf(&text, "  %s\n", bridge.Printable(id))
+		}
+
+		fmt.Fprintf(&text, "%d ids are valid; nothing was imported\n", r.Read)
+	} else {
+		fmt.Fprintf(&text, "%d ids imported, %d already on record\n", r.Imported, r.Read-r.Imported)
+	}
+
+	if r.Skipped > 0 {
+		fmt.Fprintf(&text, "%d rows do not match --where; they have values such as %q\n", r.Skipped, r.skipped.values)
+	}
+
+	_, err := io.WriteString(im.out, text.String())
 
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"io"
 	"iter"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,6 +62,29 @@ func TestImport(t *testing.T) {
 
 		_, err = s.ib.Import(t.Context(), func(yield func(inbox.Event, error) bool) { yield(inbox.Event{}, io.EOF) })
 		require.ErrorIs(t, err, io.EOF)
+	})
+}
+
+func TestImport_compares_with_the_service(t *testing.T) {
+	t.Parallel()
+	testdb.ForEach(t, engines, "from another program", func(t *testing.T, db *testdb.DB) {
+		const id = "7C9E6679-7425-40DE-944B-E07FC1F900E7"
+
+		service, tool := deploy(t, db, "billing", "orders", inbox.WithKnownProducers()), newService(t, db)
+
+		check, err := tool.ib.CheckImport(t.Context(), eventsOf(id, "'a'"))
+		require.OK(t, err)
+		require.Equal(t, "events, mismatches, doubts", []int{int(check.Events), len(check.Mismatches), len(check.Doubts)}, []int{2, 1, 0})
+		require.Equal(t, "the first id", check.First[0].ID, strings.ToLower(id))
+
+		tool.requireImport(t, 1, id)
+		require.Equal(t, "warnings", len(tool.warnings()), 0)
+		service.start(t, "billing", "orders", service.write).DeliverIDs(t, id)
+		db.RequireOnce(t, "e1")
+
+		tool.requireImport(t, 2, "'a'", "'b'")
+		tool.awaitWarning(t, "may handle again")
+		require.ErrorNames(t, tool.warnings()[0].Err, "quotes")
 	})
 }
 

@@ -22,7 +22,7 @@ func TestImport(t *testing.T) {
 		requireLine(t, complaint, "row 3")
 
 		out, _ := s.run(t, done, importing(query, "--dry-run")...)
-		requireLine(t, out, "2 ids are valid")
+		require.Equal(t, "output", out, "first ids, as they would be stored:\n  7\n  123456789012345678\n2 ids are valid; nothing was imported\n")
 		out, _ = s.run(t, done, importing(query)...)
 		requireLine(t, out, "2 ids imported")
 

@@ -1,0 +1,201 @@
+package cli_test
+
+import (
+	"encoding/json"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const (
+	importedUUID = "7c9e6679-7425-40de-944b-e07fc1f900e7"
+	importedHex  = "7c9e6679742540de944be07fc1f900e7"
+)
+
+// importTarget is the consumer billing on the topic orders. It has handled one event, and recorded its settings.
+type importTarget struct {
+	*station
+
+	broker   running.Broker
+	metadata message.Metadata
+	calls    atomic.Int64
+}
+
+func startImportTarget(t *testing.T, db *testdb.DB, metadata message.Metadata, opts ...inbox.Option) *importTarget {
+	t.Helper()
+	db.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond })
+
+	s := &importTarget{station: &station{DB: db, ib: db.New(t, opts...)}, broker: running.NewBroker(), metadata: metadata}
+
+	router := message.NewDefaultRouter(nil)
+	router.AddMiddleware(s.ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", s.broker, func(*message.Message) error {
+		s.calls.Add(1)
+
+		return nil
+	})
+	running.Run(t, router)
+
+	s.skips(t, "0b1e6679-7425-40de-944b-e07fc1f900aa")
+	require.Eventually(t, "the consumer's record", func() bool {
+		return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE duty = 'consumer billing'") == 1
+	})
+
+	return s
+}
+
+// skips delivers an event, and reports whether the service took it for a duplicate.
+func (s *importTarget) skips(t *testing.T, id string) bool {
+	t.Helper()
+
+	before, msg := s.calls.Load(), message.NewMessage(id, nil)
+	for key, value := range s.metadata {
+		msg.Metadata.Set(key, value)
+	}
+
+	s.broker.Deliver(t, msg)
+
+	return s.calls.Load() == before
+}
+
+// refuses requires an import to fail with these words, and to record nothing.
+func (s *importTarget) refuses(t *testing.T, code int, args []string, words ...string) {
+	t.Helper()
+
+	count := "SELECT count(*) FROM " + s.Table("inbox")
+	before := s.Int(t, count)
+
+	_, complaint := s.run(t, code, args...)
+	requireLine(t, complaint, words...)
+	require.Equal(t, "records", s.Int(t, count), before)
+}
+
+// imports requires an import to succeed without a warning.
+func (s *importTarget) imports(t *testing.T, args ...string) (out string) {
+	t.Helper()
+
+	out, warnings := s.run(t, done, args...)
+	require.Equal(t, "warnings", warnings, "")
+
+	return out
+}
+
+func TestImport_compares_with_the_service(t *testing.T) {
+	t.Parallel()
+
+	engines, upper := []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}, strings.ToUpper(importedUUID)
+
+	testdb.ForEach(t, engines, "names and spellings", func(t *testing.T, db *testdb.DB) {
+		s, file := startImportTarget(t, db, nil), writeFile(t, importedUUID)
+
+		s.refuses(t, negative, importing(file, "--consumer=Billing"), `did you mean "billing"`)
+		s.refuses(t, negative, importing(file, "--consumer=biling"), `did you mean "billing"`)
+		s.refuses(t, negative, importing(file, "--source=order", "--dry-run"), `topic "orders"`)
+
+		for id, word := range map[string]string{
+			upper: "upper case", `\x` + importedHex: "binary", "0x" + strings.ToUpper(importedHex): "binary", importedHex: "hexadecimal",
+			"'" + importedUUID + "'": "quotes", "{" + importedUUID + "}": "braces", "fJ5meXQlQN6US+B/wfkA5w==": "Base64",
+		} {
+			s.refuses(t, negative, importing(writeFile(t, importedUUID+"\n"+id)), word, "--force")
+		}
+
+		s.refuses(t, negative, importing("--query=SELECT '"+upper+"'"), "upper case")
+
+		for word, args := range map[string][]string{
+			"right column":  importing(writeFile(t, "1\n2")),
+			`["billing"]`:   importing(file, "--consumer=mailer"),
+			"in upper case": importing(writeFile(t, upper), "--force"),
+		} {
+			_, warning := s.run(t, done, args...)
+			requireLine(t, warning, "warning", word)
+		}
+
+		s.imports(t, importing(file)...)
+		require.Equal(t, "skips both spellings", s.skips(t, importedUUID) && s.skips(t, upper), true)
+	})
+
+	testdb.ForEach(t, engines, "WithKnownProducers and CloudEvents", func(t *testing.T, db *testdb.DB) {
+		s := startImportTarget(t, db, message.Metadata{"ce_source": "/shop", "ce_specversion": "1.0"}, inbox.WithKnownProducers())
+		file := writeFile(t, "created,Message ID\ntoday,"+upper)
+
+		s.refuses(t, negative, importing(file), "CloudEvents", `"/shop"`)
+
+		_, warning := s.run(t, done, importing(file, "--source=/shop/eu")...)
+		requireLine(t, warning, "warning", `"/shop"`)
+
+		require.Equal(t, "the dry run", s.imports(t, importing(file, "--source=/shop", "--dry-run")...),
+			"column: Message ID\nfirst ids, as they would be stored:\n  "+importedUUID+"\n1 ids are valid; nothing was imported\n")
+
+		var result map[string]int64
+
+		require.OK(t, json.Unmarshal([]byte(s.imports(t, importing(file, "--source=/shop", "--json")...)), &result))
+		require.Equal(t, "imported", result["imported"], 1)
+		require.Equal(t, "skips", s.skips(t, upper), true)
+	})
+
+	forEachEngine(t, "WithEventTime", func(t *testing.T, db *testdb.DB) {
+		const timed = "01933b7e-6f1a-7cc3-98c4-dc0c0c07398f"
+
+		s := startImportTarget(t, db, nil, inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.Now(), true }))
+
+		s.refuses(t, negative, importing(writeFile(t, importedUUID)), "WithEventTime")
+		s.imports(t, importing(writeFile(t, timed))...)
+		require.Equal(t, "skips an id that has its own time", s.skips(t, timed), true)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "columns", func(t *testing.T, db *testdb.DB) {
+		const mailed = "11116679-7425-40de-944b-e07fc1f900e7"
+
+		s := startImportTarget(t, db, nil)
+		shared := writeFile(t, "consumer,message_id\nbilling,"+importedUUID+"\nmailer,"+mailed)
+
+		for text, words := range map[string][]string{
+			"uuid,msg_id\na,b":                       {"line 1", "msg_id", "--column"},
+			"uuid,external_id\na,b":                  {"line 1", "--column"},
+			"Handler Name;event_id\nmailer;a":        {"line 2", "mailer", "--where"},
+			"topic,event_id\norders,1\nrefunds,2":    {"line 3", "refunds", "--where"},
+			"event_id,status\n1,done\n2,failed":      {"line 3", "failed", "--where"},
+			"event_id\tprocessed_at\n1\tMay\n2\t\\N": {"line 3", "processed_at"},
+			"event_id\n\\N":                          {"line 2", "not an id"},
+		} {
+			s.refuses(t, usage, importing(writeFile(t, text)), words...)
+		}
+
+		s.refuses(t, usage, importing(shared), "line 3", "mailer", "--where")
+		s.refuses(t, usage, importing(shared, "--where=handler=billing"), "no header")
+		s.refuses(t, negative, importing(shared, "--where=consumer=Billing"), "none of the 2 rows")
+		require.Equal(t, "output", s.imports(t, importing(shared, "--where=consumer=billing")...),
+			"1 ids imported, 0 already on record\n1 rows do not match --where; they have values such as [\"mailer\"]\n")
+
+		_, warning := s.run(t, done, importing(writeFile(t, "consumer,event_id\nbilling,"+importedUUID+"\nBILLING,b"), "--where=consumer=billing")...)
+		requireLine(t, warning, "warning", "BILLING")
+
+		for _, table := range []string{
+			" consumer | msg_id\n----------+--------\n billing  | " + importedUUID + "\n(1 row)\n\n",
+			"+----+\n| event_id |\n+----+\n| " + importedUUID + " |\n+----+\n1 row in set (0.00 sec)\n",
+		} {
+			requireLine(t, s.imports(t, importing(writeFile(t, table))...), "0 ids imported, 1 already")
+		}
+
+		require.Equal(t, "skips its own event", s.skips(t, importedUUID), true)
+		require.Equal(t, "skips the mailer's event", s.skips(t, mailed), false)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "before the service has run", func(t *testing.T, db *testdb.DB) {
+		s := &importTarget{station: newStation(t, db)}
+
+		s.refuses(t, negative, importing(writeFile(t, `\x`+importedHex)), "binary")
+
+		_, warning := s.run(t, done, importing(writeFile(t, upper))...)
+		requireLine(t, warning, "warning", "unchecked")
+	})
+}
