@@ -4,14 +4,10 @@ package compatibility_test
 
 import (
 	"maps"
-	"os"
 	"strings"
 	"testing"
 
 	"golang.org/x/exp/apidiff"
-	"golang.org/x/tools/go/packages"
-
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 // acceptedFindings maps a revision to apidiff's incompatible changes, each with the reason why it is accepted.
@@ -57,17 +53,11 @@ func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
 func loadAPI(t *testing.T, tree, workspace string, folders []string) *apidiff.Module {
 	t.Helper()
 
-	loaded, err := packages.Load(&packages.Config{
-		Context: t.Context(), Dir: tree, Env: append(os.Environ(), "GOWORK="+workspace), Mode: packages.NeedName | packages.NeedTypes,
-	}, packagePatterns(folders)...)
-	require.OK(t, err)
-	require.Equal(t, "errors in packages", packages.PrintErrors(loaded), 0)
-
 	api := &apidiff.Module{Path: root}
 
-	for _, p := range loaded {
-		if p.Name != "main" && !strings.Contains(p.PkgPath, "/internal/") {
-			api.Packages = append(api.Packages, p.Types)
+	for _, p := range typeCheck(t, tree, workspace, folders) {
+		if p.Name() != "main" && !strings.Contains(p.Path(), "/internal/") {
+			api.Packages = append(api.Packages, p)
 		}
 	}
 

@@ -12,8 +12,7 @@ func TestReleased_side_modules_compile_against_the_current_core(t *testing.T) {
 
 	forEachRevision(t, frozenRevisions, func(t *testing.T, revision, tree string) {
 		folders := sideModules(t, revision)
-		build := []string{"GOWORK=" + workspaceWith(t, tree, folders), "go", "list", "-export"} // compiles without linking
-		run(t, tree, "env", append(build, packagePatterns(folders)...)...)
+		typeCheck(t, tree, workspaceWith(t, tree, folders), folders)
 	})
 }
 
