@@ -31,7 +31,7 @@ var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer 
 type Publisher struct {
 	connection *connection
 	idle       chan *publishChannel
-	declared   sync.Map // the names of exchanges that need no declaration
+	declared   *sync.Map // the names of exchanges that need no declaration; a pointer keeps Publisher comparable
 }
 
 var _ message.Publisher = (*Publisher)(nil)
@@ -50,7 +50,10 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	p := &Publisher{connection: conn, idle: make(chan *publishChannel, min(publishChannels, connected.Config.ChannelMax))}
+	p := &Publisher{
+		connection: conn, declared: new(sync.Map),
+		idle: make(chan *publishChannel, min(publishChannels, connected.Config.ChannelMax)),
+	}
 	for range cap(p.idle) {
 		p.idle <- &publishChannel{}
 	}

@@ -17,7 +17,7 @@ import (
 type Publisher struct {
 	client   sarama.Client
 	producer sarama.SyncProducer
-	existed  sync.Map // the names of topics that have existed
+	existed  *sync.Map // the names of topics that have existed; a pointer keeps Publisher comparable
 
 	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
 }
@@ -57,7 +57,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 	}
 
-	return &Publisher{client: client, producer: producer}, nil
+	return &Publisher{client: client, producer: producer, existed: new(sync.Map)}, nil
 }
 
 // Publish sends the messages in order, and waits for each to be acknowledged. After an error, some of the messages may
