@@ -17,7 +17,7 @@ var declarations = []struct{ kind, folder, pattern string }{
 	{"command", "cmd/inbox", `Use: +"([a-z-]+)`},
 	{"flag", "cmd/inbox", `VarP?\([^"\n]+, "([a-z-]+)"`},
 	{"environment variable", "cmd/inbox", `(INBOX_[A-Z_]+)`},
-	{"route", "console", `(?m)^\t"([a-z]+)":.*\(\*(?:console|inbox\.Inbox)\)`},
+	{"route", "console", `(?m)^\t"([a-z-]+)":.*(?:\(\*(?:console|inbox\.Inbox)\)|\{may)`},
 	{"Prometheus metric", "metrics", `(?:\w\(|Name: )"([a-z_]+)",`},
 	{"OpenTelemetry name", "otelinbox", `"((?:inbox|messaging)\.[a-z_.]+)"`},
 	{"alert", "metrics/alerts", `- alert: (\w+)`},
