@@ -96,14 +96,14 @@ func (m *model) edit(e *event) bool {
 	return m.requeue(e)
 }
 
-func (e *event) discard() bool { return e.finishIf(e.isDead()) }
+func (e *event) discard() bool { return e.finishIf(e.isDead(), inbox.ResolutionDiscarded) }
 
-func (e *event) cancel() bool { return e.finishIf(e.queued) }
+func (e *event) cancel() bool { return e.finishIf(e.queued, inbox.ResolutionCancelled) }
 
 func (e *event) erase() bool {
 	e.stepKept = false
 
-	return e.finishIf(e.want.State != "")
+	return e.finishIf(e.want.State != "", inbox.ResolutionErased)
 }
 
 func (e *event) forget() bool {
@@ -188,10 +188,10 @@ func (e *event) callProvider() {
 	}
 }
 
-func (e *event) finishIf(found bool) bool {
-	if attempts := e.want.Attempts; found {
+func (e *event) finishIf(found bool, resolution inbox.ResolutionKind) bool {
+	if attempts := e.want.Attempts; found && (e.queued || e.isDead()) {
 		e.finish(inbox.StateProcessed)
-		e.want.Attempts = attempts // an operator's resolution keeps them
+		e.want.Attempts, e.want.Resolution = attempts, resolution
 	}
 
 	return found
@@ -199,5 +199,5 @@ func (e *event) finishIf(found bool) bool {
 
 func (e *event) finish(state inbox.State) {
 	e.queued, e.paused, e.hasFailed, e.requeued = false, false, false, false
-	e.want.State, e.want.Attempts, e.want.Rejected, e.want.Payload = state, 0, false, ""
+	e.want.State, e.want.Attempts, e.want.Rejected, e.want.Payload, e.want.Resolution = state, 0, false, "", ""
 }

@@ -21,6 +21,8 @@ type observation struct {
 	Rejected bool
 	Payload  string // as stored
 
+	Resolution inbox.ResolutionKind // "": not given up
+
 	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
 	ProviderCalls, Duplicates, Collisions, Broadcasts        int
 	Returned, Sent, SentForbidden, KeptCollision             bool
@@ -50,6 +52,10 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 		got.State, got.Attempts, got.Rejected = entry.State, entry.Attempts, entry.Rejected
 		got.Effects, got.EditedEffects, got.SiblingEffects = effects[payloadOf(e.id)], effects[editedOf(e.id)], effects[siblingEffect+e.id]
 		got.ForbiddenEffects, got.KeptCollision = effects[forbiddenEffect+e.id]+effects[alteredOf(e.id)], collisions[e.id]
+
+		if entry.Resolution != nil {
+			got.Resolution = entry.Resolution.Kind
+		}
 
 		if entry.Message != nil {
 			got.Payload = string(entry.Message.Payload)
