@@ -251,3 +251,26 @@ func TestListsLoadNoPayloads(t *testing.T) {
 		}
 	}
 }
+
+func TestOperatingTablesWithShardKeys(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "keeps resolutions with their events, and heartbeats at home", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db, inbox.WithShardKey(func(*message.Message) (string, error) { return "tenant", nil }))
+		s.deliver(t, "e1")
+		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: "secret"}), []string{"e1: message"})
+
+		_, err := s.ib.Discard(t.Context(), s.entry(t, "e1").Key)
+		require.OK(t, err)
+		require.Equal(t, "steps on the event's shard", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")+" WHERE shard_key = 'tenant'"), 1)
+		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: "customer"}), []string{"e1: last error"})
+
+		startRun(t, s.ib)
+		require.Eventually(t, "the failure is counted", func() bool {
+			activity, err := s.ib.Activity(t.Context())
+			require.OK(t, err)
+
+			return len(activity) == 1 && slices.ContainsFunc(activity[0].Minutes, func(m inbox.ActivityMinute) bool { return m.Failed == 1 })
+		})
+	})
+}
