@@ -33,6 +33,16 @@ func (w *Writer) recordBacklog(ctx context.Context, backlog func(ctx context.Con
 		return err
 	}
 
+	for { // a measurement is too costly to lose to another process's lock
+		if err = w.writeBacklog(ctx, counts); w.db.Engine.ClassifyError(err) != store.Locked || ctx.Err() != nil {
+			return err
+		}
+
+		store.Sleep(ctx, w.db.Timing.Heartbeat)
+	}
+}
+
+func (w *Writer) writeBacklog(ctx context.Context, counts map[string]int64) error {
 	return w.db.Within(ctx, limits, func(tx *store.Tx) error {
 		now, err := w.db.Upkeep.Clock(ctx, tx)
 		if err != nil {

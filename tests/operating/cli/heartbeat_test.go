@@ -227,10 +227,10 @@ func TestActivity(t *testing.T) {
 		db.SetTiming(t, beatFast)
 
 		s := newStation(t, db)
-		s.deliver(t, "requeued")
-		s.run(t, done, "requeue", "requeued")
+		s.failOnce(t, nil, message.NewMessage("waiting", nil))
 
 		stop := startRun(t, s.ib)
+		require.Eventually(t, "the backlog is measured", func() bool { return strings.Contains(s.page(t, ""), "backlog up to 1") })
 		s.deliver(t, "dead")
 
 		s.broken = false
@@ -239,7 +239,6 @@ func TestActivity(t *testing.T) {
 		}
 
 		s.awaitStatus(t, "1h", done, "billing 0 3 2 1") // no subscription is left
-		require.Eventually(t, "the backlog is measured", func() bool { return strings.Contains(s.page(t, ""), "backlog up to 1") })
 		stop()
 
 		other := newStation(t, db)
