@@ -158,7 +158,7 @@ fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 
 	done
 
 .PHONY: bench
-bench: ## Benchmark the inbox's overhead, store-then-process or the upkeep on a private PostgreSQL server
+bench: ## Benchmark the inbox's overhead, store-then-process or the upkeep on private servers
 	@cd tests && go run ./bench $(ARGS)
 
 .PHONY: soak
@@ -169,8 +169,16 @@ soak: ## Run services for DURATION (default 1h) beside old snapshots, and check 
 chaos: ## Inject faults into services, brokers and the database for DURATION (default 10m), and count lost and doubled events
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
 
+.PHONY: bench_figures
+bench_figures: ## Measure all figures of docs/performance.md into bench/results.json; 10 minutes on an otherwise idle machine
+	@go build -o bin/bench ./tests/bench && rm -f bench/results.json
+	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
+	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
+	@bin/bench -json bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
+	@bin/bench -json bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
+
 .PHONY: bench_report
-bench_report: ## Generate the tables and charts of docs/performance.md from the output of `make bench ARGS='-json ../bench/results.json'`
+bench_report: ## Generate the tables and the chart of docs/performance.md from bench/results.json
 	@cd tests && go run ./bench/report
 
 .PHONY: up

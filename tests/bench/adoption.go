@@ -152,11 +152,11 @@ func (a adopter) variants(l *backlog) ([]variant, error) {
 	once := l.checkOnce(a.table, a.rows)
 
 	return []variant{
-		{name: results.Before, run: run(l.route.plain, before, nil)},
-		{name: results.After, run: run(l.route.plain, after, once)},
-		{name: results.Preset, run: run(l.preset(16), before, nil)},
-		{name: results.PresetAfter, run: run(l.preset(16), after, once), baseline: presetIndex},
-		{name: results.PresetBatched, run: run(l.preset(512), batched, once), baseline: presetIndex},
+		{name: results.Before, run: run(l.route.plain, before, nil), warmsItself: true},
+		{name: results.After, run: run(l.route.plain, after, once), warmsItself: true},
+		{name: results.Preset, run: run(l.preset(16), before, nil), warmsItself: true},
+		{name: results.PresetAfter, run: run(l.preset(16), after, once), baseline: presetIndex, warmsItself: true},
+		{name: results.PresetBatched, run: run(l.preset(512), batched, once), baseline: presetIndex}, // the batch size takes longer to adapt
 	}, nil
 }
 

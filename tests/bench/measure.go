@@ -24,7 +24,8 @@ type variant struct {
 	slow float64 // highest acceptable ratio of its p99 latency to that of the first variant; 0 if there is none
 	run  func(ctx context.Context, m *meter) error
 
-	baseline int // the index of the variant that differs only by the inbox
+	baseline    int  // the index of the variant that differs only by the inbox
+	warmsItself bool // each run has a warm-up, so it needs no round for that
 }
 
 // measure returns the samples of each variant, one per round. If there are several rounds, it runs another one before
@@ -40,7 +41,9 @@ func (c comparison) measure(ctx context.Context, m *meter, rounds int) ([][]samp
 	for round := first; round < rounds; round++ {
 		for i := range c.variants {
 			v := (i + round - first) % len(c.variants)
-			m.warming = round < 0
+			if m.warming = round < 0; m.warming && c.variants[v].warmsItself {
+				continue
+			}
 
 			if err := c.run(ctx, m, v); err != nil {
 				return nil, err

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -14,17 +13,10 @@ import (
 const orderingLegend = `
 AddHandler, no order  Inbox.AddConsumerHandler with WithoutOrder, behind the preset; a transaction of 4 statements on Inbox.DB
 AddHandler, keyed     the same by default: a failed message would hold its key, of which there are 5,000
-stored first, keyed   the same with WithOrderingKey alone
 `
 
 // ordering measures what it costs to keep the order of keys. No handler fails.
 func ordering(ctx context.Context, b bench) error {
-	byKey := inbox.WithOrderingKey(func(msg *message.Message) string {
-		key, _ := wmkafka.MessageKeyFromCtx(msg.Context())
-
-		return string(key)
-	})
-
 	err := b.onBacklog(ctx, func(l *backlog, driver string, rtt time.Duration) error {
 		ib, err := newInbox(l.db)
 		if err != nil {
@@ -46,7 +38,6 @@ func ordering(ctx context.Context, b bench) error {
 		_, err = b.compare(ctx, comparison{title: fmt.Sprintf("%s, %d ms", driver, rtt.Milliseconds()), reset: l.reset, variants: []variant{
 			{name: "AddHandler, no order", run: added(inbox.WithoutOrder())},
 			{name: "AddHandler, keyed", run: added()},
-			{name: "stored first, keyed", run: added(byKey)},
 		}})
 
 		return err
