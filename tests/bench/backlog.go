@@ -49,7 +49,7 @@ func (b bench) onBacklog(ctx context.Context, compare func(l *backlog, driver st
 		if l.route, err = kafkaRoute(addr, 1); err != nil {
 			return err
 		}
-		defer l.route.publisher.Close()
+		defer func() { err = firstOf(err, l.route.publisher.Close()) }()
 
 		if err := l.fill(); err != nil {
 			return err

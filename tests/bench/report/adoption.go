@@ -162,6 +162,7 @@ func (a adoption) plot() (*plot.Plot, error) {
 	p.Add(labels)
 	p.NominalY(names...)
 	p.HideX()
+	p.Title.Padding = 4
 	p.X.Min, p.Y.Tick.Label = 0, styled(p.Y.Tick.Label, 9)
 
 	return p, nil

@@ -91,7 +91,7 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		s, onPool := newService(t, db, inbox.WithBatching(1)), &service{DB: db, joined: db.DB}
 
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
-		defer broker.Close()
+		t.Cleanup(func() { require.OK(t, broker.Close()) })
 
 		publisher, err := s.inbox.Publisher("events", broker)
 		require.OK(t, err)
