@@ -86,7 +86,9 @@ func spawn(c command, logFile string) (*process, error) {
 	cmd.Dir = filepath.Dir(logFile)
 	cmd.Env = append(os.Environ(), c.env...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Credential: c.user}
+	// A session is a process group, and Linux also gives it its own share of the processors. Among the tests' busy threads, the
+	// Erlang VM yields so often that RabbitMQ takes minutes to start.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: c.user}
 	if err := StartTied(cmd, c.orphanSignal); err != nil {
 		return nil, err
 	}
