@@ -28,25 +28,34 @@ func TestMovingToAnotherBrokerHalfWay(t *testing.T) {
 				f.awaitEffects(t, 10)
 				stop()
 
-				old, handled := f.route, f.told.acked()
+				old := f.route
+				unread := slices.DeleteFunc(slices.Clone(f.events), func(event string) bool { return f.told.acksOf(event) > 0 })
+
 				f.route = newRoute(t, to, f.db)
 				f.send(t, f.events...)
-				f.drain(t, handled+20)
+				f.drain(t, f.events)
 
 				f.route = old
-				f.drain(t, 40)
+				f.drain(t, unread)
 				f.requireOnce(t)
 			})
 		}
 	}
 }
 
-// drain runs a consumer until this many deliveries have been acked in total.
-func (f *fixture) drain(t *testing.T, acked int) {
+// drain runs a consumer until it has acked each of the events. A total would not do, because a broker may deliver an event twice.
+func (f *fixture) drain(t *testing.T, events []string) {
 	t.Helper()
+
+	before := make(map[string]int)
+	for _, event := range events {
+		before[event] = f.told.acksOf(event)
+	}
 
 	stop := f.consumer().start(t)
 	defer stop()
 
-	await(t, "the topic to be empty", func() bool { return f.told.acked() >= acked })
+	for _, event := range events {
+		await(t, "the ack of "+event, func() bool { return f.told.acksOf(event) > before[event] })
+	}
 }

@@ -40,6 +40,13 @@ func (y *tally) duplicatesOf(event string) int {
 	return y.duplicate[event]
 }
 
+func (y *tally) acksOf(event string) int {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+
+	return y.processed[event] + y.duplicate[event]
+}
+
 func (y *tally) failuresOf(event string) int {
 	y.mu.Lock()
 	defer y.mu.Unlock()
