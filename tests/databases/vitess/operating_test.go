@@ -118,19 +118,41 @@ func TestOperatorResolvesABlockedKey(t *testing.T) {
 		broker.Deliver(t, order(id("edit"), customer), order(id("cancel"), customer), order(id("erase"), customer))
 		require.Eventually(t, "the first message blocks its key", func() bool { return entry("edit").Blocking })
 		require.Equal(t, "history", len(entry("edit").History), 2)
+		require.Equal(t, "blocked key and its messages", fmt.Sprint(entry("edit").OrderingKey, "/", entry("edit").Behind), fmt.Sprint(customer, "/2"))
+		require.Equal(t, "search for a waiting message", s.search(t, id("cancel")), []inbox.Part{inbox.PartMessage})
 
 		cancelled, cancelErr := s.ib.Cancel(t.Context(), entry("cancel").Key)
 		erased, eraseErr := s.ib.Erase(t.Context(), entry("erase").Key)
 		forgotten, forgetErr := s.ib.Forget(t.Context(), entry("erase").Event)
 		require.OK(t, errors.Join(cancelErr, eraseErr, forgetErr))
 		require.Equal(t, "cancelled, erased, forgotten", fmt.Sprint(cancelled, erased, forgotten), "1 1 true")
+		require.Equal(t, "resolution", entry("cancel").Resolution.Kind, inbox.ResolutionCancelled)
 
 		require.OK(t, s.ib.RequeueEdited(t.Context(), entry("edit").Key, entry("edit").Revision, []byte("edited")))
 		s.awaitIdle(t)
 		require.Equal(t, "original", string(entry("edit").Original.Payload), "payload of "+id("edit"))
+		require.Equal(t, "search for an original", s.search(t, id("edit")), []inbox.Part{inbox.PartOriginal})
 	}
 
 	s.requireOnce(t, 2)
+}
+
+// search returns the parts that contain a text.
+func (s *service) search(t *testing.T, text string) (parts []inbox.Part) {
+	t.Helper()
+
+	for query := (inbox.MessageQuery{Payload: text}); ; {
+		matches, next, err := s.ib.SearchMessages(t.Context(), query)
+		require.OK(t, err)
+
+		for _, m := range matches {
+			parts = append(parts, m.Part)
+		}
+
+		if query.Cursor = next; next == "" {
+			return parts
+		}
+	}
 }
 
 func TestRetentionCoversAllShards(t *testing.T) {

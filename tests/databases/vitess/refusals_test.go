@@ -190,13 +190,15 @@ func TestMessageWithoutAShardKey(t *testing.T) {
 	broker.Deliver(t, messages...)
 	s.awaitIdle(t)
 	s.requireOnce(t, 2)
-	require.Equal(t, "links between generated and real keys", s.count(t, s.table+"_steps"), 8)
+
+	links := s.table + "_steps WHERE step LIKE '%same event as%'"
+	require.Equal(t, "links between generated and real keys", s.count(t, links), 8)
 
 	erased, err := s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "low"}),
 		inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "high"}))
 	require.OK(t, err)
 	require.Equal(t, "erased", erased, 2)
-	require.Equal(t, "links after the erasure", s.count(t, s.table+"_steps"), 0)
+	require.Equal(t, "links after the erasure", s.count(t, links), 0)
 }
 
 func TestOrderingKeyAcrossShardKeysIsRefused(t *testing.T) {
