@@ -81,7 +81,7 @@ func (m *MariaDB) fastDDL(own ...string) []string {
 	if slices.Contains(m.given, SyncCommits) {
 		return nil
 	}
-	return append([]string{"--innodb-file-per-table=0", "--innodb-flush-method=nosync", "--skip-innodb-doublewrite"}, own...)
+	return append([]string{"--innodb-file-per-table=0", "--innodb-flush-method=nosync"}, own...)
 }
 
 // serve runs the server program with args and the options that MariaDB and MySQL share.
