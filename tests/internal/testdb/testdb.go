@@ -335,14 +335,16 @@ func Bury(t testing.TB, ib *inbox.Inbox, consumer, topic string, cause error, me
 		published := make(chan error, 1)
 		go func() { published <- broker.Publish(topic, msg) }()
 
-		failing := <-delivered
+		failing := require.Await(t, "the message to bury", delivered)
+		require.Equal(t, "the message to bury", failing.UUID, msg.UUID)
+
 		if _, err := fail(failing); err == nil {
 			t.Errorf("%s did not fail", msg.UUID)
 		}
 
 		failing.Nack()
 
-		if err := <-published; err != nil {
+		if err := require.Await(t, "the ack", published); err != nil {
 			t.Fatal(err)
 		}
 	}

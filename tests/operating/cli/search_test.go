@@ -37,6 +37,13 @@ func (s *station) failOnce(t testing.TB, opts []inbox.SubscriberOption, messages
 	_, err = inbox.RecordErrors(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("timeout") })(first)
 	require.ErrorNames(t, err, "timeout")
 	first.Nack()
+
+	// Closing earlier would return the message without its backoff.
+	require.Eventually(t, "the failure is recorded", func() bool {
+		return slices.ContainsFunc(append(testdb.Unfinished(t, s.ib), testdb.Dead(t, s.ib)...), func(e inbox.Entry) bool {
+			return e.Event.ID == first.UUID && e.LastError != ""
+		})
+	})
 	require.OK(t, sub.Close())
 }
 
