@@ -170,7 +170,7 @@ chaos: ## Inject faults into services, brokers and the database for DURATION (de
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
 
 .PHONY: bench_figures
-bench_figures: ## Measure all figures of docs/performance.md into bench/results.json; 10 minutes on an otherwise idle machine
+bench_figures: ## Measure all figures of docs/performance.md into bench/results.json; 8 minutes on an otherwise idle machine
 	@go build -o bin/bench ./tests/bench && rm -f bench/results.json
 	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
 	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
