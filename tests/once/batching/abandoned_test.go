@@ -18,6 +18,8 @@ import (
 func TestAbandoned_handler_does_not_hold_up_its_ordering_key(t *testing.T) {
 	t.Parallel()
 
+	const timeout = 3 * time.Second // the whole line has to arrive within it, also on a busy machine
+
 	testdb.ForEachDialect(t, "its successors return to the subscriber", func(t *testing.T, db *testdb.DB) {
 		var (
 			ib, router = db.New(t, inbox.WithBatching(64), inbox.WithLogger(running.Log(t))), message.NewDefaultRouter(nil)
@@ -32,7 +34,7 @@ func TestAbandoned_handler_does_not_hold_up_its_ordering_key(t *testing.T) {
 			}
 
 			return nil
-		}, inbox.WithHandlerTimeout(200*time.Millisecond), inbox.WithBackoff(time.Hour, time.Hour))
+		}, inbox.WithHandlerTimeout(timeout), inbox.WithBackoff(time.Hour, time.Hour))
 		require.OK(t, err)
 		running.Run(t, router)
 

@@ -38,15 +38,15 @@ func TestInTx(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.MySQL}, "holds up no acks and nacks of other messages", func(t *testing.T, db *testdb.DB) {
 		p := start(t, db.New(t), retryNever)
-		p.store(t, "slow", "acked", "nacked")
+		p.store(t, "e1", "e2", "e3")
 
-		slow, acked, nacked := p.next(t), p.next(t), p.next(t)
+		slow, acked, nacked := p.next(t), p.next(t), p.next(t) // in any order, since they have no ordering key
 
 		require.OK(t, inbox.InTx(slow.Context(), func(*sql.Tx) error {
 			acked.Ack()
 			nacked.Nack()
-			awaitFinished(t, db, "acked")
-			awaitRelease(t, db, "nacked")
+			awaitFinished(t, db, acked.UUID)
+			awaitRelease(t, db, nacked.UUID)
 
 			return nil
 		}))
