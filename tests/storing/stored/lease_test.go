@@ -59,16 +59,16 @@ func TestLease(t *testing.T) {
 		done, failed := p.next(t), p.next(t)
 		done.Ack()
 		failed.Nack()
-		awaitFinished(t, db, "e1")
+		awaitFinished(t, db, done.UUID)
 
-		due := awaitRelease(t, db, "e2").due
+		due := awaitRelease(t, db, failed.UUID).due
 		p.store(t, "e3")
 		p.next(t)
 
 		first := stored(t, db, "e3").due
 		awaitRow(t, db, "e3", "a lease is renewed", func(r row) bool { return r.due.After(first) })
-		require.Equal(t, "next attempt", stored(t, db, "e2").due, due)
-		require.Equal(t, "finished", isFinished(t, db, "e1"), true)
+		require.Equal(t, "next attempt", stored(t, db, failed.UUID).due, due)
+		require.Equal(t, "finished", isFinished(t, db, done.UUID), true)
 	})
 
 	forEachEngine(t, "is not renewed if no handler takes the message: another process gets it, and the attempt does not count", func(t *testing.T, db *testdb.DB) {
