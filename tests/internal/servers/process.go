@@ -28,6 +28,9 @@ type command struct {
 	stopSignal   syscall.Signal // asks for a clean shutdown; SIGTERM if zero
 	orphanSignal syscall.Signal // sent when this process dies; SIGKILL if zero
 
+	// ownSession makes Linux give the process its own share of the processors, at the expense of the tests.
+	ownSession bool
+
 	// ready is polled until it returns nil.
 	ready func(context.Context) error
 }
@@ -86,9 +89,7 @@ func spawn(c command, logFile string) (*process, error) {
 	cmd.Dir = filepath.Dir(logFile)
 	cmd.Env = append(os.Environ(), c.env...)
 	cmd.Stdout, cmd.Stderr = log, log
-	// A session is a process group, and Linux also gives it its own share of the processors. Among the tests' busy threads, the
-	// Erlang VM yields so often that RabbitMQ takes minutes to start.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: c.user}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: c.ownSession, Setpgid: !c.ownSession, Credential: c.user}
 	if err := StartTied(cmd, c.orphanSignal); err != nil {
 		return nil, err
 	}

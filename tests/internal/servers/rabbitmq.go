@@ -60,7 +60,8 @@ func (r *RabbitMQ) launch(ctx context.Context) error {
 		return err
 	}
 	erlangFirst := "PATH=" + filepath.Dir(epmd) + ":" + os.Getenv("PATH")
-	return r.run(ctx, command{path: script, env: append(r.environ(), erlangFirst), ready: r.ping})
+	// Among the tests' busy threads, the Erlang VM yields so often that it takes minutes to start.
+	return r.run(ctx, command{path: script, env: append(r.environ(), erlangFirst), ownSession: true, ready: r.ping})
 }
 
 // epmdCommand starts Erlang's port mapper. The Erlang VM would start one itself,
