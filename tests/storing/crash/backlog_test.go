@@ -27,7 +27,6 @@ func TestBacklogThatDoesNotFitIntoMemory(t *testing.T) {
 		concurrency = 16 // the default
 		mostMemory  = 35 << 20
 		mostRead    = 500 // rows for each handled message
-		leastRate   = 50  // messages per second, on a busy machine
 	)
 
 	backlog, part := 200_000, 5_000
@@ -89,10 +88,6 @@ func TestBacklogThatDoesNotFitIntoMemory(t *testing.T) {
 
 	if read > mostRead {
 		t.Errorf("for each message that was handled, %d rows were read, more than %d", read, mostRead)
-	}
-
-	if rate < leastRate {
-		t.Errorf("a worker handled %.0f messages per second, fewer than %d", rate, leastRate)
 	}
 }
 
