@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -79,7 +80,13 @@ func Open(t testing.TB, e Engine) *DB {
 	if e.Dialect == inbox.SQLite {
 		t.Attr(servers.UsedAttr, "sqlite")
 
-		file := filepath.Join(t.TempDir(), "test.db")
+		dir := t.TempDir()
+		file := filepath.Join(dir, "test.db")
+
+		// Closing a pool does not wait for a connection that is being opened, which creates the files again.
+		t.Cleanup(func() {
+			require.Eventually(t, "the database is removed", func() bool { return os.RemoveAll(dir) == nil })
+		})
 
 		// Without syncing to disk, as on the test's servers.
 		return open(t, e, "file:"+file+"?_pragma=journal_mode(wal)&_pragma=synchronous(off)&_pragma=busy_timeout(10000)", "main")
