@@ -3,7 +3,6 @@ package prefetch_test
 import (
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -32,20 +31,7 @@ func (w *work) addHandler(sub message.Subscriber, topic string, opts ...inbox.Su
 	}), append(opts, inbox.WithBackoff(backoff, backoff))...)
 	require.OK(w, err)
 
-	stopped := make(chan error, 1)
-
-	go func() { stopped <- router.Run(w.Context()) }()
-
-	require.Await(w, "the router to run", router.Running())
-
-	stop = sync.OnceFunc(func() {
-		require.OK(w, router.Close())
-		require.OK(w, require.Await(w, "the router to stop", stopped))
-		require.OK(w, sub.Close())
-	})
-	w.Cleanup(stop)
-
-	return stop
+	return w.run(router, sub)
 }
 
 func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {

@@ -187,6 +187,13 @@ func (w *work) start(sub message.Subscriber, topic string, behave func(*message.
 
 	router.AddConsumerHandler("billing", topic, sub, w.handler(behave))
 
+	return w.run(router, sub)
+}
+
+// run runs a router until stop is called or the test ends, and then closes its subscriber.
+func (w *work) run(router *message.Router, sub message.Subscriber) (stop func()) {
+	w.Helper()
+
 	stopped := make(chan error, 1)
 
 	go func() { stopped <- router.Run(context.Background()) }()
