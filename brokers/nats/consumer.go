@@ -47,14 +47,17 @@ type consumer struct {
 	bound    *nats.ConsumerInfo // a preset's consumer, just before the latest subscription
 
 	arrived chan struct{} // signals that a message was added to the backlog
+	linked  chan struct{} // signals that a catch-up has begun
 	drained chan struct{} // closed at the end
 
 	mu             sync.Mutex                  // guards what follows
 	backOff        []time.Duration             // of the server's consumer
+	ackWait        time.Duration               // of the server's consumer
 	reportInterval time.Duration               // of messages in progress; 0 as long as no consumer was accepted
 	lost           map[*nats.Subscription]bool // those to consumers that the server has lost
 	held           map[uint64]*nats.Msg        // what is unfinished here, by its sequence in the stream
 	backlog        []*prefetch.Entry           // what the window has no room for yet
+	catchUp        catchUp                     // of a subscription with an ordering key
 	position       position                    // of a preset's consumer
 	ended          bool
 }
@@ -66,6 +69,7 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string) (*consumer, 
 		values:     context.WithoutCancel(ctx),
 		fields:     watermill.LogFields{"topic": topic},
 		arrived:    make(chan struct{}, 1),
+		linked:     make(chan struct{}, 1),
 		drained:    make(chan struct{}),
 		lost:       make(map[*nats.Subscription]bool),
 		held:       make(map[uint64]*nats.Msg),
@@ -220,7 +224,7 @@ func (c *consumer) accept(info *nats.ConsumerInfo) error {
 	}
 
 	c.mu.Lock() // messages may be arriving already
-	c.backOff = config.BackOff
+	c.backOff, c.ackWait = config.BackOff, config.AckWait
 	c.reportInterval = max(deadline/3, time.Millisecond)
 	c.mu.Unlock()
 

@@ -30,6 +30,11 @@
 // Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
 // WithPrefetch(1) preserves the order of the consumer.
 //
+// The order also holds across a restart, a crash and a lost connection. The server sends new messages before it redelivers
+// unacked messages, so an ordered subscription first waits for those redeliveries. After a crash, this delays all keys by up
+// to AckWait. The wait ends 5 s after AckWait, after a minute at most, or as soon as another member of the queue group
+// receives a message. The subscriber logs a wait of over a second, and a wait that times out.
+//
 // # Ack deadline
 //
 // Handlers may run for longer than AckWait, which only determines how soon the messages of a crashed process are
@@ -42,9 +47,8 @@
 //
 // A subscription logs when it loses and regains its server, and [Subscriber.Ready] returns an error meanwhile.
 //
-// Messages that were lost in transit are redelivered after AckWait, behind later messages with the same ordering key.
-// The server closes a connection whose pending data exceeds max_pending (64 MB by default), so keep MaxAckPending times
-// the message size below that limit.
+// Messages that were lost in transit are redelivered after AckWait. The server closes a connection whose pending data
+// exceeds max_pending (64 MB by default), so keep MaxAckPending times the message size below that limit.
 //
 // # Nacks
 //

@@ -15,11 +15,15 @@ import (
 )
 
 // receive is called by the NATS client, for one message at a time. A message for which its ordering key is waiting skips
-// the backlog. Others stay in the order of delivery, also those that come again after a restart. A message that is
+// the backlog. Others stay in the order of delivery, unless a [catchUp] sorts them. A message that is
 // still here, but is delivered again because the server did not hear of it within AckWait, is dropped: the ack of the
 // first delivery is good for both.
 func (c *consumer) receive(msg *nats.Msg) {
 	d := c.delivery(msg)
+
+	if c.settings.OrderingKey != nil {
+		c.trackDelivery(msg)
+	}
 
 	if !c.hold(msg, d) {
 		_ = msg.InProgress()
@@ -33,22 +37,34 @@ func (c *consumer) receive(msg *nats.Msg) {
 		return
 	}
 
-	c.mu.Lock()
-	ended := c.ended
-
-	if !ended {
-		c.backlog = append(c.backlog, entry)
-	}
-	c.mu.Unlock()
-
-	if ended {
+	if !c.enqueue(d.ID, entry) {
 		entry.Return()
+	}
+}
 
-		return
+// enqueue adds an entry to the backlog, or withholds it during a catch-up. It returns false after the end.
+func (c *consumer) enqueue(sequence uint64, entry *prefetch.Entry) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	switch {
+	case c.ended:
+		return false
+	case c.catchUp.isRunning():
+		c.catchUp.withheld = append(c.catchUp.withheld, withheldEntry{sequence, entry})
+	default:
+		c.backlog = append(c.backlog, entry)
+
+		signal(c.arrived)
 	}
 
+	return true
+}
+
+// signal wakes the receiver of a channel with a buffer of one.
+func signal(wake chan<- struct{}) {
 	select {
-	case c.arrived <- struct{}{}:
+	case wake <- struct{}{}:
 	default:
 	}
 }
@@ -99,6 +115,8 @@ func (c *consumer) run(ctx context.Context, watch func(context.Context)) {
 
 		watch(ctx)
 	})
+
+	watching.Go(func() { c.runCatchUps(ctx) })
 
 	c.feed(ctx)
 	watching.Wait()
@@ -210,6 +228,7 @@ func (c *consumer) end() {
 // returnBacklog also makes receive return what the client still has.
 func (c *consumer) returnBacklog() {
 	c.mu.Lock()
+	c.endCatchUp()
 	rest := c.backlog
 	c.backlog, c.ended = nil, true
 	c.mu.Unlock()

@@ -43,8 +43,8 @@ func WithPrefetch(n int) SubscriberOption {
 // key are handled sequentially, in the order of delivery; messages with an empty key are unordered. By default, all
 // messages are unordered. A nil fn is an error. fn is called once for each delivery, by one goroutine.
 //
-// The order holds only within one subscription: other members of a queue group may handle messages with the same key at
-// the same time.
+// The order holds across restarts, as the package documentation describes, but only while the consumer has one subscriber:
+// other members of a queue group may handle messages with the same key at the same time.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
 }

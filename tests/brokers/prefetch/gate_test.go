@@ -22,6 +22,7 @@ type gate struct {
 	listener net.Listener
 	server   string
 	running  sync.WaitGroup
+	dropping atomic.Bool // what the server sends is lost
 
 	mu    sync.Mutex
 	shut  bool
@@ -117,13 +118,26 @@ func (g *gate) accept() {
 		}
 		g.mu.Unlock()
 
-		for from, to := range map[net.Conn]net.Conn{client: server, server: client} {
+		for from, to := range map[net.Conn]net.Conn{client: server, server: lossyConn{client, &g.dropping}} {
 			g.running.Go(func() {
 				_, _ = io.Copy(to, from) // returns when either is closed
 				to.Close()
 			})
 		}
 	}
+}
+
+type lossyConn struct {
+	net.Conn
+	dropping *atomic.Bool
+}
+
+func (c lossyConn) Write(data []byte) (int, error) {
+	if c.dropping.Load() {
+		return len(data), nil
+	}
+
+	return c.Conn.Write(data)
 }
 
 func (g *gate) addr() string { return g.listener.Addr().String() }

@@ -54,15 +54,8 @@ func TestAddHandlerKeepsTheOrderOfAKey(t *testing.T) {
 			stop := start()
 			require.Eventually(t, "a message is handled", func() bool { return w.runsOf(w.ids[len(w.ids)/2-1]) > 0 })
 			stop()
-
-			if r.broker == "nats" { // it redelivers returned messages after a delay, during which new messages overtake them
-				start()
-				require.Eventually(t, "the returned messages are acked", func() bool { return r.consumer(t).NumAckPending == 0 })
-				r.publish(w.ids[len(w.ids)/2:]...)
-			} else {
-				r.publish(w.ids[len(w.ids)/2:]...)
-				start()
-			}
+			r.publish(w.ids[len(w.ids)/2:]...)
+			start()
 
 			w.requireOrder()
 		})

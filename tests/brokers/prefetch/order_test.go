@@ -3,6 +3,7 @@ package prefetch_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -121,17 +122,17 @@ func TestTheEffectsOfAKeyAreInOrderThoughItsMessagesShareTransactions(t *testing
 
 	t.Run("when the process is killed", func(t *testing.T) {
 		t.Parallel()
+		on(t, []string{"kafka", "nats"}, func(t *testing.T, r *route) {
+			w := newWork(t, inbox.WithBatching(32))
+			w.ordered(4, 100)
 
-		r := newRoute(t, "kafka", address(t, "kafka"))
-		w := newWork(t, inbox.WithBatching(32))
-		w.ordered(4, 100)
-		r.publish(w.ids...)
+			for batch := range slices.Chunk(w.ids, len(w.ids)/3+1) { // newer messages await each successor
+				r.publish(batch...)
+				r.kill(w, child{KillAfter: 50, Ordered: true})
+			}
 
-		for range 3 {
-			r.kill(w, child{KillAfter: 50, Ordered: true})
-		}
-
-		r.start(w, options{prefetch: 32, ordered: true}, nil)
-		w.requireOrder()
+			r.start(w, options{prefetch: 32, ordered: true, mortal: true}, nil)
+			w.requireOrder()
+		})
 	})
 }

@@ -1,0 +1,164 @@
+package prefetch_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+func (r *route) subscribeInOrder(t *testing.T, config wmnats.SubscriberConfig, opts ...nats.SubscriberOption) (
+	*nats.Subscriber, <-chan *message.Message,
+) {
+	t.Helper()
+
+	sub, err := nats.NewSubscriber(config, nil, append([]nats.SubscriberOption{nats.WithOrderingKey(keyOf)}, opts...)...)
+	require.OK(t, err)
+
+	return sub, messagesOf(t, sub, r.topic)
+}
+
+// takeUnacked lets a client without signs of progress receive the next n messages, and then disconnects it like a crash.
+func (r *route) takeUnacked(t *testing.T, n int, ackWait time.Duration) []*natsgo.Msg {
+	t.Helper()
+
+	info, err := r.jetStream(t).AddConsumer(r.topic, &natsgo.ConsumerConfig{
+		Durable: "billing", DeliverGroup: "billing", DeliverSubject: r.topic + "_billing",
+		AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait,
+	})
+	require.OK(t, err)
+
+	conn, err := natsgo.Connect(r.addr, patient...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	received := make(chan *natsgo.Msg, 2*n)
+	sub, err := conn.ChanQueueSubscribe(info.Config.DeliverSubject, "billing", received)
+	require.OK(t, err)
+
+	taken := make([]*natsgo.Msg, n)
+	for i := range taken {
+		taken[i] = require.Await(t, "a message", received)
+	}
+
+	require.OK(t, sub.Unsubscribe())
+	require.Eventually(t, "the server has no subscriber", func() bool { return !r.consumer(t).PushBound })
+
+	return taken
+}
+
+func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
+	t.Parallel()
+
+	const delay = 2 * time.Second // long enough for the newer messages to arrive first
+
+	all := ids("m", 20)
+	older, newer := all[:10], all[10:]
+
+	t.Run("a restart while the first message waits for its NakDelay", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.publish(older...)
+
+		config := natsConfig(r.addr)
+		config.NakDelay = wmnats.NewStaticDelay(delay)
+
+		sub, messages := r.subscribeInOrder(t, config)
+		first := require.Await(t, "a message", messages)
+		require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumAckPending == len(older) })
+		first.Nack()
+		require.OK(t, sub.Close())
+
+		r.publish(newer...)
+		_, messages = r.subscribeInOrder(t, config)
+		requireInOrder(t, messages, all)
+	})
+
+	for name, prefetch := range map[string]int{"a crash": 16, "a crash, one message at a time": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			r := newRoute(t, "nats", address(t, "nats"))
+			r.publish(older...)
+			r.takeUnacked(t, len(older), delay)
+			r.publish(newer...)
+
+			_, messages := r.subscribeInOrder(t, natsConfig(r.addr), nats.WithPrefetch(prefetch))
+			requireInOrder(t, messages, all)
+		})
+	}
+
+	t.Run("a connection that loses messages in transit", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		g := newGate(t, r.addr[len("nats://"):])
+		_, messages := r.subscribeInOrder(t, natsConfig("nats://"+g.addr(), natsgo.AckWait(delay)))
+
+		r.publish(older[:5]...)
+		requireInOrder(t, messages, older[:5])
+		require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 0 })
+
+		g.dropping.Store(true)
+		r.publish(older[5:]...)
+		require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumPending == 0 })
+		g.set(true)
+		require.Eventually(t, "the server has no subscriber", func() bool { return !r.consumer(t).PushBound })
+
+		r.publish(newer...)
+		g.dropping.Store(false)
+		g.set(false)
+		requireInOrder(t, messages, all[5:])
+	})
+}
+
+func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
+	t.Parallel()
+
+	t.Run("for a message whose redelivery is far off", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.publish("m-0")
+		require.OK(t, r.takeUnacked(t, 1, time.Second)[0].NakWithDelay(time.Hour))
+		r.publish("m-1")
+
+		logs := watermill.NewCaptureLogger()
+		_, messages := r.subscribeInOrder(t, natsConfig(r.addr), nats.WithLogger(logs))
+		requireInOrder(t, messages, []string{"m-1"})
+
+		require.Equal(t, "logs the lost order", slices.ContainsFunc(logs.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
+			return strings.Contains(m.Msg, "not redelivered in time")
+		}), true)
+	})
+
+	// Each member would wait for the other's messages, for longer than the test does.
+	t.Run("for the messages of other members", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		config := natsConfig(r.addr, natsgo.AckWait(time.Hour))
+		config.CloseTimeout = time.Millisecond
+
+		logs := watermill.NewCaptureLogger()
+		_, first := r.subscribeInOrder(t, config, nats.WithLogger(logs))
+		_, second := r.subscribeInOrder(t, config, nats.WithLogger(logs))
+
+		r.publish(ids("m", 100)...)
+		require.Await(t, "a message of the first member", first)
+		require.Await(t, "a message of the second member", second)
+
+		for _, line := range logs.Captured()[watermill.InfoLogLevel] {
+			require.Equal(t, "gave up waiting", strings.Contains(line.Msg, "not redelivered in time"), false)
+		}
+	})
+}
