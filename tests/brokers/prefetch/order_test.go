@@ -122,7 +122,7 @@ func TestTheEffectsOfAKeyAreInOrderThoughItsMessagesShareTransactions(t *testing
 
 	t.Run("when the process is killed", func(t *testing.T) {
 		t.Parallel()
-		on(t, []string{"kafka", "nats"}, func(t *testing.T, r *route) {
+		onEach(t, func(t *testing.T, r *route) {
 			w := newWork(t, inbox.WithBatching(32))
 			w.ordered(4, 100)
 
