@@ -124,7 +124,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	}
 
 	next := w.last
-	next.At, next.Interval, next.Stopped = now, w.db.Timing.Heartbeat, stopped
+	next.At, next.Interval, next.Stopped = now, w.db.Timing.Silence/missedBeats, stopped
 	next.Consumers, next.Recent = make(map[string]ConsumerState), make(map[string]Series)
 
 	for consumer, counters := range w.tracker.all() {

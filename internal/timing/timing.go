@@ -46,8 +46,10 @@ type Durations struct {
 
 	// UpkeepLease is the duration of the upkeep's lease. Another process takes over within 1.5 times that.
 	UpkeepLease time.Duration
-	// Heartbeat is the pause between two heartbeats of a process. After four times that, the process counts as silent.
+	// Heartbeat is the pause between two heartbeats of a process.
 	Heartbeat time.Duration
+	// Silence is how long after its last heartbeat a process counts as silent.
+	Silence time.Duration
 	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
 	UpkeepRetry time.Duration
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires.
@@ -79,6 +81,7 @@ func Default() Durations {
 		MaxProbeBackoff: 3 * time.Second,
 		UpkeepLease:     10 * time.Second,
 		Heartbeat:       3 * time.Second,
+		Silence:         12 * time.Second,
 		UpkeepRetry:     time.Second,
 		Resign:          time.Second,
 		UpkeepWarning:   time.Minute,

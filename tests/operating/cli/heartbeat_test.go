@@ -31,6 +31,14 @@ const serviceVariable = "INBOX_TEST_SERVICE"
 
 func beatFast(d *timing.Durations) { d.Heartbeat = 50 * time.Millisecond }
 
+// fallSilentSoon is for tests that wait for a silent process. To count as alive, a process must write a heartbeat and the
+// command must read it within this time, which takes up to a second on a busy server.
+func fallSilentSoon(d *timing.Durations) {
+	beatFast(d)
+
+	d.Silence = 3 * time.Second
+}
+
 type serviceSpec struct {
 	Driver, DSN, Table string
 	Dialect            inbox.Dialect
@@ -38,7 +46,7 @@ type serviceSpec struct {
 
 // runService is an idle service in a process of its own.
 func runService(spec serviceSpec) error {
-	timing.Set(nil, beatFast)
+	timing.Set(nil, fallSilentSoon)
 
 	db, err := sql.Open(spec.Driver, spec.DSN)
 	if err != nil {
@@ -178,7 +186,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 
 	for _, mode := range []string{"middleware", "AddHandler"} {
 		forEachDatabase(t, "fails the status check under "+mode, func(t *testing.T, db *testdb.DB) {
-			db.SetTiming(t, beatFast)
+			db.SetTiming(t, fallSilentSoon)
 
 			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
 			startRun(t, s.ib)
