@@ -271,6 +271,7 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 
 	s := newStation(t, db)
 	startRun(t, s.ib)
+	s.awaitStatus(t, "1h", done, " alive ") // this heartbeat has no consumer yet
 
 	fail := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("declined") })
 
@@ -283,7 +284,9 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 		processes, err := s.ib.Processes(t.Context())
 		require.OK(t, err)
 
-		return len(processes) == 1 && processes[0].Consumers[0].FailingFor > 10*time.Millisecond
+		return len(processes) == 1 && slices.ContainsFunc(processes[0].Consumers, func(c inbox.ProcessConsumer) bool {
+			return c.FailingFor > 10*time.Millisecond
+		})
 	})
 	s.awaitStatus(t, "10ms", negative, `"billing" has failed every attempt`)
 
