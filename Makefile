@@ -14,10 +14,11 @@ MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox _examples/monitoring _examples/service
-# The packages of `make test`, the slowest first. They need neither git, nor a cloud SDK, nor Prometheus. The lease model runs
-# no library code.
-QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/watermill/... \
-	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/brokers/delivery ./tests/once/... \
+# The packages of `make test`. They need neither git, nor a cloud SDK, nor Prometheus. The lease model runs no library code.
+# The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
+QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tests/once/conformance ./tests/storing/crash \
+	./tests/once/joining ./tests/storing/onfailure ./tests/watermill/wiring ./tests/storing/modes ./tests/brokers/delivery \
+	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/watermill/... ./tests/once/... \
 	./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which.
 COUNT ?= 1
@@ -52,14 +53,14 @@ quickstart: ## Deliver events several times through a failing handler and show t
 install = $(SETTINGS) go build ./tests/internal/... & $(SERVERS) $(1) -install; installed=$$?; wait $$! && exit $$installed
 
 # -short omits slow tests and tests whose servers are missing. The tags omit files that import Prometheus or start their own
-# servers. The race detector would need a C compiler.
+# servers. The race detector would need a C compiler. -o keeps the test binaries, so Go links only the changed ones again.
 .PHONY: test
 test: RACE =
 test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
 test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
-		$(GO_TEST) -json -short -tags quick,sharedservers -p 4 $(QUICK)
+		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(QUICK)
 
 FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
 	pairs of faults, large tables, the archive, the metrics, the examples and the docs.
