@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,16 +64,43 @@ func deliverLine(t *testing.T, p shopProcess, release chan<- struct{}, round, n 
 	}
 }
 
+// withoutPolling removes the transactions that insert nothing from the calls of one connection. A new subscription looks for
+// pauses and stored messages at a moment of its own, so a recording can also begin or end inside such a transaction.
+func withoutPolling(calls []string) (kept []string) {
+	var pending []string // the calls since the last transaction began or ended
+
+	for _, call := range calls {
+		switch call {
+		case "begin":
+			kept, pending = append(kept, pending...), []string{call}
+		case "commit", "rollback":
+			if slices.ContainsFunc(pending, func(call string) bool { return strings.Contains(call, "INSERT") }) {
+				kept = append(append(kept, pending...), call)
+			}
+
+			pending = nil
+		default:
+			pending = append(pending, call)
+		}
+	}
+
+	if !slices.Contains(pending, "begin") {
+		kept = append(kept, pending...)
+	}
+
+	return kept
+}
+
 func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 	t.Parallel()
 
-	// fewest returns the driver's calls in the cheapest of some rounds. The first rounds prepare statements and look for stored messages.
+	// fewest returns the driver's calls in the cheapest of some rounds. The first rounds prepare statements.
 	fewest := func(connector *faultdriver.Connector, deliver func(round int)) (calls []string) {
 		for round := range 6 {
 			connector.Arm()
 			deliver(round)
 
-			if passed := connector.Passed(); calls == nil || len(passed) < len(calls) {
+			if passed := withoutPolling(connector.Passed()); calls == nil || len(passed) < len(calls) {
 				calls = passed
 			}
 		}
@@ -93,6 +121,7 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 			extra = 1
 		}
 
+		require.Equal(t, "a transaction was recorded", slices.Contains(without, "commit"), true)
 		require.Equal(t, fmt.Sprintf("further calls in %q than in %q", with, without), len(with)-len(without), extra)
 	})
 
@@ -116,7 +145,8 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 
 		var transactions, claims, lookups int
 
-		for _, call := range fewest(connector, func(round int) { deliverLine(t, p, release, round, line) }) {
+		calls := fewest(connector, func(round int) { deliverLine(t, p, release, round, line) })
+		for _, call := range calls {
 			switch tests := strings.Contains(call, "ordering_key"); {
 			case call == "begin":
 				transactions++
@@ -127,11 +157,11 @@ func TestRoundTripsOfAFreshMessageWithAKey(t *testing.T) {
 			}
 		}
 
-		if transactions >= line {
+		if transactions == 0 || transactions >= line {
 			t.Errorf("%d messages took %d transactions", line, transactions)
 		}
 
-		require.Equal(t, "tests of the key", claims+lookups, transactions)
+		require.Equal(t, fmt.Sprintf("tests of the key in %.80q", calls), claims+lookups, transactions)
 
 		if db.Engine.Dialect != inbox.MySQL {
 			require.Equal(t, "tests outside a claim", lookups, 0)
