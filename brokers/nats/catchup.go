@@ -38,6 +38,7 @@ type catchUp struct {
 	link         link
 	stream, name string // of the server's consumer
 	last         uint64 // the number of the link's latest delivery
+	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
 
 	began    time.Time // zero while no catch-up is running
 	reported uint64    // the number of deliveries in the first report of this catch-up
@@ -66,6 +67,7 @@ func (u *catchUp) release() []*prefetch.Entry {
 }
 
 // trackDelivery begins a catch-up at the first delivery of a link, and ends it at a gap in the deliveries' numbers.
+// Call finishArrival when the message has its place.
 func (c *consumer) trackDelivery(msg *nats.Msg) {
 	meta, err := msg.Metadata()
 	if err != nil {
@@ -86,7 +88,14 @@ func (c *consumer) trackDelivery(msg *nats.Msg) {
 		c.endCatchUp()
 	}
 
-	c.catchUp.last = meta.Sequence.Consumer
+	c.catchUp.last, c.catchUp.arriving = meta.Sequence.Consumer, meta.Sequence.Stream
+}
+
+func (c *consumer) finishArrival() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.catchUp.arriving = 0
 }
 
 // endCatchUp moves the withheld entries to the backlog. The caller holds c.mu.
@@ -180,10 +189,11 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	return true
 }
 
-// countHeld returns the number of unanswered messages up to a stream sequence. The caller holds c.mu.
+// countHeld returns the number of unanswered messages up to a stream sequence. It omits a message that is still being
+// unmarshaled, which the release would not sort. The caller holds c.mu.
 func (c *consumer) countHeld(upTo uint64) (count int) {
 	for sequence := range c.held {
-		if sequence <= upTo {
+		if sequence <= upTo && sequence != c.catchUp.arriving {
 			count++
 		}
 	}

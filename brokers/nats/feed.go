@@ -23,6 +23,7 @@ func (c *consumer) receive(msg *nats.Msg) {
 
 	if c.settings.OrderingKey != nil {
 		c.trackDelivery(msg)
+		defer c.finishArrival()
 	}
 
 	if !c.hold(msg, d) {

@@ -55,6 +55,17 @@ func (r *route) takeUnacked(t *testing.T, n int, ackWait time.Duration) []*natsg
 	return taken
 }
 
+// slowUnmarshaler takes several lookups of the consumer for one message.
+type slowUnmarshaler struct{ id string }
+
+func (s slowUnmarshaler) Unmarshal(msg *natsgo.Msg) (*message.Message, error) {
+	if string(msg.Data) == s.id {
+		time.Sleep(time.Second)
+	}
+
+	return (&wmnats.NATSMarshaler{}).Unmarshal(msg)
+}
+
 func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 	t.Parallel()
 
@@ -96,6 +107,21 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 			requireInOrder(t, messages, all)
 		})
 	}
+
+	t.Run("a crash, and the last redelivery is slow to unmarshal", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.publish(all[0])
+		r.takeUnacked(t, 1, delay)
+		r.publish(all[1:]...)
+
+		config := natsConfig(r.addr)
+		config.Unmarshaler = slowUnmarshaler{all[0]}
+
+		_, messages := r.subscribeInOrder(t, config)
+		requireInOrder(t, messages, all)
+	})
 
 	t.Run("a connection that loses messages in transit", func(t *testing.T) {
 		t.Parallel()
