@@ -36,3 +36,11 @@ func (st statement) noteSessionState() {
 	s.tx.Pins.Add(int32(len(s.locks.held) - held))
 	s.changedSession = s.changedSession || st.effects.ChangesSession
 }
+
+// pinIfLocking follows a failed statement. The server may have granted its lock before the failure, for example just as a batch's
+// lock timeout expired, and only the end of the connection releases that lock.
+func (st statement) pinIfLocking() {
+	if st.effects.TakesLock {
+		st.scope.session.tx.Pins.Add(1)
+	}
+}

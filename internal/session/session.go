@@ -327,6 +327,7 @@ func (st statement) finish(err error) error {
 	}
 
 	s.missed.Store(true)
+	st.pinIfLocking()
 	st.scope.noteTrace()
 
 	dialect, canAbort := s.dialect.(aborter)
