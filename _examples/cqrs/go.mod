@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261226134318-a5f7bc2ab1d4
+	github.com/watermill-inbox/inbox v0.0.0-20261226144645-23809b4af918
 	modernc.org/sqlite v1.62.0
 )
 
