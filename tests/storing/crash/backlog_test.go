@@ -14,8 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// With very many stored messages, a worker needs no more memory than with few, and is not slower. This is true even while
-// an open transaction prevents PostgreSQL from removing completed messages. make test_all stores a million.
+// With very many stored messages, a worker needs no more memory than with few, and reads a bounded number of rows for each.
+// This is true even while an open transaction prevents PostgreSQL from removing completed messages. make test_all stores a million.
 //
 // Report: https://github.com/spring-projects/spring-modulith/issues/1148, where reading the whole backlog at startup
 // exhausts the memory.
