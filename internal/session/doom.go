@@ -19,10 +19,6 @@ func (s *Session) doom(reason error) {
 	s.fail(reason)
 	s.doomed = true
 
-	if s.changedSession { // the handler can no longer restore its settings
-		s.tx.Pins.Add(1)
-	}
-
 	if interrupt := s.interrupt.Load(); interrupt != nil {
 		(*interrupt)(ErrDoomed)
 	}

@@ -23,9 +23,9 @@ func (l *sessionLocks) note(effects sqltext.Effects, mayWrite bool) (early bool)
 	return early
 }
 
-// noteSessionState follows a successful statement. A lock that is still held at the end of the transaction pins the
+// noteLocks follows a successful statement. A lock that is still held at the end of the transaction pins the
 // connection, because the inbox may have refused the statement that releases it.
-func (st statement) noteSessionState() {
+func (st statement) noteLocks() {
 	s := st.scope.session
 	held := len(s.locks.held)
 
@@ -34,7 +34,6 @@ func (st statement) noteSessionState() {
 	}
 
 	s.tx.Pins.Add(int32(len(s.locks.held) - held))
-	s.changedSession = s.changedSession || st.effects.ChangesSession
 }
 
 // pinIfLocking follows a failed statement. The server may have granted its lock before the failure, for example just as a batch's
@@ -42,5 +41,15 @@ func (st statement) noteSessionState() {
 func (st statement) pinIfLocking() {
 	if st.effects.TakesLock {
 		st.scope.session.tx.Pins.Add(1)
+	}
+}
+
+// sessionReverter is a dialect whose rollback also undoes changes to the session, such as settings and temporary tables.
+type sessionReverter interface{ RevertsSession() }
+
+// noteSessionChange precedes a statement that changes the session, which it may do even if it then fails.
+func (s *Session) noteSessionChange() {
+	if _, reverts := s.dialect.(sessionReverter); !reverts {
+		s.tx.ChangedSession.Store(true)
 	}
 }

@@ -51,14 +51,13 @@ type Session struct {
 	failure        error              // why the transaction must not be committed
 	doomed         bool               // see doom
 
-	adapted        bool // see Adapt
-	final          bool // see Adapt
-	changedSession bool // see doom
-	hasRead        bool // a handler has read a table without a lock
-	snapshot       snapshot
-	locks          sessionLocks
-	staging        []sqltext.Staging
-	thrift         thrift
+	adapted  bool // see Adapt
+	final    bool // see Adapt
+	hasRead  bool // a handler has read a table without a lock
+	snapshot snapshot
+	locks    sessionLocks
+	staging  []sqltext.Staging
+	thrift   thrift
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -282,6 +281,10 @@ func (sc *Scope) start(ctx context.Context, query string, args []any) (st statem
 		sc.session.noteMayCommit()
 	}
 
+	if effects.ChangesSession {
+		sc.session.noteSessionChange()
+	}
+
 	sc.noteStaging(effects.Staging)
 
 	st, err = sc.guard(ctx)
@@ -313,7 +316,7 @@ func (st statement) finish(err error) error {
 	s.noteUse()
 
 	if err == nil {
-		st.noteSessionState()
+		st.noteLocks()
 
 		if st.guard != nil {
 			return s.commit(st.guard)

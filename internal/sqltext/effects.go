@@ -12,7 +12,7 @@ type Effects struct {
 	TakesLock    bool
 	ReleasesLock bool
 
-	ChangesSession bool // SET or USE, but not SET LOCAL
+	ChangesSession bool // SET, USE or CREATE TEMPORARY, but not SET LOCAL
 
 	Staging []Staging
 }
@@ -53,6 +53,8 @@ func EffectsOf(query string) (e Effects) {
 			previous.is("key") && (second.is("for") || second.is("no")) && (t.is("update") || t.is("share")):
 			e.LocksRows = true
 		case !verb.is("create"):
+		case previous == verb && t.is("temporary"):
+			e.ChangesSession = true
 		case table == "" && previous.isAny(beforeName) && !t.isAny(beforeName):
 			table = t.unqualified()
 		case second.is("on") && previous.is("commit") && (t.is("delete") || t.is("drop")):

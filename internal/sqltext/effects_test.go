@@ -24,11 +24,12 @@ func TestEffectsOf(t *testing.T) {
 		"select pg_catalog.pg_advisory_unlock ($1)":                  {ReleasesLock: true},
 		"DO RELEASE_LOCK('a')":                                       {ReleasesLock: true},
 		"CREATE TEMP TABLE t (a int) ON COMMIT PRESERVE ROWS":        {MayCommit: true},
+		"CREATE TABLE temporary (a int)":                             {MayCommit: true},
 		"INSERT INTO t VALUES (1); commit":                           {MayCommit: true},
 		"UPDATE t SET a = CASE WHEN b THEN '; commit' END":           {},
 		`CREATE TEMP TABLE pg_temp."a.b" ON COMMIT DROP AS SELECT 1`: {MayCommit: true, Staging: []Staging{{`"a.b"`, true}}},
 		"create temp table a (n int); create temporary table if not exists pg_temp.b (n int not null) on commit delete rows": {
-			MayCommit: true, Staging: []Staging{{"b", false}},
+			MayCommit: true, ChangesSession: true, Staging: []Staging{{"b", false}},
 		},
 	} {
 		if got := EffectsOf(query); !reflect.DeepEqual(got, want) {

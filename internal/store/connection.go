@@ -150,6 +150,7 @@ func (tx *Tx) End(err error) (lost bool) {
 	tx.endsOnce.Do(func() {
 		tx.committing.Lock()
 		ended := tx.committed || tx.SQL.Rollback() == nil
+		unrestored := !tx.committed && tx.ChangedSession.Load()
 		tx.committing.Unlock()
 
 		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
@@ -164,7 +165,8 @@ func (tx *Tx) End(err error) (lost bool) {
 		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
 			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
 
-		pinned := tx.Pins.Load() > 0 && !tx.db.Engine.OneWriter() // closing a connection of SQLite can lose a database in memory
+		// Closing a connection of SQLite can lose a database in memory.
+		pinned := (unrestored || tx.Pins.Load() > 0) && !tx.db.Engine.OneWriter()
 
 		// After a failover, a new connection may reach the new server.
 		if pinned || tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {

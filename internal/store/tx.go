@@ -34,6 +34,9 @@ type Tx struct {
 
 	// Pins counts the user's sessions that may have left a lock or a setting on the connection. End gives it up unless that is 0.
 	Pins atomic.Int32
+	// ChangedSession is set when the user's code changes the session. Without a commit, End gives the connection up, because the
+	// statement that undoes the change may have been refused.
+	ChangedSession atomic.Bool
 	// HasRead is set by the inbox's own queries, which can fix the transaction's snapshot.
 	HasRead atomic.Bool
 

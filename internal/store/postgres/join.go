@@ -8,6 +8,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
+// RevertsSession declares that a rollback undoes SET and CREATE TEMPORARY TABLE.
+func (Engine) RevertsSession() {}
+
 // AbortsTx reports whether the server sent the error. It then refuses all statements until a rollback.
 func (Engine) AbortsTx(err error) bool {
 	var coded interface{ SQLState() string }

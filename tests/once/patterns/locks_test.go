@@ -12,18 +12,21 @@ import (
 func TestSessionLockOfAFailedStatement(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, postgres, "does not stay on a connection of the pool", func(t *testing.T, db *testdb.DB) {
-		r := newRepository(t, db)
-		ib, _ := newInbox(t, db)
+	testdb.ForEach(t, testdb.Servers, "does not stay on a connection of the pool", func(t *testing.T, db *testdb.DB) {
+		r, ib, _ := newJoinedRepository(t, db)
 
-		err := deliver(t, ib, "billing", func(ctx context.Context) error {
-			return r.exec(ctx, ib.DB(), "SELECT pg_advisory_lock(hashtext('{schema}')), 1 / floor(random())::integer")
-		})
-		require.ErrorNames(t, err, "division by zero")
+		lockAndFail, failure := "SELECT pg_advisory_lock(hashtext('{schema}')), 1 / floor(random())::integer", "division by zero"
+		isFree := "SELECT pg_try_advisory_xact_lock(hashtext('{schema}'))::integer"
+
+		if r.isMySQL() {
+			lockAndFail, failure = "INSERT INTO {accounts} (id, balance) VALUES (1, GET_LOCK('{schema}', 0))", "Duplicate entry"
+			isFree = "SELECT IS_FREE_LOCK('{schema}')"
+		}
+
+		err := deliver(t, ib, "billing", func(ctx context.Context) error { return r.exec(ctx, r, lockAndFail) })
+		require.ErrorNames(t, err, failure)
 
 		other := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
-		require.Eventually(t, "the lock is free", func() bool {
-			return other.Int(t, r.sql("SELECT pg_try_advisory_xact_lock(hashtext('{schema}'))::integer")) == 1
-		})
+		require.Eventually(t, "the lock is free", func() bool { return other.Int(t, r.sql(isFree)) == 1 })
 	})
 }
