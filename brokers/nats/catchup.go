@@ -40,9 +40,10 @@ type catchUp struct {
 	last         uint64 // the number of the link's latest delivery
 	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
 
-	began    time.Time // zero while no catch-up is running
-	reported uint64    // the number of deliveries in the first report of this catch-up
-	withheld []withheldEntry
+	began      time.Time // zero while no catch-up is running
+	reported   uint64    // the number of deliveries in the first report of this catch-up
+	awaitsLoss bool      // the next gap may be the messages that the previous connection lost
+	withheld   []withheldEntry
 }
 
 type withheldEntry struct {
@@ -61,34 +62,45 @@ func (u *catchUp) release() []*prefetch.Entry {
 		entries[i] = w.entry
 	}
 
-	u.began, u.withheld = time.Time{}, nil
+	u.began, u.awaitsLoss, u.withheld = time.Time{}, false, nil
 
 	return entries
 }
 
-// trackDelivery begins a catch-up at the first delivery of a link, and ends it at a gap in the deliveries' numbers.
-// Call finishArrival when the message has its place.
-func (c *consumer) trackDelivery(msg *nats.Msg) {
-	meta, err := msg.Metadata()
-	if err != nil {
-		return
+// noteDelivery begins a catch-up at the first delivery of a link. It reports whether that has happened, and whether the
+// numbers of the deliveries have a gap that no lost connection explains.
+func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap bool) {
+	skipped := meta.Sequence.Consumer > u.last+1
+
+	switch began = u.link != current; {
+	case began:
+		// After a reconnect, the client first passes on the unread messages of the previous connection.
+		awaitsLoss := current.sub == u.link.sub && !skipped
+		*u = catchUp{
+			link: current, stream: meta.Stream, name: meta.Consumer, began: time.Now(), awaitsLoss: awaitsLoss, withheld: u.withheld,
+		}
+	case skipped:
+		gap, u.awaitsLoss = !u.awaitsLoss, false
 	}
 
+	u.last, u.arriving = meta.Sequence.Consumer, meta.Sequence.Stream
+
+	return began, gap
+}
+
+// trackDelivery begins or ends a catch-up. Call finishArrival when the message has its place.
+func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) {
 	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	switch u := &c.catchUp; {
-	case u.link != current:
-		*u = catchUp{link: current, stream: meta.Stream, name: meta.Consumer, began: time.Now(), withheld: u.withheld}
-
+	switch began, gap := c.catchUp.noteDelivery(current, meta); {
+	case began:
 		signal(c.linked)
-	case u.isRunning() && meta.Sequence.Consumer > u.last+1:
+	case gap:
 		c.endCatchUp()
 	}
-
-	c.catchUp.last, c.catchUp.arriving = meta.Sequence.Consumer, meta.Sequence.Stream
 }
 
 func (c *consumer) finishArrival() {

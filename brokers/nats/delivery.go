@@ -21,10 +21,10 @@ type delivery struct {
 	number       uint64 // among the consumer's deliveries
 }
 
-func (c *consumer) delivery(msg *nats.Msg) prefetch.Delivery {
+func (c *consumer) delivery(msg *nats.Msg, meta *nats.MsgMetadata) prefetch.Delivery {
 	d := delivery{consumer: c, msg: msg}
 
-	if meta, err := msg.Metadata(); err == nil {
+	if meta != nil {
 		d.numDelivered, d.sequence, d.number = meta.NumDelivered, meta.Sequence.Stream, meta.Sequence.Consumer
 	}
 

@@ -19,10 +19,11 @@ import (
 // still here, but is delivered again because the server did not hear of it within AckWait, is dropped: the ack of the
 // first delivery is good for both.
 func (c *consumer) receive(msg *nats.Msg) {
-	d := c.delivery(msg)
+	meta, _ := msg.Metadata() // nil for a message that is not from JetStream
+	d := c.delivery(msg, meta)
 
-	if c.settings.OrderingKey != nil {
-		c.trackDelivery(msg)
+	if c.settings.OrderingKey != nil && meta != nil {
+		c.trackDelivery(msg, meta)
 		defer c.finishArrival()
 	}
 

@@ -1,6 +1,7 @@
 package prefetch_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -55,12 +56,15 @@ func (r *route) takeUnacked(t *testing.T, n int, ackWait time.Duration) []*natsg
 	return taken
 }
 
-// slowUnmarshaler takes several lookups of the consumer for one message.
-type slowUnmarshaler struct{ id string }
+// slowUnmarshaler calls wait before it unmarshals the message with the id.
+type slowUnmarshaler struct {
+	id   string
+	wait func()
+}
 
 func (s slowUnmarshaler) Unmarshal(msg *natsgo.Msg) (*message.Message, error) {
 	if string(msg.Data) == s.id {
-		time.Sleep(time.Second)
+		s.wait()
 	}
 
 	return (&wmnats.NATSMarshaler{}).Unmarshal(msg)
@@ -117,7 +121,7 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		r.publish(all[1:]...)
 
 		config := natsConfig(r.addr)
-		config.Unmarshaler = slowUnmarshaler{all[0]}
+		config.Unmarshaler = slowUnmarshaler{all[0], func() { time.Sleep(time.Second) }} // several lookups of the consumer
 
 		_, messages := r.subscribeInOrder(t, config)
 		requireInOrder(t, messages, all)
@@ -134,17 +138,45 @@ func TestANATSKeyKeepsItsOrderAcrossAnInterruption(t *testing.T) {
 		requireInOrder(t, messages, older[:5])
 		require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 0 })
 
-		g.dropping.Store(true)
-		r.publish(older[5:]...)
-		require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumPending == 0 })
-		g.set(true)
-		require.Eventually(t, "the server has no subscriber", func() bool { return !r.consumer(t).PushBound })
-
-		r.publish(newer...)
-		g.dropping.Store(false)
-		g.set(false)
+		r.loseInTransit(t, g, older[5:], newer)
 		requireInOrder(t, messages, all[5:])
 	})
+
+	t.Run("a connection that loses messages while the client has unread messages", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		g := newGate(t, r.addr[len("nats://"):])
+		blocked, unblock := context.WithCancel(t.Context())
+		config := natsConfig("nats://"+g.addr(), natsgo.AckWait(delay))
+		config.Unmarshaler = slowUnmarshaler{all[0], func() { <-blocked.Done() }}
+
+		defer unblock()
+
+		_, messages := r.subscribeInOrder(t, config)
+
+		r.publish(older[:5]...)
+		require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumPending == 0 })
+		r.loseInTransit(t, g, older[5:], newer)
+		require.Eventually(t, "the client has reconnected", func() bool { return r.consumer(t).NumPending == 0 })
+		unblock()
+		requireInOrder(t, messages, all)
+	})
+}
+
+// loseInTransit publishes messages that the gate drops, cuts the connection, and publishes later before the client can reconnect.
+func (r *route) loseInTransit(t *testing.T, g *gate, lost, later []string) {
+	t.Helper()
+
+	g.dropping.Store(true)
+	r.publish(lost...)
+	require.Eventually(t, "the server has sent all", func() bool { return r.consumer(t).NumPending == 0 })
+	g.set(true)
+	require.Eventually(t, "the server has no subscriber", func() bool { return !r.consumer(t).PushBound })
+
+	r.publish(later...)
+	g.dropping.Store(false)
+	g.set(false)
 }
 
 func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
