@@ -3,12 +3,45 @@ package stored_test
 import (
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
+
+// awaitPauses returns when a process has noticed all earlier pauses. It pauses a consumer that stores only failures, and waits
+// until that consumer stores a message instead of dispatching it.
+func (p *process) awaitPauses(t *testing.T, operator *inbox.Inbox) {
+	t.Helper()
+
+	const probe = "probe"
+
+	b := newBroker()
+	sub, err := p.Subscriber(probe, b, inbox.WithStoreOnFailure())
+	require.OK(t, err)
+
+	dispatched := subscribe(t, sub, orders)
+	require.OK(t, operator.Pause(t.Context(), probe))
+
+	require.Eventually(t, "the process has noticed the pause", func() bool {
+		msg := delivery(watermill.NewUUID())
+		b.send(t, orders, msg)
+
+		select {
+		case direct := <-dispatched:
+			direct.Ack()
+
+			return false
+		case <-msg.Acked():
+			return true
+		}
+	})
+
+	require.OK(t, closeAsync(t, sub)) // waits until the poll has reached the other subscriptions, too
+	require.OK(t, operator.Resume(t.Context(), probe))
+}
 
 func TestPause(t *testing.T) {
 	t.Parallel()
@@ -37,7 +70,7 @@ func TestPause(t *testing.T) {
 
 		require.OK(t, operator.Pause(t.Context(), billing))
 		require.OK(t, operator.Pause(t.Context(), billing)) // which changes nothing
-		requeue("a1")
+		p.awaitPauses(t, operator)
 
 		stats, err := p.Stats(t.Context())
 		require.OK(t, err)
@@ -48,9 +81,11 @@ func TestPause(t *testing.T) {
 
 		second := start(t, db.New(t)) // it starts while the consumer is paused
 		second.store(t, "late3")
-		requeue("a2")
+		requeue("a1")
 		require.Equal(t, "waiting", len(testdb.Entries(t, p, inbox.Filter{State: inbox.StateReceived, Consumer: billing})), 3)
-		require.Equal(t, "processed", len(testdb.Entries(t, p, inbox.Filter{State: inbox.StateProcessed, Consumer: billing})), 1)
+		require.Eventually(t, "the running message is processed", func() bool {
+			return len(testdb.Entries(t, p, inbox.Filter{State: inbox.StateProcessed, Consumer: billing})) == 1
+		})
 
 		require.OK(t, operator.Resume(t.Context(), billing))
 
