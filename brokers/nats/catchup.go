@@ -88,19 +88,27 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 	return began, gap
 }
 
-// trackDelivery begins or ends a catch-up. Call finishArrival when the message has its place.
-func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) {
+// trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
+// elsewhere. Call finishArrival when the message has its place.
+func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
 	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	switch began, gap := c.catchUp.noteDelivery(current, meta); {
+	began, gap := c.catchUp.noteDelivery(current, meta)
+	overtakes = c.frontier.advance(msg.Sub, meta.Sequence.Stream, gap)
+
+	switch {
 	case began:
 		signal(c.linked)
-	case gap:
+	case gap && c.catchUp.isRunning():
 		c.endCatchUp()
+
+		return true
 	}
+
+	return overtakes
 }
 
 func (c *consumer) finishArrival() {

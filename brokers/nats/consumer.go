@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -50,6 +51,8 @@ type consumer struct {
 	linked  chan struct{} // signals that a catch-up has begun
 	drained chan struct{} // closed at the end
 
+	warnedOfOvertaking atomic.Bool
+
 	mu             sync.Mutex                  // guards what follows
 	backOff        []time.Duration             // of the server's consumer
 	ackWait        time.Duration               // of the server's consumer
@@ -58,6 +61,7 @@ type consumer struct {
 	held           map[uint64]*nats.Msg        // what is unfinished here, by its sequence in the stream
 	backlog        []*prefetch.Entry           // what the window has no room for yet
 	catchUp        catchUp                     // of a subscription with an ordering key
+	frontier       frontier                    // likewise
 	position       position                    // of a preset's consumer
 	ended          bool
 }

@@ -23,8 +23,11 @@ func (c *consumer) receive(msg *nats.Msg) {
 	d := c.delivery(msg, meta)
 
 	if c.settings.OrderingKey != nil && meta != nil {
-		c.trackDelivery(msg, meta)
 		defer c.finishArrival()
+
+		if overtakes := c.trackDelivery(msg, meta); overtakes {
+			c.warnOfOvertaking()
+		}
 	}
 
 	if !c.hold(msg, d) {

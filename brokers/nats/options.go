@@ -44,7 +44,8 @@ func WithPrefetch(n int) SubscriberOption {
 // messages are unordered. A nil fn is an error. fn is called once for each delivery, by one goroutine.
 //
 // The order holds across restarts, as the package documentation describes, but only while the consumer has one subscriber:
-// other members of a queue group may handle messages with the same key at the same time.
+// other members of a queue group may handle messages with the same key at the same time. A subscription logs an error when
+// it first notices that a message went elsewhere.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
 }

@@ -36,12 +36,12 @@ func TestNATSCluster(t *testing.T) {
 	t.Run("a deleted consumer resumes at its position", c.deleteConsumer)
 	t.Run("a durable with several filters is adopted or refused", c.takeOver)
 	t.Run("a pause is logged", c.pauseConsumer)
-	t.Run("the clients' node freezes", c.freezeFirstNode)
-	t.Run("the stream's leader is killed", c.killLeader)
+	t.Run("the clients' node freezes", c.besideOrderedService(c.freezeFirstNode))
+	t.Run("the stream's leader is killed", c.besideOrderedService(c.killLeader))
 
 	if running.All() {
-		t.Run("the nodes restart in turn", c.restartAll)
-		t.Run("the quorum is lost", c.loseQuorum)
+		t.Run("the nodes restart in turn", c.besideOrderedService(c.restartAll))
+		t.Run("the quorum is lost", c.besideOrderedService(c.loseQuorum))
 	}
 
 	expected := regexp.MustCompile(`^The subscription|last acked position|paused$`)
@@ -74,8 +74,7 @@ func startNATSCluster(t *testing.T) *natsCluster {
 	c.js, err = conn.JetStream(natsgo.MaxWait(2 * time.Second))
 	require.OK(t, err)
 
-	url := strings.Join([]string{c.nodes[0].Addr(), c.nodes[1].Addr(), c.nodes[2].Addr()}, ",")
-	inOrder := nats.WithClientConfig(func(o *natsgo.Options) { o.NoRandomize = true })
+	url, inOrder := c.addresses()
 
 	c.sub, err = nats.NewDurableSubscriber(url, "billing", inOrder, nats.WithLogger(c.logger))
 	require.OK(t, err)
@@ -88,6 +87,12 @@ func startNATSCluster(t *testing.T) *natsCluster {
 	c.requireWorking(t)
 
 	return c
+}
+
+// addresses returns the URL of all nodes, and the option with which a client starts on the first node.
+func (c *natsCluster) addresses() (url string, inOrder nats.ClientOption) {
+	return strings.Join([]string{c.nodes[0].Addr(), c.nodes[1].Addr(), c.nodes[2].Addr()}, ","),
+		nats.WithClientConfig(func(o *natsgo.Options) { o.NoRandomize = true })
 }
 
 func (c *natsCluster) requireWorking(t *testing.T) {

@@ -2,6 +2,7 @@ package prefetch_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -219,4 +220,48 @@ func TestANATSKeyDoesNotWaitForEver(t *testing.T) {
 			require.Equal(t, "gave up waiting", strings.Contains(line.Msg, "not redelivered in time"), false)
 		}
 	})
+}
+
+func TestASecondNATSMember(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		option nats.SubscriberOption
+		errors int
+	}{
+		"is logged once by a subscription with an ordering key": {nats.WithOrderingKey(keyOf), 1},
+		"is not logged by a subscription with a prefetch of 1":  {nats.WithPrefetch(1), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			r, logs := newRoute(t, "nats", address(t, "nats")), watermill.NewCaptureLogger()
+			sub, err := nats.NewSubscriber(natsConfig(r.addr), logs, c.option)
+			require.OK(t, err)
+
+			first := messagesOf(t, sub, r.topic)
+			_, second := r.subscribeInOrder(t, natsConfig(r.addr))
+
+			all := ids("m", 100) // the server picks a member at random for each
+			r.publish(all...)
+
+			for range all {
+				select {
+				case msg := <-first:
+					msg.Ack()
+				case msg := <-second:
+					msg.Ack()
+				case <-time.After(require.Patience):
+					t.Fatal("a message is missing")
+				}
+			}
+
+			logged := logs.Captured()[watermill.ErrorLogLevel]
+			require.Equal(t, "errors", len(logged), c.errors)
+
+			for _, line := range logged {
+				require.ErrorNames(t, errors.New(line.Msg), "WithOrderingKey", "one instance")
+			}
+		})
+	}
 }
