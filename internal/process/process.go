@@ -205,6 +205,16 @@ func (p *Processor) bound(ctx context.Context) (context.Context, context.CancelF
 	return ctx, func() {}
 }
 
+// hasEnded reports whether ctx has ended. After the deadline it waits for the timer of ctx, because a handler's context has a
+// separate timer that may have fired first.
+func hasEnded(ctx context.Context) bool {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done()
+	}
+
+	return ctx.Err() != nil
+}
+
 // progress follows an attempt, and stops it by returning an error.
 type progress interface {
 	// beforeRun is called before the function of an event, and with nil before a function that many events share.

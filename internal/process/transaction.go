@@ -173,7 +173,7 @@ func (t *transaction) run(ctx context.Context, w *Work) (err error) {
 			t.learnHabits(w)
 		case errors.Is(err, ErrSkip):
 			w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
-		case err != nil && ctx.Err() != nil && w.TimeoutErr() == nil: // it may only say that the connection is closed
+		case err != nil && hasEnded(ctx) && w.TimeoutErr() == nil: // it may only say that the connection is closed
 			err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
 

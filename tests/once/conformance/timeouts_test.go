@@ -59,6 +59,19 @@ func TestTxTimeout(t *testing.T) {
 			})
 	}
 
+	forEachEngine(t, "is named in the error of a handler that returns before the transaction's timer fires", func(t *testing.T, db *testdb.DB) {
+		_, err := deliver(newInbox(t, db, inbox.WithTxTimeout(short)), func(msg *message.Message) ([]*message.Message, error) {
+			deadline, _ := msg.Context().Deadline()
+			time.Sleep(time.Until(deadline) - 20*time.Millisecond)
+
+			for time.Now().Before(deadline) { // spinning is faster than any timer
+			}
+
+			return nil, context.DeadlineExceeded
+		}, delivery("e1"))
+		require.ErrorNames(t, err, "WithTxTimeout")
+	})
+
 	forEachEngine(t, "ends a statement that is running", func(t *testing.T, db *testdb.DB) {
 		query := "SELECT pg_sleep(60)"
 		if db.Engine.Dialect == inbox.SQLite {
