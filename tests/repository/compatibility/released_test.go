@@ -22,7 +22,7 @@ const (
 
 var (
 	// frozenRevisions are the releases whose side modules must compile against the current core. Add each new release.
-	frozenRevisions = []string{"97f9429", "4237ce7", "d86fa7f", "0a048f1", "58341f6", "cff2cab6", "5d67d093", "05e5a817", "f2ec35e7"}
+	frozenRevisions = []string{"97f9429", "4237ce7", "d86fa7f", "0a048f1", "58341f6", "cff2cab6", "5d67d093", "05e5a817", "f2ec35e7", "43e14983"}
 	// releasedRevisions are the releases whose users' programs must keep working.
 	releasedRevisions = append([]string{"ba85ce9", "035669b"}, frozenRevisions...)
 )
