@@ -3,9 +3,9 @@ package inbox
 import (
 	"errors"
 
-	"github.com/watermill-inbox/inbox/internal/attempt"
-	"github.com/watermill-inbox/inbox/internal/operator"
-	"github.com/watermill-inbox/inbox/internal/process"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 

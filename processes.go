@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/heartbeat"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 )
 
 // Process is the latest heartbeat of a process that calls [Inbox.Run]. Its strings are printable, and its times are on the

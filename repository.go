@@ -10,10 +10,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/operator"
-	"github.com/watermill-inbox/inbox/internal/publish"
-	"github.com/watermill-inbox/inbox/internal/wire"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
 // State is the processing state of an event.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/operator"
-	"github.com/watermill-inbox/inbox/internal/wire"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
 // Resolution records that an event was given up or erased. It is kept as long as the event's record, see [Entry].Resolution.

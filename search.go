@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
 // MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.

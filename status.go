@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/doctor"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/doctor"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
 // ConsumerStats counts a consumer's unfinished messages by [State], and its dead letters. A stored message is

@@ -8,8 +8,8 @@ import (
 	"iter"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/operator"
-	"github.com/watermill-inbox/inbox/internal/registry"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/registry"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 

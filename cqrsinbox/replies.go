@@ -11,7 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/publish"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
 // Replies is the Publisher for the request-reply backends of a [NewRequestProcessor]. It stores each reply in the command's

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/producer"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
 )
 
 // Header returns an extractor for a metadata key. It ignores case, hyphens, underscores, dots and spaces, so "event_id" also

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/producer"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
 )
 
 // IsPlaceholder reports whether the inbox treats id as missing.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"database/sql"
 
-	"github.com/watermill-inbox/inbox/internal/bypass"
-	"github.com/watermill-inbox/inbox/internal/join"
-	"github.com/watermill-inbox/inbox/internal/session"
-	"github.com/watermill-inbox/inbox/internal/sqltext"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/join"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // OutermostInTx is the name of the savepoint of an inbox.InTx that is not inside another savepoint.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Change is a transaction in which an operator changes stored messages. It holds the locks of their ordering keys.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/watermill-inbox/inbox/internal/call"
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // HistoryWrite adds records to the history at the end of a stored message. The payload stays on the server.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by

@@ -10,9 +10,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/brokerdata"
+	"github.com/watermill-inbox/inbox/internal/base/brokerdata"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // Queue stores messages and completes their leases, and keeps messages with the same ordering key in order.

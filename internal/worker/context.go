@@ -3,7 +3,7 @@ package worker
 import (
 	"context"
 
-	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
 // HandlerContextRecorder exists for released versions of otelinbox, which call FromContext(ctx).SetHandlerContext.

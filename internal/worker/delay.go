@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/components/delay"
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
 // delayOf returns how long a message has to wait, as Watermill's component delay says it: until a time or, from some

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_it_and_goes_on(t *testing.T) {

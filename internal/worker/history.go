@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // historyWrite returns the records that a completion adds to its message's history.

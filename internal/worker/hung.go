@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
 // slowAfter returns after how long a running handler is logged: 5 minutes with the default lease.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/timing"
 )
 
 // lifetime ends a subscription in three steps. Each is the end of a context.

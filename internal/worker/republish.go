@@ -1,9 +1,9 @@
 package worker
 
 import (
-	"github.com/watermill-inbox/inbox/internal/attempt"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/wire"
 )
 
 // republish publishes the kept messages of a processed event, without its handler. Only returned messages need the router,

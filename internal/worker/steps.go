@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/process"
 )
 
 // reportStep tells how long a step took for several events.

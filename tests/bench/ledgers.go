@@ -11,9 +11,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/engines/postgres"
+	duty "github.com/watermill-inbox/inbox/internal/ops/upkeep"
 	internal "github.com/watermill-inbox/inbox/internal/store"
-	"github.com/watermill-inbox/inbox/internal/store/postgres"
-	duty "github.com/watermill-inbox/inbox/internal/upkeep"
 )
 
 // The shapes of a ledger: one table for events with and without a time in their ids, and daily partitions.

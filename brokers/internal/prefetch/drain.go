@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
 // Stop makes the source accept and dispatch no more messages.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
 // keys releases the entries of each ordering key for dispatch, in the order of arrival: one after another or, as far as the

@@ -12,7 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/internal/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
 func ticketOf(msg *message.Message) *ordering.Ticket { return ordering.FromContext(msg.Context()) }

@@ -1,6 +1,6 @@
 package prefetch
 
-import "github.com/watermill-inbox/inbox/internal/ordering"
+import "github.com/watermill-inbox/inbox/internal/core/ordering"
 
 // SourceOptions are the options of a [Source].
 type SourceOptions struct {

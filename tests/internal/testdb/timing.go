@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/watermill-inbox/inbox/internal/timing"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // A consumer's registration would run at a random moment among the statements that tests count or make fail. The tests of

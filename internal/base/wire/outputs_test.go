@@ -1,0 +1,85 @@
+package wire_test
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+)
+
+func someOutputs() wire.Outputs {
+	return wire.Outputs{
+		Returned: []*message.Message{message.NewMessage("returned", []byte("r"))},
+		Kept: []wire.Publication{
+			{Publisher: "events", Topic: "paid\x00\xff", Messages: []*message.Message{message.NewMessage("a", nil), message.NewMessage("b", []byte{})}},
+			{Publisher: "commands", Messages: []*message.Message{message.NewMessage("c", []byte("c"))}},
+		},
+	}
+}
+
+func TestOutputsKeepTheirDestinations(t *testing.T) {
+	t.Parallel()
+
+	got, err := wire.DecodeOutputs(wire.AppendOutputs(nil, someOutputs()))
+	if err != nil || len(got.Returned) != 1 || len(got.Kept) != 2 {
+		t.Fatalf("decoded %+v: %v", got, err)
+	}
+
+	if first := got.Kept[0]; first.Publisher != "events" || first.Topic != "paid\x00\xff" || first.Messages[1].UUID != "b" {
+		t.Errorf("the first publication is %+v", first)
+	}
+}
+
+// Versions without inbox.Publisher read outputs with DecodeMessages.
+func TestOlderVersionsReadOnlyOutputsWithoutPublications(t *testing.T) {
+	t.Parallel()
+
+	outputs := someOutputs()
+	if messages, err := wire.DecodeMessages(wire.AppendOutputs(nil, outputs)); err == nil {
+		t.Errorf("an older version would publish %d messages and ack", len(messages))
+	}
+
+	outputs.Kept = nil
+	if !bytes.Equal(wire.AppendOutputs(nil, outputs), wire.AppendMessages(nil, outputs.Returned...)) {
+		t.Error("the encoding of returned messages has changed")
+	}
+}
+
+func TestDamagedOutputsAreAnError(t *testing.T) {
+	t.Parallel()
+
+	encoded := wire.AppendOutputs(nil, someOutputs())
+
+	for n := 1; n < len(encoded); n++ {
+		if _, err := wire.DecodeOutputs(encoded[:n]); !errors.Is(err, wire.ErrTruncated) {
+			t.Errorf("the first %d of %d bytes: %v", n, len(encoded), err)
+		}
+	}
+
+	const versionAt = 8
+
+	encoded[versionAt]++
+	if _, err := wire.DecodeOutputs(encoded); err == nil || !strings.Contains(err.Error(), "newer version") {
+		t.Errorf("another version: %v", err)
+	}
+}
+
+func FuzzDecodeOutputs(f *testing.F) {
+	f.Add(wire.AppendOutputs(nil, someOutputs()))
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		outputs, err := wire.DecodeOutputs(b)
+		if err != nil {
+			return
+		}
+
+		encoded := wire.AppendOutputs(nil, outputs)
+		if again, err := wire.DecodeOutputs(encoded); err != nil || !bytes.Equal(wire.AppendOutputs(nil, again), encoded) {
+			t.Errorf("%+v changed to %+v: %v", outputs, again, err)
+		}
+	})
+}

@@ -1,0 +1,233 @@
+// Package chain observes the Watermill middlewares that run between the inbox and a handler, inside the transaction.
+//
+// Retry, PoisonQueue and IgnoreErrors hide the handler's errors there, so the writes of a failed call would be committed.
+// Watermill has no API to list a handler's middlewares, but they all use the message's context, which the inbox provides:
+//
+//   - Retry calls Done before each attempt, and again while it waits after a failed attempt.
+//   - PoisonQueue reads the subscriber's name just before it publishes.
+//   - Every middleware is on the stack when the handler looks up its transaction.
+//
+// The first two are implementation details of Watermill, pinned by tests/watermill/wiring. If another version changes them, the
+// third still finds the middleware, or reports it as [Unknown], so the user gets a warning. They only mitigate a wrong
+// middleware order: no guarantee of a correctly wired handler depends on them.
+package chain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+)
+
+// PoisonReasonKey is middleware.ReasonForPoisonedKey, whose package the core does not depend on.
+const PoisonReasonKey = "reason_poisoned"
+
+// PoisonedError means that a PoisonQueue inside the transaction has taken the message. The transaction must be rolled
+// back, and the message acked.
+type PoisonedError struct{ reason string }
+
+func (e PoisonedError) Error() string { return "moved to the poison queue: " + e.reason }
+
+// maxInspections limits the stack walks of one call, which cost microseconds each.
+const maxInspections = 64
+
+// observe calls h with a message whose context has tx. It undoes each attempt that a Retry in h repeats, and returns a
+// [PoisonedError] if a PoisonQueue in h hid a failure.
+//
+// found is the known code that ran in h; without inspect, it only has Retry and PoisonQueue. It has PoolWrite only if h
+// never looked up the transaction.
+func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
+	o := &observer{Context: msg.Context(), tx: tx, msg: msg}
+	if inspect {
+		o.inspections.Store(maxInspections)
+	}
+
+	msg.SetContext(o) // the middleware restores the message afterwards
+
+	outputs, err = h(msg)
+
+	if msg.Context() == context.Context(o) { // so that the middleware sees whether the handler has set a context
+		msg.SetContext(o.Context)
+	}
+
+	o.inspections.Store(0)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.returned = true
+
+	// With a context that has ended, database/sql returns before Inbox.DB can look up the transaction.
+	if found = o.found; o.usedTx.Load() || o.Err() != nil {
+		found &^= PoolWrite
+	}
+
+	switch {
+	case err != nil:
+		return outputs, found, err
+	case o.aborted != nil:
+		return nil, found, o.aborted
+	case o.poisoned:
+		return nil, found, PoisonedError{msg.Metadata.Get(PoisonReasonKey)}
+	default:
+		return outputs, found, nil
+	}
+}
+
+// observer is the context of one call of a handler. It is safe for concurrent use.
+type observer struct {
+	context.Context
+	tx  *process.Tx
+	msg *message.Message
+
+	inspections atomic.Int32 // remaining stack walks
+	usedTx      atomic.Bool
+
+	mu          sync.Mutex // guards the fields below
+	found       Parts
+	checkpoints map[int]func() error // restore the start of the current attempt, by the nesting level of its Retry
+	aborted     error                // why a failed attempt could not be undone
+	poisoned    bool
+	returned    bool
+}
+
+func (o *observer) Value(key any) any {
+	value := o.Context.Value(key)
+
+	if attempt.IsPosition(value) {
+		o.usedTx.Store(true)
+		o.inspect()
+	} else if key == subscriberNameKey && readStack().isPoisoning() {
+		o.notePoisoned()
+	}
+
+	return value
+}
+
+func (o *observer) Done() <-chan struct{} {
+	proceed := true
+
+	switch caller := callerAt(1); {
+	case caller == Retry:
+		proceed = o.onRetry(o.beginAttempt)
+	case caller == backoff && callerAt(2) == Retry:
+		proceed = o.onRetry(o.undoAttempt)
+	default:
+		o.inspect()
+	}
+
+	if proceed {
+		return o.Context.Done()
+	}
+
+	stop := make(chan struct{}) // makes Retry give up
+	close(stop)
+
+	return stop
+}
+
+func (o *observer) inspect() {
+	if o.inspections.Load() <= 0 {
+		return
+	}
+
+	o.inspections.Add(-1)
+
+	if s := readStack(); s.underRun {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+
+		o.found |= s.parts
+	}
+}
+
+// onRetry runs step for the Retry that is calling, and reports whether that Retry may continue.
+func (o *observer) onRetry(step func(level int) error) bool {
+	s := readStack()
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	if o.returned || !s.underRun { // an in-memory Pub/Sub has passed the context on to another handler
+		return true
+	}
+
+	o.found |= Retry
+
+	if o.aborted == nil {
+		// A Retry has two frames during an attempt, and one frame while it waits.
+		if err := step((s.retryFrames + 1) / 2); err != nil {
+			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.tx.Work.Event.Event, err)
+		}
+	}
+
+	return o.aborted == nil
+}
+
+func (o *observer) beginAttempt(level int) (err error) {
+	if o.tx.StoreTx().Batch { // a failure ends the batch, and the message then runs alone
+		return nil
+	}
+
+	if o.checkpoints == nil {
+		o.checkpoints = make(map[int]func() error)
+	}
+
+	o.checkpoints[level], err = o.tx.Checkpoint(level)
+
+	return err
+}
+
+func (o *observer) undoAttempt(level int) error {
+	if o.poisoned {
+		return errors.New("PoisonQueue could not publish the message")
+	}
+
+	restore := o.checkpoints[level]
+	if restore == nil {
+		return errors.New("the failed attempt has no savepoint")
+	}
+
+	return restore()
+}
+
+// notePoisoned also revokes the transaction: a poison publisher that joined it would lose the message in the rollback.
+func (o *observer) notePoisoned() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	if o.returned {
+		return
+	}
+
+	o.found |= PoisonQueue
+
+	if _, marked := o.msg.Metadata[PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
+		o.poisoned = true
+		o.tx.Abandon()
+	}
+}
+
+// subscriberNameKey is Watermill's unexported context key for the subscriber's name.
+var subscriberNameKey = func() any {
+	probe := &keyProbe{Context: context.Background()}
+	message.SubscriberNameFromCtx(probe)
+
+	return probe.key
+}()
+
+type keyProbe struct {
+	context.Context
+	key any
+}
+
+func (p *keyProbe) Value(key any) any {
+	p.key = key
+
+	return nil
+}

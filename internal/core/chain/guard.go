@@ -1,0 +1,78 @@
+package chain
+
+import (
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+)
+
+// Guard watches the middleware chain of one handler. It is safe for concurrent use.
+type Guard struct {
+	Advice  *advice.Log
+	Handler message.HandlerFunc
+
+	deliveries, calls call.Sampler
+}
+
+// insideWarnings are logged for code that runs inside the transaction.
+var insideWarnings = map[Parts]advice.Warning{
+	Retry:        advice.RetryInside,
+	PoisonQueue:  advice.PoisonQueueInside,
+	IgnoreErrors: advice.IgnoreErrorsInside,
+	Unknown:      advice.UnknownInside,
+	Deduplicator: advice.Deduplicator,
+	PoolWrite:    advice.PoolWrite,
+}
+
+// CallHandler runs inside the transaction.
+func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
+	tx := process.TxAt(attempt.From(msg.Context()))
+
+	outputs, found, err := observe(tx, g.Handler, msg, g.calls.Next())
+	if found == 0 {
+		return outputs, err
+	}
+
+	for part, w := range insideWarnings {
+		if found.Has(part) {
+			g.warn(msg, w)
+		}
+	}
+
+	if found.Has(CircuitBreaker) {
+		tx.Work.Attempt.Source.NoteMiddlewares(attempt.InnerBreaker)
+	}
+
+	if found.Has(RequestHandler) && err == nil && len(outputs) == 0 && len(tx.Kept()) == 0 {
+		g.warn(msg, advice.EarlyReply)
+	}
+
+	return outputs, err
+}
+
+// InspectOutside looks for mistakes in front of the transaction, for a sample of the messages.
+func (g *Guard) InspectOutside(msg *message.Message) {
+	if !g.deliveries.Next() {
+		return
+	}
+
+	if readStack().parts.Has(Deduplicator) {
+		g.warn(msg, advice.Deduplicator)
+	}
+
+	if !call.IdentifiesGoroutines() {
+		g.warn(msg, advice.NoGoroutineIDs)
+	}
+
+	const requeuer = "requeuer" // the handler of Watermill's component
+	if message.HandlerNameFromCtx(msg.Context()) == requeuer && msg.Metadata.Get(PoisonReasonKey) != "" {
+		g.warn(msg, advice.Requeuer)
+	}
+}
+
+func (g *Guard) warn(msg *message.Message, w advice.Warning) {
+	g.Advice.Warn(w, message.HandlerNameFromCtx(msg.Context()))
+}

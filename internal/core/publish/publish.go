@@ -1,0 +1,108 @@
+// Package publish implements inbox.Publisher. A [Publisher] gives each message of a running handler to the handler's
+// transaction, which stores it with the event. After the commit, and for each duplicate of the event,
+// [Publishers.PublishKept] finds the broker's publisher by its stored name.
+//
+// Publishers.mu guards all state in this package.
+package publish
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+)
+
+// Keeper is the transaction of a handler.
+type Keeper interface {
+	// Keep stores a publication with the handler's event. It returns false if the handler has already committed, and
+	// an error if the handler has already failed.
+	Keep(p wire.Publication) (kept bool, err error)
+}
+
+// Publisher is the result of inbox.Publisher. It is safe for concurrent use.
+type Publisher struct {
+	name   string
+	broker message.Publisher
+	all    *Publishers
+	closed bool
+}
+
+// Publish keeps the messages of running handlers, and passes the other messages to the broker's publisher.
+func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
+	if i := slices.Index(messages, nil); i >= 0 {
+		return fmt.Errorf("inbox: publisher %q: message %d of %d is nil", p.name, i+1, len(messages))
+	}
+
+	_, chained := p.broker.(*Publisher)
+
+	keepers := make([]Keeper, len(messages))
+	for i, msg := range messages {
+		keepers[i] = p.all.host.Route(msg, chained)
+	}
+
+	for start, end := 0, 0; start < len(messages); start = end {
+		for end < len(messages) && keepers[end] == keepers[start] {
+			end++
+		}
+
+		if err := p.keepOrPublish(keepers[start], topic, messages[start:end]); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*message.Message) error {
+	if keeper != nil {
+		if kept, err := keeper.Keep(wire.Publication{Publisher: p.name, Topic: topic, Messages: snapshot(messages)}); kept || err != nil {
+			return err
+		}
+	}
+
+	p.all.observe(messages, false)
+
+	return publishAndReport(p.broker, topic, messages)
+}
+
+// snapshot copies messages, because the caller may reuse them once Publish has returned.
+func snapshot(messages []*message.Message) []*message.Message {
+	copies := make([]*message.Message, len(messages))
+
+	for i, msg := range messages {
+		copies[i] = msg.CopyWithContext()
+		copies[i].Payload = bytes.Clone(msg.Payload)
+
+		if decorate, ok := msg.Context().Value(decoratorKey{}).(func(*message.Message)); ok {
+			decorate(copies[i])
+		}
+	}
+
+	return copies
+}
+
+// Close closes the broker's publisher, and lets another publisher take the name.
+func (p *Publisher) Close() error {
+	p.all.mu.Lock()
+	p.closed = true
+	p.all.mu.Unlock()
+
+	return p.broker.Close()
+}
+
+type decoratorKey struct{}
+
+// WithDecorator returns a context whose messages are passed to decorate before they are kept. A stored message has no
+// context, so decorate copies what must survive, such as the trace, into the metadata.
+func WithDecorator(ctx context.Context, decorate func(*message.Message)) context.Context {
+	return context.WithValue(ctx, decoratorKey{}, decorate)
+}
+
+// ErrAttemptFailed is returned for a message whose handler has ended without a commit.
+var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an attempt that has failed, so the message is not published; " +
+	"wait for goroutines before the handler returns, or use inbox.WithoutTx")

@@ -1,0 +1,188 @@
+package mysql
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+//go:embed migrations/*.sql
+var files embed.FS
+
+// Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be killed
+// between any two.
+func (e Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
+	database := "DATABASE()"
+	if t.Ledger.Schema != "" {
+		database = "'" + t.Ledger.Schema + "'"
+	}
+
+	names := strings.NewReplacer("{database_name}", database, "{ledger_name}", "'"+t.Ledger.Name+"'", "{payloads_name}", "'"+t.Side("payloads").Name+"'")
+
+	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
+	if err == nil && t.Ledger.Schema != "" {
+		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0, e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
+	}
+
+	return migrations, err
+}
+
+// Error numbers about columns and indexes.
+const (
+	columnExists = 1060
+	indexExists  = 1061
+	indexMissing = 1176
+)
+
+// ApplyStatement accepts that a concurrent migration has just added the same column or index.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists && number(err) != columnExists {
+		return err
+	}
+
+	return nil
+}
+
+// AdaptStatements implements [schema.StatementAdapter] for Vitess.
+func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []string) {
+	if !isVitess(tx) {
+		return statements
+	}
+
+	for _, statement := range statements {
+		if statement = adaptToVitess(statement); statement != "" {
+			adapted = append(adapted, statement)
+		}
+	}
+
+	return adapted
+}
+
+var conditionalDDL = regexp.MustCompile(`(?s)SET @inbox_ddl = .*'DO 0', '(.*)'\)$`)
+
+// adaptToVitess returns the statement to run instead of a migration's statement, or "". Vitess cannot prepare DDL, so conditional
+// DDL runs without its condition. Its databases are keyspaces, which SQL cannot create.
+func adaptToVitess(statement string) string {
+	if match := conditionalDDL.FindStringSubmatch(statement); match != nil {
+		return match[1]
+	}
+
+	if strings.HasSuffix(statement, "inbox_ddl") || strings.HasPrefix(statement, "CREATE DATABASE") {
+		return ""
+	}
+
+	return statement
+}
+
+// LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers before
+// anything is created.
+func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
+	if isVitess(tx) {
+		return nil
+	}
+
+	engines, err := store.Get[int](ctx, tx, `SELECT COUNT(*) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$')) AS r
+		JOIN information_schema.ENGINES AS e ON e.SUPPORT IN ('YES', 'DEFAULT') WHERE e.ENGINE = 'InnoDB'`)
+	if err != nil || engines == 0 {
+		err = errors.Join(errUnsupported, err)
+	}
+
+	return err
+}
+
+// Columns queries the table itself, since the server's settings decide how the catalog spells its name.
+func (e Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	rows, err := tx.SQL.QueryContext(ctx, e.Fill(tx.Tables, `SELECT * FROM `+table.String()+` LIMIT 0`))
+	if isAbsent(err) {
+		return nil, nil
+	}
+
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+
+	columns, err := rows.Columns()
+
+	return columns, errors.Join(err, rows.Err())
+}
+
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
+}
+
+// isAbsent reports whether an error says that a table or its database does not exist.
+func isAbsent(err error) bool { return number(err) == 1146 || number(err) == 1049 }
+
+// ProbeTable neither reads rows nor takes locks.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
+	columns, indexes := shape.Columns(), "PRIMARY"
+
+	switch shape.Name {
+	case "ledger":
+		columns = append(columns, "batch")
+	case "payloads":
+		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order, blocking"
+	}
+
+	_, err := tx.Exec(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
+	if number(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
+		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
+	}
+
+	return err
+}
+
+// writeProbes need the privileges for handling events, and change no rows.
+var writeProbes = []string{
+	`INSERT INTO {ledger} SELECT * FROM {ledger} WHERE false`,
+	`UPDATE {ledger} SET processed_at = NULL WHERE false`,
+	`INSERT INTO {outputs} SELECT * FROM {outputs} WHERE false`,
+	`UPDATE {outputs} SET messages = '' WHERE false`,
+	`DELETE FROM {outputs} WHERE false`,
+	`INSERT INTO {payloads} SELECT * FROM {payloads} WHERE false`,
+	`UPDATE {payloads} SET owner = NULL WHERE false`,
+	`DELETE FROM {payloads} WHERE false`,
+	`INSERT INTO {steps} SELECT * FROM {steps} WHERE false`,
+	`INSERT INTO {upkeep} SELECT * FROM {upkeep} WHERE false`,
+	`UPDATE {upkeep} SET ends_at = NULL WHERE false`,
+}
+
+// ProbeWrites needs a server that takes writes. Its error names every missing privilege.
+func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
+	var denied []error
+
+	for _, probe := range writeProbes {
+		if _, err := tx.Exec(ctx, probe); e.ClassifyError(err) == store.Forbidden {
+			denied = append(denied, err)
+		} else if err != nil {
+			return err
+		}
+	}
+
+	return errors.Join(denied...)
+}
+
+// Inboxes looks for tables with a side table for the upkeep.
+func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string],
+		`SELECT CONCAT(CASE WHEN t.TABLE_SCHEMA = DATABASE() THEN '' ELSE CONCAT(t.TABLE_SCHEMA, '.') END, t.TABLE_NAME)
+		FROM information_schema.TABLES AS t JOIN information_schema.TABLES AS s
+			ON s.TABLE_SCHEMA = t.TABLE_SCHEMA AND s.TABLE_NAME = CONCAT(t.TABLE_NAME, '_upkeep')
+		ORDER BY t.TABLE_SCHEMA <> DATABASE(), t.TABLE_SCHEMA, t.TABLE_NAME`)
+}
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
+
+	return err
+}

@@ -1,0 +1,344 @@
+package mysql
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// OrderingKeys returns the ordering keys of stored messages.
+func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
+		`SELECT DISTINCT p.ordering_key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`, keyList(keys))
+}
+
+// Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other columns
+// depend on it.
+func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
+			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
+		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.rejected = false, p.not_before = NULL,
+			p.attempts = CASE WHEN p.dead_at IS NULL THEN p.attempts ELSE 0 END,
+			p.requeued = p.dead_at IS NOT NULL AND p.ordering_key IS NOT NULL OR p.requeued,
+			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.due_at IS NOT NULL THEN {now} END, p.dead_at = NULL`)
+}
+
+// Discard deletes the messages of dead letters.
+func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
+	return lockIdle(ctx, tx, `p.dead_at < `+moment, keys, []any{int64(before)}, deleteMessages, recordFinished)
+}
+
+// lockIdle locks the messages that meet a condition which no leased one does, and then runs statements with their keys. InnoDB
+// locks a row before it looks at the condition. So without a look it would wait for the handlers of the others.
+func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string) (store.Keys, error) {
+	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) WHERE ` + condition
+
+	idle, err := tx.Keys(ctx, find, append([]any{keyList(keys)}, args...)...)
+	if err != nil || len(idle) == 0 {
+		return nil, err
+	}
+
+	return lock(ctx, tx, find+` FOR UPDATE`, append([]any{keysOf(idle)}, args...), then...)
+}
+
+// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. REPLACE needs the
+// privilege to delete, without which a user could not resume the consumer.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
+	statement := `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`
+	if paused {
+		statement = `REPLACE INTO {upkeep} (duty, owner) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16))`
+	}
+
+	_, err := tx.Exec(ctx, statement, consumer)
+
+	return err
+}
+
+const paused = `SELECT SUBSTRING(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Paused reads the table of the upkeep, which is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
+}
+
+// Steps returns the results of an event's steps.
+func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
+	return store.Rows(ctx, tx, store.ScanStep,
+		`SELECT s.step, s.result FROM {steps} AS s WHERE s.key = ? ORDER BY s.made_at`, key[:])
+}
+
+// KeepStep keeps the first result of a step.
+func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	if err := e.fits(ctx, tx, result); err != nil {
+		return err
+	}
+
+	_, err := tx.Exec(ctx, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
+	if number(err) == duplicate {
+		err = nil
+	}
+
+	return err
+}
+
+// Forget deletes everything about an event, its steps only if wanted.
+func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (known bool, err error) {
+	remove := func(table string) (n int64, err error) {
+		return tx.Exec(ctx, `DELETE FROM `+table+` WHERE "key" = ?`, key[:])
+	}
+
+	if _, err = remove(`{payloads}`); err == nil && steps {
+		_, err = remove(`{steps}`)
+	}
+
+	if err != nil {
+		return false, err
+	}
+
+	n, err := remove(`{ledger}`) // waits for a handler, which may store outputs
+	if err == nil && n == 1 {
+		_, err = remove(`{outputs}`)
+	}
+
+	return n == 1, err
+}
+
+// Page reads an index from a position on. MySQL does not use an index to compare several columns at once.
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+	switch l {
+	case operator.Unprocessed:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.received_at")+`, 0, l.key FROM {ledger} AS l
+			WHERE l.processed_at IS NULL AND l.received_at >= `+moment+` AND (l.received_at > `+moment+` OR l.key > ?)
+				AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			ORDER BY l.received_at, l.key LIMIT ?`, int64(after.At), int64(after.At), after.Key[:], limit)
+	case operator.Unpublished:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
+	case operator.BlockingDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p FORCE INDEX (blocking)
+			WHERE `+isBlocking+` AND p.ordering_key > ? ORDER BY p.ordering_key LIMIT ?`, after.Seq, limit)
+	case operator.DeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
+			WHERE p.dead_at >= `+moment+` AND (p.dead_at > `+moment+` OR p.seq > ?)
+			ORDER BY p.dead_at, p.seq LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
+	case operator.NewestDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
+			WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
+			ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
+	default:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {ledger} AS l WHERE l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
+	}
+}
+
+// Search reads all rows between the keys.
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT l.key FROM {ledger} AS l WHERE l.event_id IN (?, ?, ?) AND l.key BETWEEN ? AND ?`, ids[0], ids[1], ids[2], lowest[:], highest[:])
+}
+
+// attempted holds for a message p that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
+
+// entryState is the state of an event l with message p.
+const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
+	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
+
+// Entries returns what is on record about events.
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+	err = streaming(ctx, tx, func() (err error) {
+		entries, err = readEntries(ctx, tx, keys, messages)
+
+		return err
+	})
+
+	return entries, err
+}
+
+func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]operator.Entry, error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
+			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
+			COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
+}
+
+// Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
+	for i, s := range spans {
+		from, to := identity.FirstKeyAt(s.From.Time()), identity.FirstKeyAt(s.To.Time())
+
+		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
+			c.Span = i
+
+			return rows.Scan(&c.Timed, &c.Consumer, &c.Events, &c.Last)
+		}, `SELECT true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
+			FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e GROUP BY e.consumer
+			UNION ALL SELECT false, e.consumer, COUNT(*), `+micros("MAX(e.processed_at)")+`
+			FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
+				WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+` ORDER BY l.processed_at LIMIT ?) AS e GROUP BY e.consumer`,
+			from[:], to[:], limit, int64(s.From), int64(s.To), limit)
+		if err != nil {
+			return nil, err
+		}
+
+		counts = append(counts, found...)
+	}
+
+	return counts, nil
+}
+
+// countable are messages of a queue in the order of an index, so that a limit also limits what is read.
+const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
+		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
+		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
+			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
+	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
+
+// Stats counts the messages of each queue that are due, those that are leased or wait for their next attempt, and the others,
+// which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's name and the age it
+// looks up the message that was stored first. A delayed message ages from the end of its delay. It finds the
+// queues one after another: DISTINCT may read the whole index.
+func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
+	var queues [][]byte
+
+	for last := []byte{}; ; last = queues[len(queues)-1] {
+		next, err := store.Get[[]byte](ctx, tx, `SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`, last, last)
+		if err != nil {
+			return nil, err
+		}
+
+		if bytes.Equal(next, last) {
+			break
+		}
+
+		queues = append(queues, next)
+	}
+
+	if len(queues) == 0 {
+		return nil, nil
+	}
+
+	var (
+		share = max(limit/len(queues), leastOfQueue)
+		kinds []string
+		args  = []any{share}
+	)
+
+	for _, queue := range queues {
+		for _, kind := range []string{`<= {now}`, `> {now}`, `IS NULL`} {
+			kinds = append(kinds, countable+kind+` LIMIT ?)`)
+			args = append(args, queue, share+1)
+		}
+	}
+
+	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
+			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
+				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
+		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
+				COUNT(CASE WHEN m.state = 'waiting' THEN 1 END) AS waiting, COUNT(CASE WHEN m.state = 'dead' THEN 1 END) AS dead,
+				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
+				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END), COUNT(*) - COUNT(m.due_at)) > ? AS cut
+			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
+		STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(c.oldest, c.lowest)
+			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
+		STRAIGHT_JOIN {ledger} AS l ON l.key = p.key
+		GROUP BY l.consumer ORDER BY l.consumer`, args...)
+}
+
+// Size asks the catalog, whose figures are estimates.
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
+	t := tx.Tables
+	if isVitess(tx) { // the database behind a keyspace has another name
+		t.Ledger.Schema = ""
+	}
+
+	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT CAST(COALESCE(SUM(t.DATA_LENGTH + t.INDEX_LENGTH), 0) AS SIGNED) FROM information_schema.TABLES AS t
+		WHERE t.TABLE_SCHEMA = COALESCE(NULLIF(?, ''), DATABASE()) AND t.TABLE_NAME IN (?, ?, ?, ?)`,
+		t.Ledger.Schema, t.Ledger.Name, t.Side("outputs").Name, t.Side("payloads").Name, t.Side("steps").Name)
+
+	return s, err
+}
+
+var clock = `SELECT ` + micros("{now}")
+
+// Clock returns the time.
+func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
+	return store.Get[store.Time](ctx, tx, clock)
+}
+
+// Lead writes one row, which the others wait for. Its columns are set one after another.
+func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time.Duration) (leads bool, err error) {
+	err = briefly(ctx, tx, func() error {
+		_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES ('lead', ?, {now} + INTERVAL ? MICROSECOND)
+			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
+				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, owner[:], d.Microseconds())
+
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+
+	return store.Get[bool](ctx, tx, `SELECT owner = ? FROM {upkeep} WHERE duty = 'lead'`, owner[:])
+}
+
+// RecordPass keeps the last success and the last failure of a duty.
+func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
+		VALUES (?, CASE WHEN ? = '' THEN {now} END, CASE WHEN ? <> '' THEN {now} END, NULLIF(?, ''))
+		ON DUPLICATE KEY UPDATE succeeded_at = COALESCE(VALUES(succeeded_at), succeeded_at),
+			failed_at = COALESCE(VALUES(failed_at), failed_at), last_error = COALESCE(VALUES(last_error), last_error)`, duty, failure, failure, failure)
+
+	return err
+}
+
+// Duties returns them ordered by duty.
+func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
+	return store.Rows(ctx, tx, store.ScanDuty,
+		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
+}
+
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored, since the
+// outputs may still be needed.
+const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`
+
+// ScanExpiredByKey reads the primary key, in whose order the table is stored.
+func (Engine) ScanExpiredByKey(
+	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
+) (old []identity.Key, last identity.Key, read int, err error) {
+	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
+		int64(before), after[:], limit)
+}
+
+// ScanExpiredByTime reads an index that has all events. Old ones with a time have left before.
+func (Engine) ScanExpiredByTime(
+	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
+) ([]store.Position, error) {
+	// The seq of a position is the time at which the event was received, because the index has that before the key.
+	return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
+		WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+`
+		AND (l.processed_at, l.received_at, l.key) > (`+moment+`, `+moment+`, ?)
+		ORDER BY l.processed_at, l.received_at, l.key LIMIT ?`, int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
+}
+
+// Purge skips rows that other transactions have locked.
+func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
+	old, err := lock(ctx, tx, `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
+		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
+		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`)
+
+	return int64(len(old)), err
+}
+
+// PurgeSteps reads the oldest steps first.
+func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
+	return tx.Exec(ctx, `DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
+		ORDER BY made_at LIMIT ?`, int64(before), limit)
+}

@@ -1,0 +1,88 @@
+package mysql
+
+import (
+	"context"
+	"encoding/hex"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// This file has the statements that record why messages fail, and that let operators resolve them.
+
+// WriteHistories leaves room for the other columns, so that the row still fits into a packet.
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []store.HistoryWrite) error {
+	_, err := tx.Exec(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
+		STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
+		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
+		list(writes, func(w store.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
+
+	return err
+}
+
+const (
+	never = `'9999-12-31 23:59:59'` // store.Never
+
+	// isBlocking holds for a dead letter p that blocks its ordering key.
+	isBlocking = `p.not_before = ` + never
+)
+
+// Block marks dead letters.
+func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`, keyList(keys))
+
+	return err
+}
+
+// LockUnleased does not wait for handlers.
+func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)
+		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
+}
+
+// HasMessage reports whether a message is stored. With shard keys, it needs a routed transaction.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lock bool) (bool, error) {
+	query := `SELECT true FROM {payloads} WHERE "key" = ?[[ AND shard_key = ?]]`
+	if lock {
+		query += ` FOR UPDATE`
+	}
+
+	return store.Get[bool](ctx, tx, query, routed(tx, key[:])...)
+}
+
+// Abandon deletes messages, and records their events as processed.
+func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
+}
+
+const deleteSteps = `DELETE s FROM {keys} STRAIGHT_JOIN {steps} AS s ON s.key = UNHEX(r.k)`
+
+// DeleteResults deletes outputs and steps.
+func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deletePublished, deleteSteps}, keyList(keys))
+}
+
+// ReplaceMessage replaces the encoding of a message.
+func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	if err := e.fits(ctx, tx, data); err != nil {
+		return err
+	}
+
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ? WHERE "key" = ?`, data, key[:])
+
+	return err
+}
+
+// ScanDeadLetters reads messages only if there is a text to find.
+func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+	test, args := `0, true`, []any{}
+	if len(text) > 0 {
+		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text)}
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
+		FROM {payloads} AS p FORCE INDEX (dead) WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
+		ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`,
+		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
+}

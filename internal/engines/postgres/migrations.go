@@ -1,0 +1,122 @@
+package postgres
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+//go:embed migrations/*.sql
+var files embed.FS
+
+// Migrations returns the embedded migrations, adapted to the layout.
+func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migration, error) {
+	by := ""
+	if layout.Period > 0 {
+		by = " PARTITION BY RANGE (key)"
+	}
+
+	migrations, err := schema.ReadMigrations(files, func(text string) string {
+		return t.Fill(strings.ReplaceAll(text, "{partition_by}", by))
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it off, since
+	// SQL cannot tell a new database from a database whose owner relies on it.
+	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool { return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY") })
+
+	if t.Ledger.Schema != e.DefaultSchema() { // IF NOT EXISTS alone needs a privilege even if the schema exists
+		first = slices.Insert(first, 0, t.Fill(`DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN `+
+			`CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$`))
+	}
+
+	if layout.Period > 0 {
+		first = append(first, fillRange(t, store.Range{}, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
+
+		for _, r := range t.RangesAround(time.Now(), layout.Period) {
+			first = append(first, fillRange(t, r, `CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
+				fillRange(t, r, processedIndex))
+		}
+	}
+
+	if layout.RowSecurity {
+		first = append(first, e.EnableRowSecurity(t))
+	}
+
+	migrations[0].Statements = first
+
+	return migrations, nil
+}
+
+// LockMigrations takes one lock for all inboxes of the database, since two of them may create the same schema. The
+// number is arbitrary: it is the first bytes of SHA-256("watermill-inbox migrations").
+func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(6298859078355778429)`)
+
+	return err
+}
+
+// ApplyStatement runs the statement as it is.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	_, err := tx.SQL.ExecContext(ctx, statement)
+
+	return err
+}
+
+// Columns reads the catalog, because a failed statement would end the transaction.
+func (Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT attname FROM pg_catalog.pg_attribute
+		WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped`, table.String())
+}
+
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
+}
+
+// ProbeTable has an insertion planned that names all columns and the key.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
+	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
+		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
+
+	var coded interface{ SQLState() string }
+	if errors.As(err, &coded) && coded.SQLState() == "42P10" { // invalid_column_reference: the key is not unique
+		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
+	}
+
+	return err
+}
+
+// ProbeWrites needs the privilege to insert, and a server that is no standby.
+func (Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL::uuid WHERE false`)
+
+	return err
+}
+
+// Inboxes looks for tables with a side table for the upkeep. Names of inboxes contain no spaces.
+func (e Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
+	names, err := store.Get[string](ctx, tx, `SELECT COALESCE(string_agg(CASE n.nspname WHEN $1::text THEN '' ELSE n.nspname || '.' END || c.relname, ' '
+			ORDER BY n.nspname <> $1, n.nspname, c.relname), '')
+		FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+		WHERE c.relkind IN ('r', 'p') AND EXISTS (SELECT FROM pg_catalog.pg_class AS s
+			WHERE s.relnamespace = c.relnamespace AND s.relname = c.relname || '_upkeep')`, e.DefaultSchema())
+
+	return strings.Fields(names), err
+}
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
+
+	return err
+}

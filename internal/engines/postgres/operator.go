@@ -1,0 +1,248 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"strconv"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// OrderingKeys returns the ordering keys of stored messages.
+func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
+		`SELECT DISTINCT ordering_key FROM {payloads} WHERE key = ANY($1::uuid[]) AND ordering_key IS NOT NULL`, keyList(keys))
+}
+
+// Requeue makes messages due that are dead or wait for their next attempt.
+func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `WITH requeued AS (
+			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+				due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN now() END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+			WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > now()
+				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > now()) RETURNING key
+		)
+		SELECT {keys} FROM requeued`, keyList(keys))
+}
+
+// Discard deletes the messages of dead letters.
+func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
+	return tx.Keys(ctx, `WITH old AS MATERIALIZED (
+			SELECT key FROM {payloads} WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+at("$2")+` FOR UPDATE
+		), gone AS (
+			DELETE FROM {payloads} WHERE key = ANY(ARRAY(SELECT key FROM old)) RETURNING key
+		), processed AS (
+			UPDATE {ledger} SET processed_at = now()
+			WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM gone)) IS TRUE AND {unprocessed}
+		)
+		SELECT {keys} FROM gone`, keyList(keys), int64(before))
+}
+
+// at returns a time that is an argument.
+func at(arg string) string {
+	return `(timestamptz 'epoch' + ` + arg + `::bigint * interval '1 microsecond')`
+}
+
+// Steps returns the results of an event's steps.
+func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
+	return store.Rows(ctx, tx, store.ScanStep,
+		`SELECT step, result FROM {steps} WHERE key = $1 ORDER BY made_at`, key.String())
+}
+
+// KeepStep keeps the first result of a step.
+func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`, key.String(), step, result)
+
+	return err
+}
+
+// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. It always deletes
+// the row first: a role without that privilege could not resume the consumer.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
+	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
+	if err == nil && paused {
+		_, err = tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000')
+			ON CONFLICT (duty) DO NOTHING`, consumer)
+	}
+
+	return err
+}
+
+// Paused reads the table of the upkeep, which is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
+}
+
+const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Forget deletes everything about an event, its steps only if wanted.
+func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error) {
+	n, err := tx.Exec(ctx, `WITH message AS (DELETE FROM {payloads} WHERE key = $1) DELETE FROM {ledger} WHERE key = $1`, key.String())
+	if err == nil { // a statement of its own, to see what a handler has committed for which that one waited
+		_, err = tx.Exec(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
+			key.String(), steps, n == 1)
+	}
+
+	return n == 1, err
+}
+
+// Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same name
+// in the result.
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+	statement := map[operator.Listing]string{
+		operator.All:         `SELECT 0, 0, key FROM {ledger} AS l WHERE $1::bigint + $4::bigint IS NOT NULL AND key > $2::uuid ORDER BY l.key LIMIT $3`,
+		operator.Unprocessed: unprocessed,
+		operator.Unpublished: `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
+				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
+			SELECT 0, 0, due.key FROM due WHERE $1::bigint + $4::bigint IS NOT NULL AND due.key > $2::uuid
+				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $3`,
+		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
+			AND ` + isBlocking + ` AND p.ordering_key > $4::bigint ORDER BY p.ordering_key LIMIT $3`,
+		operator.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at, p.seq LIMIT $3`,
+		operator.NewestDeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
+	}[l]
+
+	return store.Rows(ctx, tx, store.ScanPosition, statement, int64(after.At), after.Key.String(), limit, after.Seq)
+}
+
+// unprocessed reads the index of unprocessed events, unless that has more than 5,000 dead letters, which may all come first. Then it
+// finds up to 5,000 messages by the indexes that have no dead letters, and sorts them.
+var unprocessed = `WITH unfinished AS MATERIALIZED (
+		(SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq LIMIT 5001)
+		UNION ALL
+		(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL ORDER BY p.ordering_key, p.seq LIMIT 5001)
+	), plan AS MATERIALIZED (
+		SELECT count(*) <= 5000 AND (SELECT count(*) > 5000 FROM (
+			SELECT p.key FROM {payloads} AS p WHERE p.dead_at IS NOT NULL ORDER BY p.dead_at, p.seq LIMIT 5001) AS d) AS sorts FROM unfinished
+	), found AS MATERIALIZED (
+		SELECT l.* FROM {ledger} AS l WHERE l.key = ANY(ARRAY(SELECT key FROM unfinished))
+	)
+	(` + unprocessedIn("found") + `) UNION ALL (` + unprocessedIn("{ledger}") + `)`
+
+func unprocessedIn(table string) string {
+	return `SELECT (extract(epoch FROM l.received_at) * 1000000)::bigint, 0, l.key FROM ` + table + ` AS l
+		WHERE $4::bigint IS NOT NULL AND l.processed_at IS NULL AND (l.received_at, l.key) > (` + at("$1") + `, $2::uuid)
+			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + ` ORDER BY l.received_at, l.key LIMIT $3`
+}
+
+// Search reads the table in whatever way the planner likes: it may be most of it.
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+	if _, err := tx.Exec(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
+		return nil, err
+	}
+
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`, ids[0], ids[1], ids[2], lowest.String(), highest.String())
+}
+
+// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
+
+// Entries returns what is on record about events.
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
+			CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > now() THEN 'leased'
+				WHEN `+attempted+` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+				WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END,
+			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
+			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
+			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN $2 THEN p.message END
+		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`, keyList(keys), messages)
+}
+
+// Counts reads the primary key, which begins with the time, and the index of events without one.
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) ([]operator.Count, error) {
+	args := lists(spans, 4, func(s operator.Span) []string {
+		return []string{
+			identity.FirstKeyAt(s.From.Time()).String(), identity.FirstKeyAt(s.To.Time()).String(),
+			strconv.FormatInt(int64(s.From), 10), strconv.FormatInt(int64(s.To), 10),
+		}
+	})
+
+	return store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
+		return rows.Scan(&c.Span, &c.Timed, &c.Consumer, &c.Events, &c.Last)
+	}, `SELECT s.n - 1, e.timed, e.consumer, count(*), max(e.at)
+		FROM unnest($1::uuid[], $2::uuid[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS s (low, high, since, until, n) CROSS JOIN LATERAL (
+			(SELECT true AS timed, l.consumer, ('x' || left(replace(l.key::text, '-', ''), 12))::bit(48)::bigint * 1000 AS at
+				FROM {ledger} AS l WHERE l.key >= s.low AND l.key < s.high ORDER BY l.key LIMIT $5)
+			UNION ALL
+			(SELECT false, l.consumer, (extract(epoch FROM l.processed_at) * 1000000)::bigint
+				FROM {ledger} AS l WHERE {is_untimed} AND l.processed_at >= `+at("s.since")+` AND l.processed_at < `+at("s.until")+`
+				ORDER BY l.processed_at, l.key LIMIT $5)) AS e
+		GROUP BY s.n, e.timed, e.consumer`, append(args, limit)...)
+}
+
+// stats finds the queues with an index, one after another, and counts four kinds of messages in each. Every count is
+// limited to the queue's share of the overall limit; joins, or counts without a limit, would read all messages. For
+// each kind it also looks up the message that was stored first, to get the consumer's name and the age. A delayed message
+// ages from the end of its delay.
+var stats = `WITH RECURSIVE queues (queue) AS (
+		SELECT '00000000-0000-0000-0000-000000000000'::uuid
+		UNION ALL
+		SELECT LEAST((SELECT p.queue FROM {payloads} AS p WHERE p.queue > q.queue AND p.due_at IS NOT NULL ORDER BY p.queue LIMIT 1),
+			(SELECT p.queue FROM {payloads} AS p WHERE p.queue > q.queue AND p.due_at IS NULL ORDER BY p.queue LIMIT 1))
+		FROM queues AS q WHERE q.queue IS NOT NULL
+	), share AS MATERIALIZED (
+		SELECT GREATEST($1::bigint / GREATEST(count(queue) - 1, 1), $2::bigint) AS rows FROM queues
+	), counts AS (
+		` + strings.Join([]string{
+	countOf("p.due_at <= now()"), countOf("p.due_at > now()"),
+	countOf("p.due_at IS NULL AND (CASE WHEN p.dead_at IS NULL THEN 0 ELSE 1 END) = 0"),
+	countOf("p.due_at IS NULL AND (CASE WHEN p.dead_at IS NULL THEN 0 ELSE 1 END) = 1"),
+}, " UNION ALL ") + `
+	)
+	SELECT COALESCE(json_agg(c)::text, '[]'), COALESCE(array_agg(c.key)::text, '{}') FROM counts AS c`
+
+// statsByConsumer has the keys in an argument of their own, without which it would lock all partitions.
+const statsByConsumer = `SELECT l.consumer, sum(c.received)::bigint, sum(c.leased)::bigint, sum(c.waiting)::bigint, sum(c.dead)::bigint,
+		GREATEST(max((extract(epoch FROM now() - LEAST(CASE WHEN NOT c.delayed THEN l.received_at END, c.delay_end)) * 1000)::bigint)
+			FILTER (WHERE c.dead = 0), 0), bool_or(c.cut)
+	FROM json_to_recordset($1::text::json)
+		AS c (key uuid, received bigint, leased bigint, waiting bigint, dead bigint, delayed boolean, delay_end timestamptz, cut boolean)
+	JOIN {ledger} AS l ON l.key = c.key WHERE l.key = ANY($2::uuid[]) GROUP BY l.consumer ORDER BY l.consumer`
+
+func countOf(kind string) string {
+	const delayed = `(p.not_before IS NOT NULL)`
+
+	return `SELECT c.*, (SELECT p.key FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` AND p.seq = c.first LIMIT 1) AS key
+		FROM queues AS q CROSS JOIN share AS s CROSS JOIN LATERAL (
+			SELECT count(*) > s.rows AS cut, COALESCE(min(p.seq) FILTER (WHERE NOT ` + delayed + `), min(p.seq)) AS first, bool_and(` + delayed + `) AS delayed,
+				min(p.not_before) AS delay_end, count(*) FILTER (WHERE p.dead_at IS NOT NULL) AS dead,
+				count(*) FILTER (WHERE p.dead_at IS NULL AND p.owner IS NOT NULL AND p.due_at > now()) AS leased,
+				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` AND (p.owner IS NOT NULL AND p.due_at > now()) IS NOT TRUE)
+					AS waiting,
+				count(*) FILTER (WHERE p.dead_at IS NULL AND ` + attempted + ` IS NOT TRUE) AS received
+			FROM (SELECT p.* FROM {payloads} AS p WHERE p.queue = q.queue AND ` + kind + ` LIMIT s.rows + 1) AS p) AS c
+		WHERE q.queue IS NOT NULL AND c.first IS NOT NULL`
+}
+
+// Stats counts unfinished messages and dead letters by consumer.
+func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
+	var counts, keys string
+
+	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&counts, &keys) }, stats, limit, leastOfQueue)
+	if err != nil {
+		return nil, err
+	}
+
+	return store.Rows(ctx, tx, operator.ScanConsumer, statsByConsumer, counts, keys)
+}
+
+// Size asks the catalog.
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&s.Partitions, &s.OldestEnds, &s.Bytes) },
+		`SELECT count(*) FILTER (WHERE c.relispartition),
+			COALESCE(min(substring(pg_catalog.pg_get_expr(c.relpartbound, c.oid) FROM 'TO [(]''([^'']*)''[)]'))::uuid, '00000000-0000-0000-0000-000000000000'),
+			COALESCE(sum(pg_catalog.pg_total_relation_size(c.oid)), 0)::bigint
+		FROM pg_catalog.pg_class AS c WHERE c.oid = ANY(ARRAY['{ledger}'::regclass, '{outputs}'::regclass, '{payloads}'::regclass, '{steps}'::regclass]::oid[]
+			|| ARRAY(SELECT i.inhrelid FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = '{ledger}'::regclass))`)
+
+	return s, err
+}

@@ -1,0 +1,95 @@
+package sqlite
+
+import (
+	"context"
+	"embed"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+//go:embed migrations/*.sql
+var files embed.FS
+
+// Migrations returns those in the files.
+func (Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
+	return schema.ReadMigrations(files, t.Fill)
+}
+
+// LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait that has
+// read, so it begins again.
+func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
+	all, err := e.Migrations(tx.Tables, schema.Layout{})
+	if err != nil {
+		return err
+	}
+
+	found, err := schema.ReadCatalog(ctx, tx, e)
+	if err == nil && (found.Version < all[len(all)-1].Version || !found.IsComplete()) {
+		_, err = tx.Exec(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
+	}
+
+	return err
+}
+
+// ApplyStatement runs the statement as it is.
+func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
+	_, err := tx.SQL.ExecContext(ctx, statement)
+
+	return err
+}
+
+// Columns reads the catalog.
+func (Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT name FROM pragma_table_info(?1, ?2)`, table.Name, table.Schema)
+}
+
+// Versions reads the migrations table.
+func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
+	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
+}
+
+// ProbeTable has an insertion planned that names all columns and the key.
+func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
+	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
+		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
+
+	return err
+}
+
+// ProbeWrites does not wait for another writer, which proves that writing works.
+func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
+	before, err := busyTimeout(ctx, tx)
+	if err != nil {
+		return err
+	}
+
+	if err = setBusyTimeout(ctx, tx, 1); err == nil {
+		_, err = tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
+	}
+
+	if e.ClassifyError(err) == store.Conflict {
+		err = nil
+	}
+
+	return errors.Join(err, setBusyTimeout(context.WithoutCancel(ctx), tx, before))
+}
+
+// Inboxes looks for tables with a side table for the upkeep, in the main database.
+func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
+	names, err := store.Get[string](ctx, tx, `SELECT COALESCE(group_concat(name, ' '), '') FROM (SELECT name FROM sqlite_master AS t
+		WHERE type = 'table' AND EXISTS (SELECT 1 FROM sqlite_master AS s WHERE s.type = 'table' AND s.name = t.name || '_upkeep')
+		ORDER BY name)`)
+
+	return strings.Fields(names), err
+}
+
+// ProbeFingerprints reads no rows.
+func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {fingerprints} WHERE false`)
+
+	return err
+}

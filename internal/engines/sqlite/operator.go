@@ -1,0 +1,262 @@
+package sqlite
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// OrderingKeys returns the ordering keys of stored messages.
+func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
+		`SELECT DISTINCT ordering_key FROM {payloads} WHERE key {in_list} AND ordering_key IS NOT NULL`, keyList(keys))
+}
+
+// Requeue makes messages due that are dead or wait for their next attempt.
+func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+			due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN {now} END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
+		WHERE key {in_list} AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > {now}
+				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > {now}) RETURNING key`, keyList(keys))
+}
+
+// Discard deletes the messages of dead letters.
+func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
+	gone, err := tx.Keys(ctx, `DELETE FROM {payloads} WHERE key {in_list} AND dead_at < ?2 / 1000 RETURNING key`, keyList(keys), int64(before))
+	if err != nil || len(gone) == 0 {
+		return gone, err
+	}
+
+	return gone, finishEvents(ctx, tx, gone, nil)
+}
+
+// Steps returns the results of an event's steps.
+func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps []store.Step, err error) {
+	return store.Rows(ctx, tx, store.ScanStep,
+		`SELECT step, result FROM {steps} WHERE key = ?1 ORDER BY made_at`, key[:])
+}
+
+// KeepStep keeps the first result of a step.
+func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`, key[:], step, result)
+
+	return err
+}
+
+// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties.
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
+	statement := `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`
+	if paused {
+		statement = `INSERT INTO {upkeep} (duty, owner) VALUES ('pause ' || ?1, zeroblob(16)) ON CONFLICT (duty) DO NOTHING`
+	}
+
+	_, err := tx.Exec(ctx, statement, consumer)
+
+	return err
+}
+
+// Paused reads the table of the upkeep, which is small.
+func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[string], paused)
+}
+
+const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
+
+// Forget deletes everything about an event, its steps only if wanted.
+func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (known bool, err error) {
+	tables := []string{`{payloads}`, `{outputs}`, `{ledger}`}
+	if steps {
+		tables = append([]string{`{steps}`}, tables...)
+	}
+
+	for _, table := range tables {
+		n, err := tx.Exec(ctx, `DELETE FROM `+table+` WHERE key = ?1`, key[:])
+		if err != nil {
+			return false, err
+		}
+
+		known = n == 1
+	}
+
+	return known, nil
+}
+
+// moment is a time in microseconds, which is an argument, in the form of the ledger's columns.
+const moment = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`
+
+// Page reads an index from a position on.
+func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+	statement := map[operator.Listing]string{
+		operator.All: `SELECT 0, 0, key FROM {ledger} WHERE ?2 + ?4 IS NOT NULL AND key > ?1 ORDER BY key LIMIT ?3`,
+		operator.Unprocessed: `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE ?4 IS NOT NULL AND processed_at IS NULL
+			AND (received_at, key) > (` + moment + `, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			ORDER BY received_at, key LIMIT ?3`,
+		operator.Unpublished: `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+			WHERE ?2 + ?4 IS NOT NULL AND p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?3`,
+		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE ?1 IS NOT NULL AND ?2 IS NOT NULL
+			AND ` + isBlocking + ` AND p.ordering_key > ?4 ORDER BY p.ordering_key LIMIT ?3`,
+		operator.DeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (?2 / 1000, ?4)
+			ORDER BY dead_at, seq LIMIT ?3`,
+		operator.NewestDeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (?2 / 1000, ?4)
+			ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
+	}[l]
+
+	return store.Rows(ctx, tx, store.ScanPosition, statement, after.Key[:], int64(after.At), limit, after.Seq)
+}
+
+// Search reads all rows between the keys.
+func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
+		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`, ids[0], ids[1], ids[2], lowest[:], highest[:])
+}
+
+// entryState is that of an event l with message p.
+const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
+	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
+	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
+
+// attempted holds for a message that has failed, or that pauses after an attempt that did not count.
+const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
+
+// Entries returns what is on record about events.
+func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, {ms:received_at} * 1000, {ms:processed_at} * 1000,
+			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
+			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
+		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)
+}
+
+// Counts reads the ledger, which is stored in the order of its keys, and the index of events without a time.
+func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
+	for i, s := range spans {
+		err := tx.Each(ctx, func(rows *sql.Rows) error {
+			var (
+				c    = operator.Count{Span: i, Timed: true}
+				last identity.Key
+			)
+
+			err := rows.Scan(&c.Consumer, &c.Events, &last)
+			c.Last = store.Time(last.Time().UnixMicro())
+			counts = append(counts, c)
+
+			return err
+		}, `SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
+			keyAt(s.From), keyAt(s.To), limit)
+		if err != nil {
+			return nil, err
+		}
+
+		err = tx.Each(ctx, func(rows *sql.Rows) error {
+			c := operator.Count{Span: i}
+			err := rows.Scan(&c.Consumer, &c.Events, &c.Last)
+			counts = append(counts, c)
+
+			return err
+		}, `SELECT l.consumer, count(*), max({ms:processed_at}) * 1000 FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
+				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch') AND processed_at < `+moment+`
+				ORDER BY processed_at, key LIMIT ?3) AS l GROUP BY l.consumer`, int64(s.From), int64(s.To), limit)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return counts, nil
+}
+
+func keyAt(t store.Time) []byte {
+	key := identity.FirstKeyAt(t.Time())
+
+	return key[:]
+}
+
+// Stats reads all unfinished messages. A delayed message ages from the end of its delay.
+func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []operator.ConsumerStats, err error) {
+	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
+			count(*) FILTER (WHERE state = 'waiting'), count(*) FILTER (WHERE state = 'dead'),
+			COALESCE(max({now} - since) FILTER (WHERE state <> 'dead' AND since <= {now}), 0), false
+		FROM (SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}) AS since, `+entryState+` AS state
+			FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.processed_at IS NULL
+			UNION ALL SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}), `+entryState+`
+			FROM {payloads} AS p JOIN {ledger} AS l ON p.key = l.key WHERE l.processed_at IS NOT NULL)
+		GROUP BY consumer ORDER BY consumer`)
+}
+
+// Size is that of the database file.
+func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
+	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT page_count * page_size FROM pragma_page_count(?1), pragma_page_size(?1)`, tx.Tables.Ledger.Schema)
+
+	return s, err
+}
+
+// Clock returns the time.
+func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
+	return store.Get[store.Time](ctx, tx, `SELECT {now} * 1000`)
+}
+
+// Lead writes one row.
+func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time.Duration) (bool, error) {
+	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ('lead', ?1, {now} + ?2)
+		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
+		WHERE u.owner = excluded.owner OR u.ends_at <= {now}`, owner[:], d.Milliseconds())
+
+	return n == 1, err
+}
+
+// RecordPass keeps the last success and the last failure of a duty.
+func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
+		VALUES (?1, CASE WHEN ?2 = '' THEN {now} END, CASE WHEN ?2 <> '' THEN {now} END, NULLIF(?2, ''))
+		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
+			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`, duty, failure)
+
+	return err
+}
+
+// Duties returns them ordered by duty.
+func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
+	return store.Rows(ctx, tx, store.ScanDuty,
+		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
+}
+
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored, since the
+// outputs may still be needed.
+const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)`
+
+// ScanExpiredByKey reads the ledger, which is stored in the order of its keys.
+func (Engine) ScanExpiredByKey(
+	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
+) (old []identity.Key, last identity.Key, read int, err error) {
+	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80' ORDER BY l.key LIMIT ?3`,
+		after[:], int64(before), limit)
+}
+
+// ScanExpiredByTime reads the index of events without a time.
+func (Engine) ScanExpiredByTime(
+	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
+) ([]store.Position, error) {
+	return store.Rows(ctx, tx, store.ScanPosition, `SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l WHERE l.key >= x'80' AND l.processed_at < `+moment+`
+		AND (l.processed_at, l.key) > (strftime('%Y-%m-%d %H:%M:%f', CAST(?3 AS INTEGER) / 1000000.0, 'unixepoch'), ?1)
+		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
+}
+
+// Purge deletes events and their outputs.
+func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (n int64, err error) {
+	for _, table := range []string{`{outputs}`, `{steps}`, `{ledger}`} {
+		n, err = tx.Exec(ctx, `DELETE FROM `+table+` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND `+purgeable+`)`, keyList(keys), int64(before))
+		if err != nil {
+			return 0, err
+		}
+	}
+
+	return n, nil
+}
+
+// PurgeSteps reads the oldest steps first.
+func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
+	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
+		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`, int64(before), limit)
+}

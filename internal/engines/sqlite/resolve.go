@@ -1,0 +1,73 @@
+package sqlite
+
+import (
+	"context"
+	"encoding/hex"
+	"strconv"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// This file has the statements that record why messages fail, and that let operators resolve them.
+
+// WriteHistories goes through hexadecimal digits, because SQLite can only concatenate text.
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []store.HistoryWrite) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
+		FROM json_each(?1) AS r WHERE p.key = unhex({0})`,
+		list(writes, func(w store.HistoryWrite) []string {
+			return []string{w.Key.Hex(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
+		}))
+
+	return err
+}
+
+const (
+	never = `253402300799000` // store.Never
+
+	// isBlocking holds for a dead letter p that blocks its ordering key.
+	isBlocking = `p.not_before = ` + never
+)
+
+// Block marks dead letters.
+func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`, keyList(keys))
+
+	return err
+}
+
+// LockUnleased locks nothing: there is one writer.
+func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
+	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`, keyList(keys))
+}
+
+// HasMessage locks nothing: there is one writer.
+func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, _ bool) (bool, error) {
+	return store.Get[bool](ctx, tx, `SELECT true FROM {payloads} WHERE key = ?1`, key[:])
+}
+
+// Abandon deletes messages, and records their events as processed.
+func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deleteMessages, recordFinished}, keyList(keys))
+}
+
+// DeleteResults deletes outputs and steps.
+func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
+	return tx.ExecEach(ctx, []string{deletePublished, `DELETE FROM {steps} WHERE key {in_list}`}, keyList(keys))
+}
+
+// ReplaceMessage replaces the encoding of a message.
+func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
+
+	return err
+}
+
+// ScanDeadLetters reads messages only if there is a text to find.
+func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
+			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END, CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
+		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
+		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
+}

@@ -1,0 +1,268 @@
+package operator
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Part is a part of an inbox that is copied to another database, perhaps of another engine.
+type Part uint8
+
+// The parts.
+const (
+	ProcessedEvents Part = iota
+	UnfinishedEvents
+	Outputs
+	Steps
+	StoredMessages // in an order in which they may be stored again
+)
+
+// columns has the kinds of the columns of each part, in the form in which they are read and written: b is bytes, as keys are, n a
+// number, as times are (microseconds) and booleans, and t a text.
+var columns = map[Part]string{
+	ProcessedEvents:  "bnntttt",    // key, received, processed, consumer, source, event id, event type
+	UnfinishedEvents: "bnntttt",    // the same
+	Outputs:          "bb",         // key, messages
+	Steps:            "btbn",       // key, step, result, made
+	StoredMessages:   "bbnnnntnnb", // key, queue, ordering key, due, attempts, dead, last error, not before, rejected, message
+}
+
+// CopyStatements is how an engine reads and writes a part.
+type CopyStatements struct {
+	Read       string // all rows
+	Write      string // an INSERT up to VALUES
+	Row        string // the values of one row, with a ? for each column
+	OnConflict string // the end of the INSERT, which leaves out rows that are there
+}
+
+// Limits of one INSERT: SQLite takes 32,766 arguments, and an old MySQL statements of 1 MB.
+const (
+	maxCopied      = 1000
+	maxCopiedBytes = 1 << 19
+)
+
+// chunk has the rows of one INSERT.
+type chunk struct {
+	values []any
+	n      int
+	bytes  int
+}
+
+func (r *chunk) add(found *sql.Rows, kinds string) error {
+	row := make([]any, len(kinds))
+
+	for i, kind := range kinds {
+		switch kind {
+		case 'b':
+			row[i] = new([]byte)
+		case 'n':
+			row[i] = new(sql.NullInt64)
+		default:
+			row[i] = new(sql.NullString)
+		}
+	}
+
+	if err := found.Scan(row...); err != nil {
+		return err
+	}
+
+	for _, value := range row {
+		if b, ok := value.(*[]byte); ok {
+			r.bytes += len(*b)
+			*b = append([]byte{}, *b...) // some drivers read an empty value as nil, which would be written as NULL
+		}
+
+		r.values = append(r.values, reflect.ValueOf(value).Elem().Interface())
+	}
+
+	r.n++
+
+	return nil
+}
+
+// eachChunk calls write for all rows of a part, some at a time. It reads in a transaction as handlers have: in the
+// inbox's own, PostgreSQL would use an index.
+func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
+	tx, err := o.db.Begin(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.End(nil)
+
+	if err := o.db.Engine.Unlimit(ctx, tx); err != nil {
+		return err
+	}
+
+	r := &chunk{}
+
+	err = tx.Each(ctx, func(found *sql.Rows) error {
+		err := r.add(found, columns[part])
+		if err == nil && (r.n == maxCopied || r.bytes >= maxCopiedBytes) {
+			err = write(r)
+			r = &chunk{}
+		}
+
+		return err
+	}, o.CopyStatements(part).Read)
+	if err == nil && r.n > 0 {
+		err = write(r)
+	}
+
+	return err
+}
+
+// insert inserts rows that are not there, and returns their number.
+func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (int64, error) {
+	c := o.CopyStatements(part)
+
+	return tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+c.OnConflict), r.values...)
+}
+
+// CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are there. It
+// calls progress with the number of events that are copied. The outputs are read after the events, so that no event is
+// copied without its outputs.
+func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress func(events int64)) error {
+	if err := o.checkCopy(ctx, to); err != nil {
+		return err
+	}
+
+	events := int64(0)
+
+	for _, part := range []Part{ProcessedEvents, Outputs, Steps} {
+		err := o.eachChunk(ctx, part, func(r *chunk) error {
+			var n int64
+
+			err := to.Write(ctx, func(tx *store.Tx) (err error) {
+				n, err = For(to).insert(ctx, tx, part, r)
+
+				return err
+			})
+
+			if err == nil && part == ProcessedEvents {
+				events += n
+				progress(events)
+			}
+
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// CopyUnfinished copies the events that CopyProcessed leaves out, with all stored messages and the names of paused consumers. It
+// does so in one transaction, so that a copy which is interrupted can be made again.
+func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int64, err error) {
+	if err := o.checkCopy(ctx, to); err != nil {
+		return 0, err
+	}
+
+	report, err := o.Report(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	for _, c := range report.Consumers {
+		if c.Leased > 0 {
+			return 0, fmt.Errorf("a worker holds leases of consumer %q: stop it first; if it was killed, wait until its leases end", c.Consumer)
+		}
+	}
+
+	err = to.Write(ctx, func(tx *store.Tx) error {
+		events = 0
+
+		if err := to.Engine.Unlimit(ctx, tx); err != nil {
+			return err
+		}
+
+		for _, part := range []Part{UnfinishedEvents, StoredMessages} {
+			err := o.eachChunk(ctx, part, func(r *chunk) error {
+				n, err := For(to).insert(ctx, tx, part, r)
+				if part == UnfinishedEvents {
+					events += n
+				}
+
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+
+		for _, consumer := range report.Paused {
+			if err := For(to).Pause(ctx, tx, consumer, true); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	})
+
+	return events, err
+}
+
+var (
+	errSameInbox  = errors.New("the source and the destination are the same inbox")
+	errUnfinished = errors.New("the destination has unfinished events, which would be handled again: copy to empty tables")
+)
+
+// checkCopy returns an error if an inbox cannot be copied there.
+func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
+	for _, side := range []*store.DB{o.db, to} {
+		if err := schema.For(side).CheckMigrated(ctx); err != nil {
+			return err
+		}
+	}
+
+	var unfinished []store.Position
+
+	err := to.Read(ctx, func(tx *store.Tx) (err error) {
+		unfinished, err = For(to).Page(ctx, tx, Unprocessed, store.Position{}, 1)
+		if err == nil && len(unfinished) == 0 {
+			unfinished, err = For(to).Page(ctx, tx, DeadLetters, store.Position{}, 1)
+		}
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	// Two connection strings may lead to one database. What is written to one of them is then found in the other.
+	mark := identity.Key(uuid.New())
+
+	err = to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
+	if err != nil {
+		return err
+	}
+
+	_, marks, err := o.Details(ctx, mark)
+
+	if _, err := For(to).ForgetEvent(context.WithoutCancel(ctx), mark); err != nil {
+		return err
+	}
+
+	switch {
+	case err != nil:
+		return err
+	case len(marks) > 0:
+		return errSameInbox
+	case len(unfinished) > 0:
+		return errUnfinished
+	}
+
+	return nil
+}

@@ -1,0 +1,158 @@
+// Package operator has the queries and actions of the command line, the console and the operator API.
+package operator
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Operator works on the tables of one inbox or shard. It is safe for concurrent use.
+type Operator struct {
+	Statements
+
+	db *store.DB
+}
+
+// For returns the Operator of db, whose engine must implement [Statements].
+func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(Statements), db: db} }
+
+// Statements are the operator's statements that need no ordering lock.
+type Statements interface {
+	ResolutionStatements
+	SearchStatements
+	SummaryStatements
+
+	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
+	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
+	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
+	// ordered by name. It is in the table of the upkeep.
+	Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error
+	Paused(ctx context.Context, tx *store.Tx) ([]string, error)
+
+	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.
+	CopyStatements(part Part) CopyStatements
+
+	// Page returns the positions of the next events of a listing.
+	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
+	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text, unless it is empty.
+	ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]Candidate, error)
+	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events between them.
+	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
+	// Entries returns what is on record about events, in any order, with their messages if wanted.
+	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
+	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time, in the
+	// order of these times, and as many that have none, in the order in which they were processed.
+	Counts(ctx context.Context, tx *store.Tx, spans []Span, limit int) ([]Count, error)
+	// Stats counts unfinished messages and dead letters by consumer. Of each kind it counts up to limit, divided among the queues,
+	// but up to leastOfQueue of each in any case.
+	Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) ([]ConsumerStats, error)
+	// Size returns the size of all tables on disk.
+	Size(ctx context.Context, tx *store.Tx) (Size, error)
+}
+
+// RequeueAll makes dead letters due again, with their full number of attempts, and messages that wait for their next
+// attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
+// wait, but not before one that is leased.
+func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
+	return o.changeMessages(ctx, keys, requeueing, func(c *store.Change) (int, error) {
+		return c.Requeue(ctx, wire.Requeued)
+	})
+}
+
+// DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
+func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *store.Change) (int, error) {
+		return o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+	})
+}
+
+// SetPaused pauses or resumes a consumer.
+func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool) error {
+	return o.db.Write(ctx, func(tx *store.Tx) error {
+		if err := schema.For(o.db).CheckPolicies(ctx, tx, pausing); err != nil {
+			return err
+		}
+
+		return o.Pause(ctx, tx, consumer, paused)
+	})
+}
+
+// The needs of the actions, which would succeed without effect if row-level security hid rows from them.
+var (
+	requeueing = schema.Needs{"payloads": schema.Change}
+	abandoning = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change}
+	erasing    = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change, "outputs": schema.Remove, "steps": schema.Remove}
+	forgetting = schema.Needs{"payloads": schema.Remove, "ledger": schema.Remove, "outputs": schema.Remove, "steps": schema.Remove}
+	pausing    = schema.Needs{"upkeep": schema.Remove}
+)
+
+// changeMessages is [store.DB.ChangeMessages] for a role whose policies allow the action.
+func (o *Operator) changeMessages(
+	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *store.Change) (int, error),
+) (int64, error) {
+	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {
+			return 0, err
+		}
+
+		return change(c)
+	})
+}
+
+// ForgetEvent deletes everything about an event, and reports whether there was anything.
+func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known bool, err error) {
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		if err := forgetPlaceholders(ctx, shard, key); err != nil {
+			return err
+		}
+
+		found, err := shard.Queue.Forget(ctx, key)
+		known = known || found
+
+		return err
+	})
+
+	return known, err
+}
+
+// forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its outputs.
+func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
+	var placeholders []identity.Key
+
+	err := shard.Read(ctx, func(tx *store.Tx) error {
+		placeholders = nil
+
+		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
+			return err
+		}
+
+		links, err := tx.ReadLinks(ctx, key)
+		for _, l := range links {
+			if l.Relation != store.FormerIdentity {
+				continue
+			}
+
+			// The placeholder may have been deleted, and an old process may have recorded the event since.
+			writer, _, err := tx.PlaceholderOf(ctx, l.To)
+			if err != nil {
+				return err
+			}
+
+			if writer == key {
+				placeholders = append(placeholders, l.To)
+			}
+		}
+
+		return err
+	})
+
+	for i := 0; i < len(placeholders) && err == nil; i++ {
+		_, err = shard.Queue.Forget(ctx, placeholders[i])
+	}
+
+	return err
+}

@@ -1,0 +1,269 @@
+package operator
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// SearchStatements scan the places other than dead letters. Each tests whether the encoded data contains a text.
+type SearchStatements interface {
+	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It reads no
+	// dead letter.
+	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
+	// ScanMessages tests stored messages, in any order. It reads their data only if the text is not empty.
+	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
+	// ScanResults tests the rows of [InSteps] or [InOutputs] before a key, the highest key first.
+	ScanResults(ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte) ([]Candidate, error)
+}
+
+// Place is a part of the tables that a search scans.
+type Place uint8
+
+// The places, in the order in which they are searched. Cursors contain these numbers.
+const (
+	InUnfinished Place = iota
+	InDeadLetters
+	InSteps
+	InOutputs
+	endOfPlaces
+)
+
+// The values of inbox.Match.Part.
+const (
+	PartMessage   = "message"
+	PartOriginal  = "original"
+	PartOutput    = "output"
+	PartStep      = "step"
+	PartLastError = "last error"
+)
+
+// Match is an entry without its message, and the part of its data that has matched.
+type Match struct {
+	Entry
+	Part string
+}
+
+// Bookmark is where a search continues.
+type Bookmark struct {
+	Place Place
+	store.Position
+}
+
+var beforeFirst = store.Position{At: store.Never, Seq: math.MaxInt64, Key: identity.LastKey}
+
+// IsEnd reports whether everything has been searched.
+func (b Bookmark) IsEnd() bool { return b.Place == endOfPlaces }
+
+// Format returns the bookmark as a cursor, which is "" at the end.
+func (b Bookmark) Format() string {
+	if b.IsEnd() {
+		return ""
+	}
+
+	return fmt.Sprintf("%d.%d.%d.%s", b.Place, b.At, b.Seq, b.Key)
+}
+
+// ParseBookmark accepts only texts from [Bookmark.Format] and [FormatCursor]. "" is the beginning.
+func ParseBookmark(cursor string) (b Bookmark, ok bool) {
+	if cursor == "" {
+		return Bookmark{InUnfinished, beforeFirst}, true
+	}
+
+	if p, ok := ParseCursor(cursor); ok {
+		return Bookmark{InDeadLetters, p}, true
+	}
+
+	var key string
+
+	_, err := fmt.Sscanf(cursor, "%d.%d.%d.%s", &b.Place, &b.At, &b.Seq, &key)
+
+	return b, err == nil && b.Key.Scan(key) == nil && b.Place < endOfPlaces && b.At >= 0 && b.At <= store.Never && cursor == b.Format()
+}
+
+// SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
+func (o *Operator) SearchPlaces(ctx context.Context, s Search, from Bookmark) (found []Match, next Bookmark, err error) {
+	wanted, left := s.Limit, budget{maxScanned, maxScannedBytes, maxMisses}
+
+	for next = from; ; next = (Bookmark{next.Place + 1, beforeFirst}) {
+		if !next.IsEnd() && !s.covers(next.Place) {
+			continue
+		}
+
+		if next.IsEnd() || len(found) == wanted || !left.remains() {
+			return found, next, nil
+		}
+
+		var more []Match
+
+		s.Limit = wanted - len(found)
+		if more, next.Position, err = o.searchPlace(ctx, s, next, &left); err != nil {
+			return nil, next, err
+		}
+
+		for _, m := range more {
+			if !slices.ContainsFunc(found, func(earlier Match) bool { return earlier.Key == m.Key }) {
+				found = append(found, m)
+			}
+		}
+
+		if next.Position != (store.Position{}) {
+			return found, next, nil
+		}
+	}
+}
+
+func (s Search) covers(place Place) bool {
+	switch place {
+	case InUnfinished:
+		return s.State == "" || isUnprocessed(s.State)
+	case InDeadLetters:
+		return s.State == "" || s.State == stateDead
+	default:
+		return len(s.Payload) > 0 && (s.State == "" || s.State == stateProcessed)
+	}
+}
+
+// scanner returns the next page of a place, with scanPage candidates unless it is the last.
+type scanner func(after store.Position) ([]Candidate, error)
+
+func (o *Operator) scannerOf(ctx context.Context, tx *store.Tx, place Place, text []byte) scanner {
+	switch place {
+	case InDeadLetters:
+		return func(after store.Position) ([]Candidate, error) {
+			return o.ScanDeadLetters(ctx, tx, after, scanPage, text)
+		}
+	case InUnfinished:
+		return o.unfinishedScanner(ctx, tx, text)
+	default:
+		return func(after store.Position) ([]Candidate, error) {
+			page, err := o.ScanResults(ctx, tx, place, after.Key, scanPage, text)
+			if place == InSteps && len(page) == scanPage { // the last event may have further steps, which the next page skips
+				page[scanPage-1].HasText = true
+			}
+
+			return page, err
+		}
+	}
+}
+
+// unfinishedScanner lists the messages once for a whole call, because most engines have to sort the backlog for that. Their due
+// times are indexed, but change while the search runs.
+func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []byte) scanner {
+	var (
+		unread []store.Position
+		listed bool
+	)
+
+	return func(after store.Position) (page []Candidate, err error) {
+		if !listed {
+			if unread, err = o.NewestUnfinished(ctx, tx, after.Seq, maxScanned); err != nil {
+				return nil, err
+			}
+		}
+
+		positions := unread[:min(len(unread), scanPage)]
+		if unread, listed = unread[len(positions):], true; len(positions) == 0 {
+			return nil, nil
+		}
+
+		scanned, err := o.ScanMessages(ctx, tx, keysOf(positions), text)
+
+		byKey := make(map[identity.Key]Candidate, len(scanned))
+		for _, c := range scanned {
+			byKey[c.Key] = c
+		}
+
+		for _, position := range positions {
+			c := byKey[position.Key] // zero if the message has been handled meanwhile
+			c.Position = position
+			page = append(page, c)
+		}
+
+		return page, err
+	}
+}
+
+// findPart returns the part of an event's data in a place that has the text, or "". Candidates may have it in ids and metadata only.
+func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e Entry, text []byte) (string, error) {
+	switch place {
+	case InOutputs:
+		record, err := o.db.Ledger.Record(ctx, tx, e.Key, true)
+		if err == nil && outputsContain(record.Outputs, text) {
+			return PartOutput, nil
+		}
+
+		return "", err
+	case InSteps:
+		steps, err := o.db.Ledger.Steps(ctx, tx, e.Key)
+		for _, s := range steps {
+			if part := findInStep(s, text); part != "" {
+				return part, err
+			}
+		}
+
+		return "", err
+	default:
+		if len(text) == 0 || e.Message != nil && bytes.Contains(e.Message.Payload, text) {
+			return PartMessage, nil
+		}
+
+		return "", nil
+	}
+}
+
+func outputsContain(encoded, text []byte) bool {
+	outputs, err := wire.DecodeOutputs(encoded)
+	if err != nil { // a newer version has written them, and they have the text somewhere
+		return true
+	}
+
+	messages := outputs.Returned
+	for _, p := range outputs.Kept {
+		messages = append(messages, p.Messages...)
+	}
+
+	for _, msg := range messages {
+		if bytes.Contains(msg.Payload, text) {
+			return true
+		}
+	}
+
+	return false
+}
+
+func findInStep(s store.Step, text []byte) (part string) {
+	data := s.Result
+
+	switch {
+	case s.IsLink():
+		return ""
+	case s.Name == OriginalStep:
+		if original, _ := wire.DecodeMessages(s.Result); len(original) == 1 {
+			data = original[0].Payload
+		}
+
+		part = PartOriginal
+	case strings.HasPrefix(s.Name, resolutionPrefix):
+		var r wire.Resolution
+
+		_ = json.Unmarshal(s.Result, &r) // a damaged resolution has no error to find
+		data, part = []byte(r.LastError), PartLastError
+	default:
+		part = PartStep
+	}
+
+	if !bytes.Contains(data, text) {
+		return ""
+	}
+
+	return part
+}

@@ -1,0 +1,181 @@
+package operator
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A resolution is stored as a step of its event. So it needs no migration, handled events pay nothing, and every version purges,
+// copies, forgets and erases it with the event. The tab keeps its name apart from the printable names of handlers' steps.
+const resolutionPrefix = "\tresolved: "
+
+// ResolutionStatements read and write the steps of many events at once.
+type ResolutionStatements interface {
+	// KeepSteps keeps steps of events that are on record, except for the steps that exist.
+	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
+	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
+	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
+}
+
+// EventStep is a step with the key of its event.
+type EventStep struct {
+	Key identity.Key
+	store.Step
+}
+
+// ScanEventStep reads the columns key, name and result.
+func ScanEventStep(rows *sql.Rows, s *EventStep) error { return rows.Scan(&s.Key, &s.Name, &s.Result) }
+
+// IsInternal reports whether the inbox, and not a handler, has stored a step.
+func IsInternal(s store.Step) bool { return strings.HasPrefix(s.Name, "\t") }
+
+// Decision says who gives events up, and why. Both texts are printable.
+type Decision struct {
+	By, Reason string
+	Unrecorded bool // the role may not store resolutions
+}
+
+// ErrUnrecorded wraps the error of a role that may not store resolutions. The transaction has changed nothing.
+var ErrUnrecorded = errors.New("the resolution could not be stored")
+
+// AddResolutions completes the entries of processed events. It costs no statement if there are none.
+func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []Entry) error {
+	keys, byKey := selectEntries(entries, func(e Entry) bool { return e.State == stateProcessed })
+	if len(keys) == 0 {
+		return nil
+	}
+
+	steps, err := o.StepsWithPrefix(ctx, tx, keys, resolutionPrefix)
+	for _, s := range steps {
+		byKey[s.Key].addResolution(s.Result)
+	}
+
+	return err
+}
+
+// addResolution ignores the resolution of an earlier record of the event: steps outlive a dropped partition for a while.
+func (e *Entry) addResolution(encoded []byte) {
+	const rounding = time.Millisecond // of times that were copied to SQLite
+
+	r := new(wire.Resolution)
+	if json.Unmarshal(encoded, r) != nil || r.At.Add(rounding).Before(e.ReceivedAt) {
+		return
+	}
+
+	if r.Kind == wire.Erased {
+		e.Erasure = r
+	}
+
+	if !r.Finished {
+		e.Resolution, e.Attempts, e.LastError = r, r.Attempts, r.LastError
+	}
+}
+
+// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last error, and
+// keeps the other facts.
+func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
+	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
+	r.Handled = e.IsStored && !e.ProcessedAt.IsZero() // its message only waited for the publication of its outputs
+
+	if now.Before(e.ReceivedAt) { // after a failover, for example
+		r.At = e.ReceivedAt
+	}
+
+	if kind != wire.Erased {
+		r.LastError = e.LastError
+
+		return []wire.Resolution{r}
+	}
+
+	r.Finished = !e.IsStored && !e.ProcessedAt.IsZero()
+	if e.Erasure != nil {
+		r = *e.Erasure
+	}
+
+	if e.Resolution == nil || e.Resolution == e.Erasure {
+		return []wire.Resolution{r}
+	}
+
+	earlier := *e.Resolution
+	earlier.LastError = ""
+
+	return []wire.Resolution{earlier, r}
+}
+
+// encodeResolution escapes as little as possible, so that a search finds the last error's text.
+func encodeResolution(r wire.Resolution) []byte {
+	var encoded bytes.Buffer
+
+	encoder := json.NewEncoder(&encoded)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(r) // cannot fail before the year 10000
+
+	return encoded.Bytes()
+}
+
+// stepsPerStatement keeps a statement within the packet size of old MySQL servers.
+const stepsPerStatement = 50
+
+// recordResolutions records an action on events, given their entries from before the action.
+func (o *Operator) recordResolutions(ctx context.Context, tx *store.Tx, entries []Entry, kind wire.ResolutionKind, d Decision) error {
+	if len(entries) == 0 || d.Unrecorded {
+		return nil
+	}
+
+	now, err := o.db.Upkeep.Clock(ctx, tx)
+	if err != nil {
+		return err
+	}
+
+	var steps []EventStep
+
+	for _, e := range entries {
+		for _, r := range d.resolutionsOf(e, kind, now.Time()) {
+			name := fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano))
+			steps = append(steps, EventStep{e.Key, store.Step{Name: name, Result: encodeResolution(r)}})
+		}
+	}
+
+	for chunk := range slices.Chunk(steps, stepsPerStatement) {
+		if err := o.KeepSteps(ctx, tx, chunk); o.db.Engine.ClassifyError(err) == store.Forbidden {
+			return fmt.Errorf("%w: %w", ErrUnrecorded, err)
+		} else if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// DiscardOlder discards the dead letters that were given up before a time, records why, and returns their number.
+func (o *Operator) DiscardOlder(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time, kind wire.ResolutionKind, d Decision,
+) (int, error) {
+	entries, err := o.plainEntriesOf(ctx, tx, keys, false)
+	if err != nil {
+		return 0, err
+	}
+
+	gone, err := o.Discard(ctx, tx, keys, before)
+	if err != nil {
+		return 0, err
+	}
+
+	entries = slices.DeleteFunc(entries, func(e Entry) bool { return !gone[e.Key] })
+	if err := o.dropOutputs(ctx, tx, entries); err != nil {
+		return 0, err
+	}
+
+	return len(gone), o.recordResolutions(ctx, tx, entries, kind, d)
+}

@@ -1,0 +1,199 @@
+package operator
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Search selects events. inbox.MessageQuery documents its fields.
+type Search struct {
+	State, Consumer, Error string
+	Payload                []byte
+	Limit                  int
+}
+
+// Candidate is a row that a search has scanned.
+type Candidate struct {
+	store.Position
+
+	LastError string
+	BytesRead int
+	HasText   bool // in its payload, or elsewhere in the encoded message
+}
+
+// ScanCandidate reads the columns time, seq, key, last error, bytes read, and whether the message has the text.
+func ScanCandidate(rows *sql.Rows, c *Candidate) error {
+	return rows.Scan(&c.At, &c.Seq, &c.Key, &c.LastError, &c.BytesRead, &c.HasText)
+}
+
+// No index can find a substring, so one call scans a limited number of rows and bytes.
+const (
+	scanPage        = 250
+	maxScanned      = 5_000
+	maxScannedBytes = 32 << 20
+	// maxMisses limits the candidates whose entries are read but do not match, such as another consumer's. Each costs about three
+	// times as much as a scanned row.
+	maxMisses = 1_500
+)
+
+// budget is the work that a call may still do on each shard.
+type budget struct{ rows, bytes, misses int }
+
+func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 0 }
+
+// SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
+// continue. That position is zero if all dead letters have been scanned.
+func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.Position) (found []Entry, next store.Position, err error) {
+	s.State = stateDead
+
+	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &budget{maxScanned, maxScannedBytes, maxMisses})
+	for _, m := range matches {
+		found = append(found, m.Entry)
+	}
+
+	return found, next, err
+}
+
+// placed is a match with its position in a place.
+type placed struct {
+	position store.Position
+	match    Match
+}
+
+// searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the budget
+// by the work of the busiest shard.
+func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (found []Match, next store.Position, err error) {
+	var matches []placed
+
+	initial := *left
+
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		more, reached, rest, err := For(shard).searchShard(ctx, s, from, initial)
+		if matches = append(matches, more...); comparePositions(reached, next) > 0 {
+			next = reached // all shards are scanned down to here
+		}
+
+		*left = budget{min(left.rows, rest.rows), min(left.bytes, rest.bytes), min(left.misses, rest.misses)}
+
+		return err
+	})
+
+	slices.SortFunc(matches, func(a, b placed) int { return comparePositions(b.position, a.position) })
+
+	if matches = slices.DeleteFunc(matches, func(m placed) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
+		matches, next = matches[:s.Limit], matches[s.Limit-1].position
+	}
+
+	for _, m := range matches {
+		found = append(found, m.match)
+	}
+
+	return found, next, err
+}
+
+func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []placed, next store.Position, left budget, err error) {
+	err = o.db.Read(ctx, func(tx *store.Tx) error {
+		found, next, left = nil, from.Position, initial
+
+		for scan := o.scannerOf(ctx, tx, from.Place, s.Payload); left.remains(); {
+			page, err := scan(next)
+			if err != nil {
+				return err
+			}
+
+			matches, read, err := o.readMatches(ctx, tx, s, from.Place, page, s.Limit-len(found))
+			if err != nil {
+				return err
+			}
+
+			left.rows, left.misses = left.rows-len(page), left.misses-read+len(matches)
+
+			for _, c := range page {
+				if len(found) == s.Limit {
+					return nil
+				}
+
+				if m, ok := matches[c.Key]; ok {
+					found = append(found, placed{c.Position, m})
+					delete(matches, c.Key) // an event may have several steps
+				}
+
+				next, left.bytes = c.Position, left.bytes-c.BytesRead
+			}
+
+			if len(page) < scanPage {
+				next = store.Position{}
+
+				break
+			}
+		}
+
+		return nil
+	})
+
+	return found, next, left, err
+}
+
+// readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted number.
+func (o *Operator) readMatches(
+	ctx context.Context, tx *store.Tx, s Search, place Place, page []Candidate, wanted int,
+) (map[identity.Key]Match, int, error) {
+	var (
+		keys      []identity.Key
+		read      int
+		largest   = 1
+		isMessage = place == InUnfinished || place == InDeadLetters
+		errorText = strings.ToLower(s.Error)
+		filter    = Filter{State: s.State, Consumer: s.Consumer}
+		matches   = make(map[identity.Key]Match)
+	)
+
+	hasError := func(lastError string) bool {
+		return errorText == "" || strings.Contains(strings.ToLower(lastError), errorText)
+	}
+
+	for _, c := range page {
+		if c.HasText && (!isMessage || hasError(c.LastError)) {
+			keys, largest = append(keys, c.Key), max(largest, c.BytesRead)
+		}
+	}
+
+	for chunk := range slices.Chunk(slices.Compact(keys), max(maxScannedBytes/largest, 1)) {
+		if len(matches) >= wanted {
+			break
+		}
+
+		entries, err := o.entriesOf(ctx, tx, chunk, isMessage && len(s.Payload) > 0)
+		if err != nil {
+			return nil, 0, err
+		}
+
+		for _, e := range entries {
+			if len(matches) >= wanted {
+				break
+			}
+
+			if read++; !filter.matches(e) || !isMessage && !hasError(e.LastError) {
+				continue
+			}
+
+			part, err := o.findPart(ctx, tx, place, e, s.Payload)
+			if err != nil {
+				return nil, 0, err
+			}
+
+			if part != "" {
+				e.Stored = wire.Stored{Event: e.Event}
+				matches[e.Key] = Match{e, part}
+			}
+		}
+	}
+
+	return matches, read, nil
+}

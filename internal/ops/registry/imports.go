@@ -1,0 +1,198 @@
+package registry
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
+)
+
+// Certainty says how sure it is that deliveries will miss imported events.
+type Certainty int
+
+// The certainties of a finding.
+const (
+	Unchecked Certainty = iota // no service has left a record to compare with
+	Doubt                      // a correct import can cause it
+	Mismatch                   // it contradicts a record
+)
+
+// Finding is a reason why imported events may be handled again.
+type Finding struct {
+	Certainty Certainty
+	Text      string // names the cause and the fix
+}
+
+const (
+	maxFindings  = 10
+	maxConsumers = 1000 // of which an ImportCheck follows the ids
+)
+
+// ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent use.
+type ImportCheck struct {
+	own      Settings
+	stored   map[string]record
+	imported map[string]*importedIDs // by consumer
+	found    map[subject]bool
+	findings []Finding
+}
+
+// subject identifies a finding, so that many events cause it only once.
+type subject struct{ consumer, aspect, value string }
+
+// importedIDs summarises the ids of one consumer.
+type importedIDs struct {
+	first       string
+	hasExpected bool // some id may have the recorded notation
+}
+
+// CheckImport reads the consumers' records.
+func (r *Registry) CheckImport(ctx context.Context) (*ImportCheck, error) {
+	stored, _, err := r.read(ctx)
+
+	return &ImportCheck{own: r.settings, stored: stored, imported: make(map[string]*importedIDs), found: make(map[subject]bool)}, err
+}
+
+func (s Settings) has(option string) bool {
+	return slices.Contains(strings.Split(s.Options, ", "), option)
+}
+
+// Add checks an event, and returns it with the id that its consumer would give a delivery.
+func (c *ImportCheck) Add(ev identity.Event) identity.Event {
+	name := identity.Printable(ev.Consumer)
+
+	rec, known := c.stored[name]
+	if !known {
+		c.noteUnknown(name)
+
+		rec.Settings = c.own
+	}
+
+	if rec.has("WithKnownProducers") {
+		ev.ID = producer.NormalizeID(ev.ID)
+	}
+
+	if known {
+		c.checkSource(name, rec, identity.Printable(ev.Source))
+	}
+
+	if rec.has("WithEventTime") && ev.Time.IsZero() {
+		c.report(subject{name, "time", ""}, Mismatch, "consumer %q uses WithEventTime, so its keys contain each event's time, but id %q has none: "+
+			"call Inbox.Import with Event.Time on an inbox with that option", name, identity.Printable(ev.ID))
+	}
+
+	c.checkNotation(name, rec, known, ev.ID)
+
+	return ev
+}
+
+func (c *ImportCheck) noteUnknown(name string) {
+	about := subject{name, "name", ""}
+	if c.found[about] {
+		return
+	}
+
+	names := slices.Sorted(maps.Keys(c.stored))
+	similar := slices.IndexFunc(names, func(other string) bool { return producer.FoldName(other) == producer.FoldName(name) })
+
+	switch {
+	case len(names) == 0:
+		c.report(about, Unchecked, "no service has recorded its consumers yet, so the consumer %q, its source and the spelling of its ids "+
+			"are unchecked: let the service handle a message first", name)
+	case similar >= 0:
+		c.report(about, Mismatch, "no consumer %q is known, and names are compared exactly: use %q", name, names[similar])
+	default:
+		c.report(about, Doubt, "no consumer %q is known, only %q: check the name, or let the consumer handle a message first",
+			name, names[:min(len(names), maxFindings)])
+	}
+}
+
+func (c *ImportCheck) checkSource(name string, rec record, source string) {
+	about := subject{name, "source", source}
+
+	switch sample := rec.Sample; {
+	case rec.TopicIsSource && source == rec.Topic, sample != nil && source == sample.Source:
+	case rec.TopicIsSource:
+		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q", name, rec.Topic, source)
+	case sample != nil && rec.Topic != "" && source == rec.Topic:
+		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: a recent event had the source %q",
+			name, rec.sourceOrigin(), source, sample.Source)
+	case sample != nil:
+		c.report(about, Doubt, "a recent event of consumer %q had the source %q: check that others have the source %q", name, sample.Source, source)
+	case rec.Topic != "" && source == rec.Topic:
+		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: use the source of a recorded event",
+			name, rec.sourceOrigin(), source)
+	default:
+		c.report(about, Unchecked, "consumer %q runs an earlier version, which records no source: compare %q with a recorded event", name, source)
+	}
+}
+
+func (r record) sourceOrigin() string {
+	if r.has("WithSource") {
+		return "WithSource"
+	}
+
+	return "the messages (CloudEvents or event_source)"
+}
+
+func (c *ImportCheck) checkNotation(name string, rec record, known bool, id string) {
+	var expected notation
+	if rec.Sample != nil {
+		expected = rec.Sample.Notation
+	}
+
+	given := notationOf(id)
+
+	ids := c.imported[name]
+	if ids == nil && len(c.imported) < maxConsumers {
+		ids = &importedIDs{first: identity.Printable(id)}
+		c.imported[name] = ids
+	}
+
+	if ids != nil && given != freeText { // a wrong notation has its own finding
+		ids.hasExpected = true
+	}
+
+	about := subject{name, "notation", string(given)}
+
+	switch {
+	case given == expected, c.found[about]:
+	case given.isArtefact():
+		c.report(about, Mismatch, "id %q is %s: export the ids as plain text, exactly as messages carry them", identity.Printable(id), descriptions[given])
+	case given.is128Bits() && expected.is128Bits():
+		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: convert the ids, because they are compared byte by byte",
+			identity.Printable(id), descriptions[given], name, descriptions[expected])
+	case given.is128Bits() && given != lowerUUID && given != upperULID && known && rec.Sample == nil:
+		c.report(about, Unchecked, "id %q is %s, and consumer %q runs an earlier version, which records no spelling: compare it with a recorded event",
+			identity.Printable(id), descriptions[given], name)
+	}
+}
+
+func (c *ImportCheck) report(about subject, certainty Certainty, format string, args ...any) {
+	if c.found[about] {
+		return
+	}
+
+	// Doubts must not crowd out a mismatch.
+	sameCertainty := func(f Finding) bool { return f.Certainty == certainty }
+	if len(c.findings) < maxFindings || !slices.ContainsFunc(c.findings, sameCertainty) {
+		c.found[about] = true
+		c.findings = append(c.findings, Finding{certainty, fmt.Sprintf(format, args...)})
+	}
+}
+
+// Findings returns the findings about all events so far.
+func (c *ImportCheck) Findings() []Finding {
+	for _, name := range slices.Sorted(maps.Keys(c.imported)) {
+		if ids, sample := c.imported[name], c.stored[name].Sample; !ids.hasExpected && sample != nil && sample.Notation.is128Bits() {
+			c.report(subject{name, "column", ""}, Doubt, "a recent id of consumer %q was %s, unlike %q and all other ids: check that they are from the right column",
+				name, descriptions[sample.Notation], ids.first)
+		}
+	}
+
+	return c.findings
+}

@@ -1,0 +1,422 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Most rows in one batch. Batches are short, because a redelivered event may have to wait for one, but large enough that the
+// commit is a small part of the cost. With an archive, dead letters are read with their payloads, and one may have 256 MB.
+const (
+	maxPurged = 2000
+	maxDead   = 20
+)
+
+var purgeLimits = store.Limits{Lock: lockWait}
+
+var purgeNeeds = schema.Needs{"ledger": schema.Change | schema.Remove, "outputs": schema.Remove, "steps": schema.Remove, "payloads": schema.Read}
+
+// purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
+// retention.
+func purgeInterval(retention time.Duration) time.Duration { return max(retention/20, time.Minute) }
+
+// byHand is the interval that the pace of an operator's purge is based on, see defaultShare.
+const byHand = 20 * time.Minute
+
+// Purge deletes rows of events that were processed longer than age ago.
+func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
+	err = guard(func() (err error) {
+		rows, err = u.purgeTables(ctx, age, byHand, false)
+
+		return err
+	})
+
+	return rows, err
+}
+
+func (u *Upkeep) purgeOld(ctx context.Context) error {
+	_, err := u.purgeTables(ctx, u.Retention, purgeInterval(u.Retention), u.DB.Settings.Period > 0)
+
+	return err
+}
+
+// purging is one pass over the old rows of the ledger.
+type purging struct {
+	upkeep   *Upkeep
+	shard    *store.DB
+	began    time.Time
+	interval time.Duration // in which the pass should be done
+	cutoff   store.Time    // rows that were processed earlier are deleted
+	until    identity.Key  // events that were made later can hardly be old enough
+	oldest   time.Time     // of the events that the pass has seen
+	rows     *atomic.Int64 // deleted on all shards
+}
+
+// clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future are behind all others in
+// the order of keys, and are looked for separately.
+const clockSkew = time.Hour
+
+// cutoff returns the time before which everything is older than age. The clock of a new primary may be far ahead for a moment, which
+// must not cost rows. So a time must also be past on this process's own clock; if that is behind, rows stay for longer.
+func cutoff(now store.Time, age time.Duration) store.Time {
+	return min(now, store.Time(time.Now().UnixMicro())) - store.Time(age.Microseconds())
+}
+
+// purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips partitions
+// that will be dropped as a whole.
+func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
+	var deleted atomic.Int64
+
+	defer func() {
+		if rows = deleted.Load(); rows > 0 {
+			u.Purged(context.WithoutCancel(ctx), rows)
+		}
+	}()
+
+	shards, err := u.DB.Shards(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	var group errgroup.Group // in parallel, so that purging scales with the shards
+
+	for _, shard := range shards {
+		p := &purging{upkeep: u, shard: shard, began: time.Now(), interval: interval, rows: &deleted}
+		p.until = identity.FirstKeyAt(p.began.Add(clockSkew - age))
+
+		group.Go(func() error { return guard(func() error { return p.run(ctx, age, dropping) }) })
+	}
+
+	err = group.Wait()
+
+	return deleted.Load(), err
+}
+
+func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (err error) {
+	u, shard := p.upkeep, p.shard
+
+	var tables []store.Table
+
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
+		if err := schema.For(shard).CheckPolicies(ctx, tx, purgeNeeds); err != nil {
+			return err
+		}
+
+		now, err := u.DB.Upkeep.Clock(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		p.cutoff = cutoff(now, age)
+		tables, err = u.tables(ctx, tx, now.Time(), dropping)
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	future := identity.FirstKeyAt(p.began.Add(clockSkew))
+
+	for _, table := range tables {
+		failed := errors.Join(p.purgeTimed(ctx, table, identity.Key{}), p.purgeTimed(ctx, table, future), p.purgeUntimed(ctx, table))
+		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) { // a partition may have been dropped meanwhile
+			err = errors.Join(err, failed)
+		}
+	}
+
+	for steps := int64(maxPurged); err == nil && steps == maxPurged; {
+		err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
+			steps, err = u.DB.Upkeep.PurgeSteps(ctx, tx, p.cutoff, maxPurged)
+
+			return err
+		})
+	}
+
+	return err
+}
+
+// purgeTimed deletes rows of events with a time, the oldest first, from a key on. Unprocessed ones, and those that were processed
+// lately, stay and are read again by the next pass. It ends with the first batch of young events of which none is deleted.
+func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
+	for {
+		var (
+			last      identity.Key
+			read, old int
+		)
+
+		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+			keys, last, read, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
+			old = len(keys)
+
+			return keys, err
+		})
+		if err != nil {
+			return err
+		}
+
+		if read > 0 { // otherwise there is no last one
+			p.reportProgress(last)
+		}
+
+		if read < maxPurged || old == 0 && last.Compare(p.until) >= 0 {
+			return nil
+		}
+
+		from = last
+	}
+}
+
+// reportProgress tells how much of the time from the oldest event to the cutoff was read.
+func (p *purging) reportProgress(last identity.Key) {
+	if p.oldest.IsZero() {
+		p.oldest = last.Time()
+	}
+
+	share := 0.0
+	if all := p.until.Time().Sub(p.oldest); all > 0 {
+		share = min(float64(last.Time().Sub(p.oldest))/float64(all), 1)
+	}
+
+	p.tell(max(share, 0))
+}
+
+func (p *purging) tell(read float64) {
+	p.upkeep.reporting.Lock()
+	defer p.upkeep.reporting.Unlock()
+
+	p.upkeep.Purging(p.rows.Load(), read)
+}
+
+// purgeUntimed deletes rows of events without a time, in the order in which they were processed.
+func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
+	var from store.Position
+
+	for {
+		var found []store.Position
+
+		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+			found, err = p.upkeep.DB.Upkeep.ScanExpiredByTime(ctx, tx, table, p.cutoff, from, maxPurged)
+			for _, position := range found {
+				keys = append(keys, position.Key)
+			}
+
+			return keys, err
+		})
+		if err != nil {
+			return err
+		}
+
+		p.tell(0)
+
+		if len(found) < maxPurged {
+			return nil
+		}
+
+		from = found[len(found)-1]
+	}
+}
+
+// delete deletes the rows that find returns, and then pauses in proportion to the time that this took.
+func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error)) error {
+	start := time.Now()
+
+	rows, err := p.upkeep.archiveAndDelete(ctx, p.shard, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
+		return p.upkeep.DB.Upkeep.Purge(ctx, tx, keys, p.cutoff)
+	})
+	p.rows.Add(rows)
+
+	share := p.upkeep.PurgingShare
+	if share == 0 {
+		share = defaultShare(time.Since(p.began), p.interval)
+	}
+
+	store.Sleep(ctx, rest(time.Since(start), share))
+
+	return err
+}
+
+// archiveAndDelete deletes what find returns, and returns how much that was. With an archive this takes two transactions, so that
+// none is open and no lock is held while the archive works. What has changed meanwhile stays.
+func (u *Upkeep) archiveAndDelete(
+	ctx context.Context, shard *store.DB,
+	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
+) (n int64, err error) {
+	var entries []operator.Entry
+
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) error {
+		n = 0
+
+		keys, err := find(tx)
+		if err != nil || len(keys) == 0 {
+			return err
+		}
+
+		if u.Archive == nil {
+			n, err = remove(tx, keys)
+		} else {
+			if entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true); err == nil {
+				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
+			}
+
+			// A dead letter without its message was stored by a newer version, which has to archive it.
+			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
+		}
+
+		return err
+	})
+	if err != nil || len(entries) == 0 {
+		return n, err
+	}
+
+	if err := u.callArchive(ctx, entries); err != nil {
+		return 0, err
+	}
+
+	keys := make([]identity.Key, len(entries))
+	for i, e := range entries {
+		keys[i] = e.Key
+	}
+
+	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
+		n, err = remove(tx, keys)
+
+		return err
+	})
+
+	return n, err
+}
+
+// archiveTimeout limits one call of the archive function: without it, a bucket that hangs would stop purging.
+const archiveTimeout = 5 * time.Minute
+
+// callArchive passes entries to the archive function, ordered by key.
+func (u *Upkeep) callArchive(ctx context.Context, entries []operator.Entry) error {
+	slices.SortFunc(entries, func(a, b operator.Entry) int { return a.Key.Compare(b.Key) })
+
+	err := guard(func() error {
+		u.archiving.Lock()
+		defer u.archiving.Unlock()
+
+		bounded, cancel := context.WithTimeout(ctx, archiveTimeout)
+		defer cancel()
+
+		return u.Archive(bounded, entries)
+	})
+	if err != nil {
+		return fmt.Errorf("WithArchive: archiving %d rows, which were not deleted: %w", len(entries), err)
+	}
+
+	u.Archived(context.WithoutCancel(ctx), int64(len(entries)))
+
+	return nil
+}
+
+// discardDead discards dead letters that are older than their retention, after which their events count as processed.
+// It leaves dead letters that block their ordering key, so it makes no other message due.
+func (u *Upkeep) discardDead(ctx context.Context) error {
+	return u.DB.EachShard(ctx, func(shard *store.DB) error { return u.discardDeadOn(ctx, shard) })
+}
+
+func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
+	var from store.Position // it goes on from there, since an archive may leave some
+
+	for {
+		var (
+			start  = time.Now()
+			before store.Time
+			dead   []store.Position
+		)
+
+		_, err := u.archiveAndDelete(ctx, shard, func(tx *store.Tx) (keys []identity.Key, err error) {
+			now, err := u.DB.Upkeep.Clock(ctx, tx)
+			if err != nil {
+				return nil, err
+			}
+
+			before = cutoff(now, u.DeadLetterRetention)
+			dead, err = operator.For(u.DB).Page(ctx, tx, operator.DeadLetters, from, maxDead)
+			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
+
+			for _, d := range dead {
+				keys = append(keys, d.Key)
+			}
+
+			if err != nil || len(keys) == 0 {
+				return nil, err
+			}
+
+			return u.withoutBlocking(ctx, tx, keys)
+		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
+			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", u.DeadLetterRetention)}
+			n, err := operator.For(u.DB).DiscardOlder(ctx, tx, keys, before, wire.Expired, why)
+
+			return int64(n), err
+		})
+		if err != nil || len(dead) < maxDead {
+			return err
+		}
+
+		from = dead[len(dead)-1]
+
+		store.Sleep(ctx, rest(time.Since(start), minPurgingShare))
+	}
+}
+
+func (u *Upkeep) withoutBlocking(ctx context.Context, tx *store.Tx, dead []identity.Key) (keys []identity.Key, err error) {
+	entries, err := operator.For(u.DB).Entries(ctx, tx, dead, false)
+	for _, e := range entries {
+		if !e.Blocking {
+			keys = append(keys, e.Key)
+		}
+	}
+
+	return keys, err
+}
+
+const (
+	// staleAge is the longest pause between two attempts by default. An older event has failed at least once more
+	// since, or nobody handles it.
+	staleAge = 10 * time.Minute
+	maxStale = 100
+)
+
+// findStale reports events that were received a while ago and are neither processed nor dead.
+func (u *Upkeep) findStale(ctx context.Context) error {
+	var entries []operator.Entry
+
+	err := operator.For(u.DB).Each(ctx, operator.Unprocessed, store.Position{}, true, func(e operator.Entry) bool {
+		if time.Since(e.ReceivedAt) <= staleAge {
+			return false // and all others are younger
+		}
+
+		if delayed := e.Attempts == 0 && e.LastError == "" && time.Until(e.DueAt) > 0; !delayed {
+			entries = append(entries, e)
+		}
+
+		return len(entries) < maxStale
+	})
+	if err != nil || len(entries) == 0 {
+		return err
+	}
+
+	u.Logger.Info("Inbox has stale events that are still not processed; run `inbox stale` to see why", u.fields().Add(watermill.LogFields{
+		"events": len(entries), "oldest": entries[0].ReceivedAt,
+	}))
+	u.Stale(context.WithoutCancel(ctx), entries)
+
+	return nil
+}

@@ -1,0 +1,238 @@
+// Package upkeep maintains the tables: it deletes old rows and dead letters, manages partitions and reports stale
+// events. Only one process at a time does this, under a lease in the database; the others stand by. Each kind of work
+// is a duty, with a file of its own.
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Upkeep maintains the tables of one inbox. It is safe for concurrent use.
+type Upkeep struct {
+	DB     *store.DB
+	Logger watermill.LoggerAdapter
+
+	Retention           time.Duration // of processed rows; 0 keeps them
+	DeadLetterRetention time.Duration // 0 keeps them
+
+	// PurgingShare is the share of its time that purging works, up to 1. With 0 it follows defaultShare.
+	PurgingShare float64
+
+	// Archive gets rows before they are deleted. They stay if it returns an error. It may be nil.
+	Archive   func(ctx context.Context, entries []operator.Entry) error
+	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
+	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
+
+	// Beside runs in every process while Run does, and Leading while the process has the lease. Both may be nil.
+	Beside, Leading func(ctx context.Context)
+
+	// The functions below are told what happened. None is nil.
+
+	Upkept   func(ctx context.Context, duty string, err error)
+	Archived func(ctx context.Context, rows int64)
+	Purged   func(ctx context.Context, rows int64)
+	Purging  func(rows int64, read float64) // rows deleted so far, and the share of the ledger that was read, or 0 if unknown
+	Stale    func(ctx context.Context, entries []operator.Entry)
+}
+
+// duty is one kind of upkeep. A pass of it can be interrupted at any point: its work is committed in batches.
+type duty struct {
+	name  string
+	every time.Duration // on average
+	pass  func(ctx context.Context) error
+}
+
+// duties returns what there is to do. Each duty has a goroutine of its own, since purging may take hours.
+func (u *Upkeep) duties() []duty {
+	var duties []duty
+
+	if u.DeadLetterRetention > 0 {
+		duties = append(duties, duty{"dead letters", time.Minute, u.discardDead})
+	}
+
+	if u.DB.Settings.Period > 0 {
+		duties = append(duties, duty{"partitions", partitionInterval, u.KeepPartitions})
+	}
+
+	if u.Retention > 0 {
+		duties = append(duties, duty{"purge", purgeInterval(u.Retention), u.purgeOld})
+	}
+
+	if u.DB.IsSharded() {
+		duties = append(duties, u.shardKeysDuty())
+	}
+
+	return append(duties, duty{"stale", time.Minute, u.findStale})
+}
+
+// Run does the upkeep while it has the lease, and stands by otherwise, until ctx ends. If the tables are missing, it
+// returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
+func (u *Upkeep) Run(ctx context.Context) error {
+	if err := schema.For(u.DB).CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
+		u.Logger.Error("Inbox cannot run the upkeep in this process; migrate the tables, then call Inbox.Run again", err, u.fields())
+
+		return err
+	}
+
+	var beside sync.WaitGroup
+	defer beside.Wait()
+
+	if u.Beside != nil {
+		beside.Go(func() { u.Beside(ctx) })
+	}
+
+	owner := identity.Key(uuid.New()) // of the lease
+	failing := false                  // to reach the database, which is logged once
+
+	for ctx.Err() == nil {
+		err := u.DB.Outages.Hold(ctx, func() error { return u.take(ctx, owner, u.DB.Timing.UpkeepLease) })
+
+		switch {
+		case err == nil:
+			failing = false
+			u.lead(ctx, owner)
+		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked: // by an older attempt of another process to take the lease
+			failing = false
+		case !failing && ctx.Err() == nil:
+			failing = true
+			u.Logger.Error("Inbox could not acquire the upkeep lease and will retry; check the database", err, u.fields())
+		}
+
+		store.Sleep(ctx, jitter(u.takeInterval()))
+	}
+
+	return nil
+}
+
+// lead does the duties until ctx ends or the lease is lost.
+func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
+	u.Logger.Debug("Inbox acquired the upkeep lease", u.fields())
+
+	leading, stop := context.WithCancel(ctx)
+
+	var duties sync.WaitGroup
+	for _, d := range u.duties() {
+		duties.Go(func() { u.do(leading, d) })
+	}
+
+	if u.Leading != nil {
+		duties.Go(func() { u.Leading(leading) })
+	}
+
+	err := u.renewUntilLost(ctx, owner)
+	stop()
+
+	if ctx.Err() == nil {
+		u.Logger.Info("Inbox lost the upkeep lease and is standing by", u.fields().Add(watermill.LogFields{"err": err.Error()}))
+	}
+
+	duties.Wait()
+	u.resign(ctx, owner)
+}
+
+// do does a duty whenever it is due, until ctx ends.
+func (u *Upkeep) do(ctx context.Context, d duty) {
+	failures := 0 // in a row
+
+	for {
+		err := guard(func() error { return d.pass(ctx) })
+		if ctx.Err() != nil {
+			return
+		}
+
+		u.logPass(d, err, failures)
+		u.recordPass(ctx, d, err)
+
+		if err == nil {
+			failures = 0
+		} else {
+			failures++
+		}
+
+		store.Sleep(ctx, u.pauseAfter(failures, d.every))
+	}
+}
+
+// recordPass records the result of a pass. If that fails, the upkeep goes on.
+func (u *Upkeep) recordPass(ctx context.Context, d duty, failure error) {
+	var text string
+	if failure != nil {
+		text = identity.LastError(failure)
+	}
+
+	err := u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error { return u.DB.Upkeep.RecordPass(ctx, tx, d.name, text) })
+	if err != nil {
+		u.Logger.Debug("Inbox could not record the result of the upkeep", u.fields().Add(watermill.LogFields{"duty": d.name, "err": err.Error()}))
+	}
+
+	u.Upkept(context.WithoutCancel(ctx), d.name, failure)
+}
+
+// logPass logs the first of several failures in a row, and the recovery. failures is how many there were before this pass.
+func (u *Upkeep) logPass(d duty, err error, failures int) {
+	fields := u.fields().Add(watermill.LogFields{"duty": d.name})
+
+	switch {
+	case err == nil && failures > 0:
+		u.Logger.Info("Inbox upkeep has recovered", fields)
+	case err == nil:
+	case failures == 0:
+		u.Logger.Error("Inbox upkeep failed and will be retried with backoff; fix the cause, or the tables keep growing", err, fields)
+	default:
+		u.Logger.Debug("Inbox upkeep failed again", fields.Add(watermill.LogFields{"err": err.Error(), "failures": failures + 1}))
+	}
+}
+
+// lockWait is how long a transaction of the upkeep waits for others.
+const lockWait = time.Second
+
+// inTx runs a transaction of the upkeep. It implements [store.Run].
+func (u *Upkeep) inTx(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
+	limits.Lock = cmp.Or(limits.Lock, lockWait)
+
+	return u.DB.Within(ctx, limits, fn)
+}
+
+// maxPause is the longest pause after a pass that failed.
+const maxPause = 5 * time.Minute
+
+func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
+	if failures == 0 {
+		return jitter(every)
+	}
+
+	return jitter(min(u.DB.Timing.UpkeepRetry<<min(failures-1, 20), maxPause, every))
+}
+
+// jitter returns a random duration with mean d, so that processes that started together do not work in step.
+func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
+
+// guard turns a panic in a function of the user into an error.
+func guard(fn func() error) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
+		}
+	}()
+
+	return fn()
+}
+
+func (u *Upkeep) fields() watermill.LogFields {
+	return watermill.LogFields{"table": u.DB.Tables.Ledger.String()}
+}

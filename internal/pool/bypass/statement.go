@@ -1,0 +1,201 @@
+package bypass
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Statement is a statement that a handler sends to the pool. The handler waits for it, so it must not wait for the handler.
+type Statement struct {
+	*Handler
+
+	Deliberate bool // its context is not simply missing
+}
+
+// Report logs the statement if it may write and has lost its context.
+func (s *Statement) Report(query string) {
+	if !s.Deliberate && !sqltext.IsPlainRead(query) {
+		s.WarnOfCallSite(advice.WriteWithoutContext)
+	}
+}
+
+// fail returns the error for a statement that cannot finish. The error wraps no other error, so the attempt counts. A handler
+// may ignore the failure of a deliberate statement, except in a batch, where its neighbours may be the cause.
+func (s *Statement) fail(problem, fix string) error {
+	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s", callSite(), problem, fix)
+	if !s.Deliberate || s.Tx.Batch {
+		s.Session.Fail(err)
+	}
+
+	return err
+}
+
+var errStarved = errors.New("handlers hold all connections")
+
+// starvedChecks is how many checks in a row must find that handlers hold the whole pool.
+const starvedChecks = 3
+
+// Borrow calls connect, which takes a connection from a pool of the given size. It fails if handlers keep holding all of
+// them. The caller calls giveBack when it has returned the connection.
+func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	s.update(true, 0)
+
+	starved := 0
+	stop := call.Every(s.DB.Timing.Bypass, func() bool {
+		if starved++; size == 0 || s.heldByHandlers() < size {
+			starved = 0
+		} else if starved == starvedChecks {
+			cancel(errStarved)
+		}
+
+		return true
+	})
+
+	err = connect(ctx)
+
+	stop()
+
+	if err == nil {
+		s.update(false, 1)
+
+		return func() { s.update(false, -1) }, nil
+	}
+
+	s.update(false, 0)
+
+	if errors.Is(context.Cause(ctx), errStarved) {
+		err = s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", size),
+			fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", max(size+1, store.SmallestSharedPool)))
+	}
+
+	return nil, err
+}
+
+func (h *Handler) update(waiting bool, borrowed int) {
+	running.mu.Lock()
+	defer running.mu.Unlock()
+
+	h.waiting, h.borrowed = waiting, h.borrowed+borrowed
+}
+
+// heldByHandlers counts the connections of transactions, and the further connections of handlers that wait for yet another.
+func (h *Handler) heldByHandlers() (held int) {
+	running.mu.Lock()
+	defer running.mu.Unlock()
+
+	for _, other := range running.handlers {
+		if other == nil || other.DB.Pool.DB != h.DB.Pool.DB {
+			continue
+		}
+
+		if held++; other.waiting {
+			held += other.borrowed
+		}
+	}
+
+	return held
+}
+
+// BackendID returns the id by which [Statement.Watch] knows a connection, or 0.
+func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error) {
+	if inspector, ok := s.DB.Engine.(store.LockInspector); ok {
+		return inspector.BackendID(ctx, s.Tx, conn)
+	}
+
+	return 0, nil
+}
+
+const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
+
+// WatchConn is [Statement.Watch] for a connection of database/sql.
+func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, query string, send func() error) error {
+	limiter, ok := s.DB.Engine.(store.WaitLimiter)
+	if !ok || sqltext.IsPlainRead(query) {
+		return s.Watch(backend, send)
+	}
+
+	defer limiter.LimitWait(ctx, conn, s.DB.Timing.Bypass)()
+
+	err := send()
+	if err != nil && s.DB.Engine.ClassifyError(err) == store.Conflict {
+		return s.fail("waits for the write lock that this transaction holds ("+err.Error()+")", lockAdvice)
+	}
+
+	return err
+}
+
+// Watch calls send, which runs the statement on a backend, and cancels the statement if it waits for the handler's locks.
+func (s *Statement) Watch(backend int64, send func() error) error {
+	inspector, ok := s.DB.Engine.(store.LockInspector)
+	if !ok || backend == 0 {
+		return send()
+	}
+
+	w := &lockWatch{db: s.DB, inspector: inspector, backend: backend}
+	stop := call.Every(s.DB.Timing.Bypass, func() bool {
+		s.Session.IfIdle(w.inspect)
+
+		return w.problem == ""
+	})
+
+	defer stop() // also after a panic
+
+	err := send()
+
+	if stop(); w.problem != "" {
+		return s.fail(w.problem, lockAdvice)
+	}
+
+	return err
+}
+
+// lockWatch follows the waits of one statement.
+type lockWatch struct {
+	db        *store.DB
+	inspector store.LockInspector
+	backend   int64
+
+	blocker store.Blocker
+	seen    int    // how many checks in a row have found the blocker
+	problem string // why the statement was cancelled, or ""
+}
+
+// Checks in a row after which a statement is cancelled. A chain of waits can dissolve, so one check is too few.
+const (
+	ownChecks     = 2
+	unknownChecks = 6
+)
+
+func (w *lockWatch) inspect(conn store.IdleConn) {
+	ctx, cancel := context.WithTimeout(context.Background(), w.db.Timing.Idle)
+	defer cancel()
+
+	blocker, _ := w.inspector.FindBlocker(ctx, conn, w.backend) // after an error, the statement keeps running
+	if blocker != w.blocker {
+		w.blocker, w.seen = blocker, 0
+	}
+
+	switch w.seen++; {
+	case blocker == store.OwnBlocker && w.seen >= ownChecks:
+		w.problem = "waits for a lock that this transaction holds"
+	case blocker == store.UnknownBlocker && w.seen >= unknownChecks:
+		w.problem = "seems to wait for a lock that this transaction holds"
+	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.db.Timing.Bypass >= w.db.Timing.Idle: // a deadlock that no server can see
+		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way", w.db.Timing.Idle)
+	default:
+		return
+	}
+
+	_ = w.inspector.CancelStatement(ctx, conn, w.backend) // the attempt fails either way
+}

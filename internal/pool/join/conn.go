@@ -1,0 +1,253 @@
+package join
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+)
+
+// conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
+// returns to its own pool. So a sql.Conn keeps its session state.
+type conn struct {
+	driver *Driver
+	real   *sql.Conn // or nil
+	tx     *tx       // or nil
+	uses   int       // how often the connection has returned to its pool
+	visit  visit
+
+	// Set while a handler has borrowed the real connection.
+	giveBack func()
+	backend  int64
+}
+
+// runner runs statements. It is a real connection, a real transaction or a real prepared statement.
+type runner interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	return (&stmt{conn: c, query: query}).ExecContext(ctx, args)
+}
+
+func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	return (&stmt{conn: c, query: query}).QueryContext(ctx, args)
+}
+
+// CheckNamedValue leaves the conversion of arguments to the real driver.
+func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
+
+// Ping takes no second connection under a handler.
+func (c *conn) Ping(ctx context.Context) error {
+	route, err := c.route(ctx)
+
+	switch {
+	case err != nil:
+		return err
+	case route.Scope != nil:
+		return route.Scope.Use(ctx, func() error { return route.Scope.Tx().Conn.PingContext(ctx) })
+	default:
+		return c.onReal(ctx, route, func() error { return c.real.PingContext(ctx) })
+	}
+}
+
+func (c *conn) route(ctx context.Context) (Route, error) {
+	if c.tx != nil {
+		return c.driver.Route(ctx, &c.tx.route)
+	}
+
+	route, err := c.driver.Route(ctx, nil)
+	if c.visit.note(err); err != nil {
+		return route, err
+	}
+
+	return c.visit.steer(route), nil
+}
+
+// joined calls send, which runs a statement in a handler's transaction.
+func (c *conn) joined(query string, send func() error) error {
+	if c.tx != nil {
+		return send()
+	}
+
+	end := c.visit.begin(query)
+	err := send()
+	end(err)
+
+	return err
+}
+
+// onReal calls fn when c.real is set. Like the pool itself, it passes over idle connections that turn out to be broken.
+func (c *conn) onReal(ctx context.Context, route Route, fn func() error) (err error) {
+	if c.real != nil {
+		return fn()
+	}
+
+	for idle := c.driver.pool.Stats().Idle; ; idle-- {
+		if err = c.takeReal(ctx, route.Bypass); c.real == nil {
+			return err
+		}
+
+		if err == nil {
+			err = fn()
+		}
+
+		if idle <= 0 || !errors.Is(err, driver.ErrBadConn) {
+			return err
+		}
+
+		c.releaseReal()
+	}
+}
+
+// takeReal sets c.real. borrower is nil unless a handler's goroutine is calling.
+func (c *conn) takeReal(ctx context.Context, borrower *bypass.Statement) (err error) {
+	connect := func(ctx context.Context) (err error) {
+		c.real, err = c.driver.pool.Conn(ctx)
+
+		return err
+	}
+
+	if borrower == nil {
+		return connect(ctx)
+	}
+
+	if c.giveBack, err = borrower.Borrow(ctx, c.driver.pool.Stats().MaxOpenConnections, connect); err == nil {
+		c.backend, err = borrower.BackendID(ctx, c.real)
+	}
+
+	return err
+}
+
+func (c *conn) releaseReal() {
+	if c.real != nil {
+		_ = c.real.Close() // fails only if database/sql has already discarded it
+	}
+
+	if c.giveBack != nil {
+		c.giveBack()
+	}
+
+	c.real, c.giveBack, c.backend = nil, nil, 0
+}
+
+// IsValid is called by database/sql whenever the connection returns to its pool.
+func (c *conn) IsValid() bool {
+	c.uses++
+	c.visit.end()
+	c.releaseReal()
+
+	return true
+}
+
+// ResetSession exists so that database/sql keeps the connection when a transaction's context ends.
+func (*conn) ResetSession(context.Context) error { return nil }
+
+func (c *conn) Close() error {
+	c.visit.end()
+	c.releaseReal()
+
+	return nil
+}
+
+// tx is a transaction that the user has begun: a savepoint under a handler, otherwise a real transaction.
+type tx struct {
+	conn     *conn
+	route    Route
+	real     *sql.Tx
+	ender    driver.Tx           // the savepoint, or real
+	prepared map[*stmt]*sql.Stmt // in this transaction
+}
+
+func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
+
+func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	if c.tx != nil {
+		return nil, errors.New("inbox: the connection already has a transaction")
+	}
+
+	route, err := c.route(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	t, level := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}, sql.IsolationLevel(opts.Isolation)
+
+	if route.Scope != nil {
+		t.route.Scope, err = route.Scope.Begin(ctx, level)
+		t.real, t.ender = route.Scope.Tx().SQL.Tx, t.route.Scope
+	} else {
+		err = c.onReal(ctx, route, func() (err error) {
+			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
+			t.ender = t.real
+
+			return err
+		})
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	c.tx = t
+
+	return t, nil
+}
+
+func (t *tx) Commit() error {
+	if err := t.leave(); err != nil {
+		return errors.Join(err, t.ender.Rollback())
+	}
+
+	return t.ender.Commit()
+}
+
+func (t *tx) Rollback() error {
+	_ = t.leave() // the rollback undoes whatever has failed
+
+	return t.ender.Rollback()
+}
+
+// leave detaches the transaction from its connection, and closes its statements.
+func (t *tx) leave() (err error) {
+	t.conn.tx = nil
+
+	for s := range t.prepared {
+		err = errors.Join(err, t.closeStmt(s))
+	}
+
+	return err
+}
+
+func (t *tx) prepare(ctx context.Context, s *stmt) error {
+	return t.use(ctx, func() error {
+		prepared, err := t.real.PrepareContext(ctx, s.query) //nolint:sqlclosecheck // closeStmt closes it
+		if err == nil {
+			t.prepared[s] = prepared
+		}
+
+		return err
+	})
+}
+
+func (t *tx) closeStmt(s *stmt) error {
+	prepared, ok := t.prepared[s]
+	if !ok {
+		return nil
+	}
+
+	delete(t.prepared, s)
+
+	return t.use(context.Background(), prepared.Close)
+}
+
+func (t *tx) use(ctx context.Context, fn func() error) error {
+	if t.route.Scope == nil {
+		return fn()
+	}
+
+	return t.route.Scope.Use(ctx, fn)
+}

@@ -1,0 +1,106 @@
+// Package join is the database/sql driver behind Inbox.DB. Its connections are virtual: each statement goes to the
+// transaction of the handler whose context it has, or else to the real pool.
+//
+// database/sql serialises the calls on a connection and on its statements and rows. Driver.mu guards the state that
+// connections share.
+package join
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"sync"
+
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+)
+
+// Route says where the statements of a context go. The zero value is the pool.
+type Route struct {
+	Scope    *session.Scope     // the handler's transaction, or nil
+	Detached bool               // the context asks for the pool on purpose
+	Warn     func(query string) // if not nil, is told of each statement, because a write would be a mistake
+
+	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
+}
+
+// Report logs a statement that is about to run, if it is a mistake.
+func (r Route) Report(query string) {
+	if r.Warn != nil {
+		r.Warn(query)
+	}
+
+	if r.Bypass != nil {
+		r.Bypass.Report(query)
+	}
+}
+
+// Driver is both the driver and the connector. It is safe for concurrent use.
+type Driver struct {
+	pool  *sql.DB
+	route func(context.Context) (Route, error)
+
+	mu       sync.Mutex
+	prepared map[string]*poolStmt
+}
+
+// maxIdle is generous, because an idle virtual connection holds no real connection.
+const maxIdle = 1024
+
+// Open returns a database that sends each statement where route says.
+func Open(pool *sql.DB, route func(context.Context) (Route, error)) *sql.DB {
+	db := sql.OpenDB(&Driver{pool: pool, route: route, prepared: make(map[string]*poolStmt)})
+	db.SetMaxIdleConns(maxIdle)
+
+	return db
+}
+
+// Connect returns a virtual connection.
+func (d *Driver) Connect(context.Context) (driver.Conn, error) { return &conn{driver: d}, nil }
+
+// Open fails. Only wrappers call it, and they may hide the end of a connection's use, which would leak real connections.
+func (*Driver) Open(string) (driver.Conn, error) {
+	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool passed to inbox.New")
+}
+
+// Driver returns d.
+func (d *Driver) Driver() driver.Driver { return d }
+
+var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
+	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
+
+// Route returns where a statement goes. outer is the route that began the caller's own transaction, or nil without one.
+func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
+	if outer != nil && (outer.Scope != nil || outer.Detached) {
+		route = *outer
+	} else if route, err = d.route(ctx); err != nil {
+		return Route{}, err
+	}
+
+	if outer != nil && outer.Scope == nil && route.Scope != nil {
+		return Route{}, errNotJoined
+	}
+
+	if outer != nil && outer.Warn != nil {
+		route.Warn = outer.Warn
+	}
+
+	if route.Bypass = nil; route.Scope == nil {
+		route.Bypass = d.findBypass(route, outer)
+	}
+
+	return route, nil
+}
+
+// findBypass returns nil unless a handler's goroutine is calling.
+func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
+	handler := bypass.Find(d.pool)
+	if handler == nil {
+		return nil
+	}
+
+	begunElsewhere := outer != nil && outer.Bypass == nil
+
+	return &bypass.Statement{Handler: handler, Deliberate: route.Detached || route.Warn != nil || begunElsewhere}
+}

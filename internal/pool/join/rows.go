@@ -1,0 +1,186 @@
+package join
+
+import (
+	"cmp"
+	"database/sql"
+	"database/sql/driver"
+	"io"
+	"math"
+	"reflect"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+)
+
+// rows passes a real result on, row by row. Under a handler another goroutine may buffer it, so the reader uses the
+// source and the buffers only through the cursor.
+type rows struct {
+	cursor *session.Cursor // nil outside a handler
+	source *sql.Rows       // nil after its end
+
+	current *resultSet // where the reader is
+	last    *resultSet // where the source is
+	row     []any      // the latest row of the source
+	targets []any      // pointers into row
+}
+
+type resultSet struct {
+	columns  []*sql.ColumnType
+	buffered [][]any
+	next     *resultSet
+}
+
+func (r *rows) open() error {
+	r.current = &resultSet{}
+
+	return r.enter(r.current)
+}
+
+// enter describes the result set that the source has reached.
+func (r *rows) enter(set *resultSet) (err error) {
+	if set.columns, err = r.source.ColumnTypes(); err != nil {
+		return cmp.Or(r.Discard(), err)
+	}
+
+	r.last, r.row, r.targets = set, make([]any, len(set.columns)), make([]any, len(set.columns))
+	for i := range r.row {
+		r.targets[i] = &r.row[i]
+	}
+
+	return nil
+}
+
+// fetch reads r.row, or moves on to the next result set, or closes the source.
+func (r *rows) fetch() (gotRow bool, err error) {
+	switch {
+	case r.source.Next():
+		if err := r.source.Scan(r.targets...); err != nil {
+			return false, cmp.Or(r.Discard(), err)
+		}
+
+		return true, nil
+	case r.source.Err() == nil && r.source.NextResultSet():
+		r.last.next = &resultSet{}
+
+		return false, r.enter(r.last.next)
+	default:
+		return false, r.Discard()
+	}
+}
+
+// Buffer implements [session.Result].
+func (r *rows) Buffer() error {
+	_, err := r.ReadAhead(math.MaxInt)
+
+	return err
+}
+
+// ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
+func (r *rows) ReadAhead(limit int) (done bool, err error) {
+	for r.source != nil && len(r.last.buffered) < limit {
+		gotRow, err := r.fetch()
+		if err != nil {
+			return true, err
+		}
+
+		if gotRow {
+			r.last.buffered = append(r.last.buffered, slices.Clone(r.row))
+		}
+	}
+
+	return r.source == nil, nil
+}
+
+// Discard implements [session.Result].
+func (r *rows) Discard() error {
+	source := r.source
+	if source == nil {
+		return nil
+	}
+
+	r.source = nil
+
+	return cmp.Or(source.Err(), source.Close())
+}
+
+func (r *rows) read(fn func() error) error {
+	if r.cursor == nil {
+		return fn()
+	}
+
+	return r.cursor.Read(func() (bool, error) {
+		err := fn()
+
+		return r.source == nil, err
+	})
+}
+
+func (r *rows) Next(dest []driver.Value) error {
+	gotRow := false
+
+	err := r.read(func() (err error) {
+		set, row := r.current, r.row
+
+		switch {
+		case len(set.buffered) > 0:
+			row, set.buffered, gotRow = set.buffered[0], set.buffered[1:], true
+		case r.source != nil && set == r.last:
+			gotRow, err = r.fetch()
+		}
+
+		if gotRow {
+			for i := range dest {
+				dest[i] = row[i]
+			}
+		}
+
+		return err
+	})
+	if err == nil && !gotRow {
+		return io.EOF
+	}
+
+	return err
+}
+
+// HasNextResultSet is called after the last row of a set, when the set no longer changes.
+func (r *rows) HasNextResultSet() bool { return r.current.next != nil }
+
+func (r *rows) NextResultSet() (err error) {
+	for err == nil {
+		err = r.Next(nil)
+	}
+
+	if err != io.EOF || r.current.next == nil { //nolint:errorlint // a wrapped EOF is a broken connection
+		return err
+	}
+
+	r.current = r.current.next
+
+	return nil
+}
+
+func (r *rows) Close() error { return r.read(r.Discard) }
+
+func (r *rows) Columns() []string {
+	names := make([]string, len(r.current.columns))
+	for i, column := range r.current.columns {
+		names[i] = column.Name()
+	}
+
+	return names
+}
+
+func (r *rows) ColumnTypeDatabaseTypeName(i int) string {
+	return r.current.columns[i].DatabaseTypeName()
+}
+
+func (r *rows) ColumnTypeScanType(i int) reflect.Type { return r.current.columns[i].ScanType() }
+
+func (r *rows) ColumnTypeLength(i int) (int64, bool) { return r.current.columns[i].Length() }
+
+func (r *rows) ColumnTypeNullable(i int) (nullable, ok bool) { return r.current.columns[i].Nullable() }
+
+func (r *rows) ColumnTypePrecisionScale(i int) (precision, scale int64, ok bool) {
+	return r.current.columns[i].DecimalSize()
+}

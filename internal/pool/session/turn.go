@@ -1,0 +1,141 @@
+package session
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+)
+
+// patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
+// them. They then run inside the savepoint, see Scope.noteWrite.
+const patience = time.Second
+
+// EnterCallback declares that the running statement waits for the calling goroutine, which runs the user's code. Until leave
+// is called, that goroutine gets an error from the session instead of a deadlock.
+func (sc *Scope) EnterCallback() (leave func()) {
+	id := call.Goroutine()
+	sc.session.callback.Store(&id)
+
+	return func() { sc.session.callback.Store(nil) }
+}
+
+// RecogniseOwner sets a function that recognises the goroutine which calls the handlers. That saves [call.Goroutine] for each of
+// their savepoints, which would take a tenth of an event's processor time.
+func (s *Session) RecogniseOwner(isOwner func() bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.isOwner = isOwner
+}
+
+// goroutine identifies the calling goroutine within the session.
+func (s *Session) goroutine() string {
+	if s.isOwner != nil && s.isOwner() {
+		return "owner"
+	}
+
+	return call.Goroutine()
+}
+
+func (s *Session) lock() error {
+	if id := s.callback.Load(); id != nil && *id == call.Goroutine() {
+		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
+	}
+
+	s.mu.Lock()
+
+	return nil
+}
+
+// awaitTurn waits until the scope may use the connection, and frees it. Savepoints form a stack, so goroutines take turns
+// with them. The lock is released while waiting.
+func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
+	s := sc.session
+
+	for {
+		if !sc.handler.Open() {
+			return ErrEnded
+		}
+
+		if s.cursor != nil && s.cursor.statement.guard != nil { // a guard ends with its result
+			s.bufferResult()
+		}
+
+		s.rollBackCanceled()
+
+		switch {
+		case s.failure != nil:
+			return s.refusal()
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
+			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s", sc.savepoint.abortedBy.Error())
+		case sc.savepoint != nil && sc.savepoint.ended:
+			return sql.ErrTxDone
+		}
+
+		blocker := sc.blocker(forInTx)
+		if blocker == nil {
+			s.bufferResult()
+
+			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
+				_ = s.rollBack(top) // its owner can only roll back, and may have deferred that; a failure fails the session
+
+				continue
+			}
+
+			return s.refusal()
+		}
+
+		if remaining := patience - time.Since(s.lastUse); remaining > 0 {
+			s.awaitRelease(ctx, remaining)
+		} else {
+			blocker.shared = true
+		}
+	}
+}
+
+// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. Only an InTx waits for an
+// InTx, whose function may have started the calling goroutine.
+func (sc *Scope) blocker(forInTx bool) *savepoint {
+	top := sc.session.innermost()
+	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == sc.session.goroutine() {
+		return nil
+	}
+
+	return top
+}
+
+func (s *Session) awaitRelease(ctx context.Context, limit time.Duration) {
+	if s.released == nil {
+		s.released = make(chan struct{})
+	}
+
+	released := s.released
+
+	s.mu.Unlock()
+	defer s.mu.Lock()
+
+	select {
+	case <-released:
+	case <-ctx.Done():
+	case <-time.After(limit):
+	}
+}
+
+func (s *Session) wakeWaiters() {
+	if s.released != nil {
+		close(s.released)
+		s.released = nil
+	}
+}
+
+func (s *Session) noteUse() {
+	if len(s.savepoints) > 0 {
+		s.lastUse = time.Now()
+	}
+}
