@@ -10,6 +10,7 @@
 //   - transactions: handlers with and without an inbox
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
+//   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - pipeline: store-then-process and River, from arrival to committed effect
 //   - pages: how long the console's pages take with many dead letters: a million per second of -duration
 //   - upkeep: ledgers of several sizes: new events, duplicates, purging, and purging while consumers work
@@ -53,6 +54,7 @@ var groups = []benchGroup{
 	{"transactions", transactions},
 	{"batching", sharing},
 	{"joining", joining},
+	{"cost", cost},
 	{"pipeline", pipeline},
 	{"pages", pages},
 	{"upkeep", upkeep},
@@ -85,7 +87,22 @@ func start(ctx context.Context, args []string) error {
 		return err
 	}
 
+	if set.postgres != "" {
+		return runOnExisting(ctx, set)
+	}
+
 	return run(ctx, set)
+}
+
+// runOnExisting runs the group cost on the server of -postgres. It neither reconfigures nor measures that server.
+func runOnExisting(ctx context.Context, set settings) error {
+	if set.profile != "" {
+		if err := os.MkdirAll(set.profile, 0o755); err != nil {
+			return err
+		}
+	}
+
+	return cost(ctx, bench{settings: set, addr: set.postgres, meter: &meter{}, group: "cost"})
 }
 
 func run(ctx context.Context, set settings) (err error) {

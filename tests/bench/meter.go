@@ -16,6 +16,8 @@ type sample struct {
 	wal     float64 // bytes of write-ahead log per event
 	calls   float64 // of the handler per event; 0 if not counted
 	trips   float64 // to the database per event; 0 if not counted
+	micros  float64 // of this process's processor time per event; only in the group cost
+	allocs  float64 // per event; only in the group cost
 	latency []latency
 }
 

@@ -20,8 +20,8 @@ import (
 // profiling records what a run spends its time on: processor time and allocations of this program, and the server's
 // statements.
 type profiling struct {
-	path    string // without the files' endings
-	db      *sql.DB
+	path    string  // without the files' endings
+	db      *sql.DB // nil if the server does not count its statements
 	cpu     *os.File
 	allocs0 *profile.Profile
 }
@@ -54,8 +54,10 @@ func newProfiling(dir string, db *sql.DB, names ...string) *profiling {
 }
 
 func (p *profiling) start(ctx context.Context) (err error) {
-	if _, err = p.db.ExecContext(ctx, `SELECT pg_stat_statements_reset()`); err != nil {
-		return err
+	if p.db != nil {
+		if _, err = p.db.ExecContext(ctx, `SELECT pg_stat_statements_reset()`); err != nil {
+			return err
+		}
 	}
 
 	if p.allocs0, err = allocations(); err != nil {
@@ -76,8 +78,10 @@ func (p *profiling) stop(ctx context.Context) error {
 		return err
 	}
 
-	if err := p.writeStatements(ctx); err != nil {
-		return err
+	if p.db != nil {
+		if err := p.writeStatements(ctx); err != nil {
+			return err
+		}
 	}
 
 	allocs, err := allocations()

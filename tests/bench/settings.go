@@ -29,6 +29,7 @@ type settings struct {
 	latency  time.Duration
 	json     string
 	profile  string
+	postgres string
 
 	command string // the command that measures the same
 }
@@ -36,7 +37,7 @@ type settings struct {
 func parse(args []string) (settings, error) {
 	var (
 		set = settings{
-			groups:   words{"adoption", "transactions", "batching", "joining", "pipeline"},
+			groups:   words{"adoption", "transactions", "batching", "joining", "cost", "pipeline"},
 			rtts:     durations{0, time.Millisecond, 5 * time.Millisecond},
 			handlers: workloadNames(),
 			drivers:  words{"pq", "pgx"},
@@ -66,6 +67,7 @@ func parse(args []string) (settings, error) {
 	flags.StringVar(&set.json, "json", "", "`file` that gets the results, each in the place of an older one")
 	flags.StringVar(&set.profile, "profile", "", "`folder` that gets profiles of an additional run of each variant: "+
 		"processor time (.cpu) and allocations (.allocs) of this program, and the server's statements (.sql)")
+	flags.StringVar(&set.postgres, "postgres", "", "cost: `URL` of an existing server, instead of a private server")
 
 	if err := flags.Parse(args); err != nil {
 		return set, err
@@ -79,6 +81,10 @@ func parse(args []string) (settings, error) {
 
 	if set.rounds < 1 || set.duration <= 0 || set.prefetch < 1 {
 		return set, fmt.Errorf("-rounds %d, -duration %s and -prefetch %d must be positive", set.rounds, set.duration, set.prefetch)
+	}
+
+	if set.postgres != "" && !slices.Equal(set.groups, words{"cost"}) {
+		return set, errors.New("-postgres needs -group cost: the other groups need a private server")
 	}
 
 	known := groupNames()
@@ -101,7 +107,7 @@ func command(flags *flag.FlagSet) string {
 	var given []string
 
 	flags.Visit(func(f *flag.Flag) {
-		if f.Name != "json" && f.Name != "profile" {
+		if f.Name != "json" && f.Name != "profile" && f.Name != "postgres" {
 			given = append(given, "-"+f.Name+" "+f.Value.String())
 		}
 	})
