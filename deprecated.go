@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
@@ -238,7 +239,7 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 			return next(msg) // reports the error
 		}
 
-		counted := countedAttempt{ib: ib, msg: msg, event: ev, counter: store.NewAttemptCounter(ib.db, identity.Event(ev))}
+		counted := countedAttempt{ib: ib, msg: msg, event: ev, counter: queue.NewAttemptCounter(ib.db, identity.Event(ev))}
 
 		return counted.run(ctx, next)
 	}
@@ -249,7 +250,7 @@ type countedAttempt struct {
 	ib      *Inbox
 	msg     *message.Message
 	event   Event
-	counter store.AttemptCounter
+	counter queue.AttemptCounter
 }
 
 func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outputs []*message.Message, err error) {

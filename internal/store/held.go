@@ -2,9 +2,32 @@ package store
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
+	"encoding/binary"
 	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
+
+// OrderingKey identifies the messages of a queue that have the same ordering key; 0 is none.
+//
+// Of the messages with an ordering key that are not dead letters, only one is due or leased: the first by seq, but requeued
+// ones go before the others. The rest wait, and all wait while a dead letter blocks the key.
+// Changing this requires the lock of the ordering key.
+type OrderingKey int64
+
+// OrderingKeyOf hashes an ordering key. Two different keys have the same hash once in 2^63 cases, which only costs some
+// concurrency.
+func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
+	if key == "" {
+		return 0
+	}
+
+	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, queue[:]), key))
+
+	return OrderingKey(binary.BigEndian.Uint64(hash[:])>>1) | 1
+}
 
 // An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks it. A message
 // that comes straight from the broker may only be handled while its key is not held; otherwise it is stored behind the others.
@@ -56,7 +79,7 @@ func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardK
 		}
 	}()
 
-	query, err := db.queueStatements.HeldQuery(order, shardKey)
+	query, err := db.Ledger.HeldQuery(order, shardKey)
 	if err != nil {
 		return nil, err
 	}
@@ -76,21 +99,9 @@ func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardK
 	return held, rows.Err()
 }
 
-// findHeldOfLeased returns the held keys among those of the arrivals that are to be leased. It needs the keys' locks.
-func (q *Queue) findHeldOfLeased(ctx context.Context, tx *Tx, arrivals []Arrival) (HeldKeys, error) {
-	var order []OrderingKey
-
-	for _, a := range arrivals {
-		if a.Lease && a.OrderingKey != 0 {
-			order = append(order, a.OrderingKey)
-		}
-	}
-
-	if len(order) == 0 {
-		return nil, nil
-	}
-
-	query, err := q.db.queueStatements.HeldQuery(order, nil)
+// FindHeld returns the held keys among order, as the transaction sees them.
+func (tx *Tx) FindHeld(ctx context.Context, order []OrderingKey) (HeldKeys, error) {
+	query, err := tx.db.Ledger.HeldQuery(order, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 // Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by
 // key, and rows are written and locked in that order, so that two such transactions never deadlock.
 type Ledger interface {
+	HoldStatements
 	DeprecatedStatements
 
 	// Claim records events as processed, unless they are on record, and returns the keys of those that were not. It waits for
@@ -26,7 +27,12 @@ type Ledger interface {
 	IsOpen(ctx context.Context, tx *Tx, claimed identity.Key, thorough bool) (bool, error)
 	// Unclaim makes events unprocessed that the batch with this stamp has claimed. They can be claimed again, see ClaimOrphan.
 	Unclaim(ctx context.Context, tx *Tx, stamp string, keys []identity.Key) error
+	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
+	// another transaction that is processing one of them.
+	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)
 
+	// Owned returns the keys of messages that are still leased with this token, even if the lease has expired.
+	Owned(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
 	// Processed looks events up, and tests whether they are processed.
 	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Sightings, error)
 	// Duplicates returns the records of the processed events among keys, with their outputs, in one statement.
@@ -40,8 +46,17 @@ type Ledger interface {
 	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
 	// HasMessage reports whether an event's message is stored. With lock, it waits for the message's lock and takes it.
 	HasMessage(ctx context.Context, tx *Tx, key identity.Key, lock bool) (bool, error)
+	// StoreProbeMessage stores a message for the write probe, which rolls it back.
+	StoreProbeMessage(ctx context.Context, tx *Tx, key identity.Key, data []byte) error
 	// DeleteMessages deletes stored messages that the transaction has locked.
 	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
+}
+
+// Token is the fencing token of a leased message, which is needed to write about it. It is valid as long as the message's
+// row has this owner and number.
+type Token struct {
+	Key, Owner identity.Key
+	Number     int64
 }
 
 // Keys is a set of keys.

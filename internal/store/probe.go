@@ -115,7 +115,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		}
 	}
 
-	if _, err := o.db.queueStatements.StoreEvents(ctx, tx, []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}); err != nil {
+	if _, err := o.db.Ledger.StoreEvents(ctx, tx, []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}); err != nil {
 		return err
 	}
 
@@ -123,7 +123,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		return err
 	}
 
-	if _, err := o.db.queueStatements.StoreMessages(ctx, tx, key, Lease{}, data, []Message{{Key: key, Size: len(data)}}); err != nil {
+	if err := o.db.Ledger.StoreProbeMessage(ctx, tx, key, data); err != nil {
 		return err
 	}
 

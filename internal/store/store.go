@@ -1,6 +1,6 @@
 // Package store is what the inbox asks of a database: operations with Go types, which each database implements in a
 // folder of its own, with its SQL beside the arguments and the scanning. What they have in common is here: transactions,
-// prepared statements, repeating after conflicts, waiting while the database is away, and the order of stored messages.
+// prepared statements, repeating after conflicts, and waiting while the database is away.
 package store
 
 import (
@@ -13,12 +13,10 @@ import (
 
 // Engine is a database. An implementation has no state. Its statements name the tables of an inbox as {ledger}, {outputs},
 // {payloads} and so on, see [Tables.Fill]. Unless said otherwise, operations work in a transaction that the caller ends.
-// All times are on the database's clock. The packages operator and schema declare the rest of an engine.
+// All times are on the database's clock. The packages queue, operator and schema declare the rest of an engine.
 type Engine interface {
 	Dialect
 	Ledger
-	LeaseStatements
-	QueueStatements
 	ConsumerStatements
 	Upkeep
 	Diagnostics

@@ -10,13 +10,14 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // ErrCollision describes a duplicate whose payload differs from the first delivery's.
 var ErrCollision = errors.New("inbox: an event with the same id and another payload is on record")
 
 // ackStored acks the messages of an event that has been stored, now or earlier.
-func (s *subscription) ackStored(a store.Arrival) {
+func (s *subscription) ackStored(a queue.Arrival) {
 	for i, msg := range a.Received {
 		if i > 0 {
 			a.Fingerprint = store.FingerprintOf(msg.Payload)
@@ -59,7 +60,7 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 
 	hash := sha256.Sum256(msg.Payload)
 	ev.ID += "#" + hex.EncodeToString(hash[:8])
-	a := store.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: ErrCollision}
+	a := queue.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: ErrCollision}
 
 	isNew, err := s.storeDead(a)
 	if isNew {
@@ -70,10 +71,10 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 }
 
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.
-func (s *subscription) storeDead(a store.Arrival) (isNew bool, err error) {
+func (s *subscription) storeDead(a queue.Arrival) (isNew bool, err error) {
 	err = hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
-		stored, _, err := shard.Queue.Store(ctx, s.topic, &store.Lease{}, []store.Arrival{a})
-		isNew = err == nil && stored[0] == store.StoredDead
+		stored, _, err := queue.For(shard).Store(ctx, s.topic, &queue.Lease{}, []queue.Arrival{a})
+		isNew = err == nil && stored[0] == queue.StoredDead
 
 		return err
 	})

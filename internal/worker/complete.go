@@ -12,11 +12,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // completion is what happens to a message after its ack or nack, and how far it had come.
 type completion struct {
-	store.Completion
+	queue.Completion
 
 	delivery *delivery
 	action   attempt.Action
@@ -42,7 +43,7 @@ func (s *subscription) complete(c completion) {
 
 	c.Token, c.OrderingKey, c.Seq = d.claim().Token, d.row.orderingKey, d.row.seq
 	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
-	c.Published = c.Outcome == store.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata)
+	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata)
 
 	if c.err == nil {
 		c.err = errNacked
@@ -50,8 +51,8 @@ func (s *subscription) complete(c completion) {
 		c.Err = lastErrorOf(c.err)
 	}
 
-	again := c.Outcome == store.Retry || c.Outcome == store.Postponed
-	failed := again || c.Outcome == store.Dead || c.Outcome == store.Rejected || c.Outcome == store.Undeliverable
+	again := c.Outcome == queue.Retry || c.Outcome == queue.Postponed
+	failed := again || c.Outcome == queue.Dead || c.Outcome == queue.Rejected || c.Outcome == queue.Undeliverable
 
 	if failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = lastErrorOf(c.err)
@@ -77,7 +78,7 @@ func (s *subscription) complete(c completion) {
 // backoff returns a pause that grows from WithBackoff's initial to its max: with the attempts or, if they do not count, with the
 // time for which handlers have been refused.
 func (s *subscription) backoff(c completion) time.Duration {
-	if c.Outcome == store.Postponed {
+	if c.Outcome == queue.Postponed {
 		return jitter(min(max(s.settings.InitialBackoff, s.postponing.failure(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
 	}
 
@@ -178,7 +179,7 @@ func (s *subscription) freeSlots(batch []completion) {
 // completeBatch writes completions, and repeats that until it succeeds. If it has not when the subscription gives up
 // waiting, the leases expire.
 func (s *subscription) completeBatch(batch []completion) {
-	completions := make([]store.Completion, len(batch))
+	completions := make([]queue.Completion, len(batch))
 	for i, c := range batch {
 		completions[i] = c.Completion
 	}
@@ -195,7 +196,7 @@ func (s *subscription) completeBatch(batch []completion) {
 
 		err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), func(ctx context.Context, shard *store.DB) (err error) {
 			backlog = s.backlogOf(shard)
-			owned, err = shard.Queue.Complete(ctx, completions)
+			owned, err = queue.For(shard).Complete(ctx, completions)
 
 			return err
 		})
@@ -251,7 +252,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	}
 
 	switch c.Outcome {
-	case store.Done:
+	case queue.Done:
 		switch {
 		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue): // see warnOfPoisonQueue
 		case c.Forgets:
@@ -260,13 +261,13 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		default:
 			s.host.Hooks.Processed(d.ctx, d.Event.Event)
 		}
-	case store.Retry, store.Postponed:
+	case queue.Retry, queue.Postponed:
 		if errors.Is(c.err, publish.ErrUnpublished) {
 			s.host.Logger.Error("Inbox could not publish the messages of a processed event and will retry; check the publisher", c.err, d.Event.LogFields())
 		}
 
 		b.wakeIn(c.Delay)
-	case store.Dead, store.Exhausted, store.Rejected, store.Undeliverable:
+	case queue.Dead, queue.Exhausted, queue.Rejected, queue.Undeliverable:
 		if c.Blocks {
 			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.Event.LogFields())
 		} else {
@@ -274,6 +275,6 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		}
 
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
-	case store.Returned:
+	case queue.Returned:
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.T) {
@@ -22,7 +23,7 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 		life:       newLifetime(t.Context(), context.Background()),
 		postponing: postponing{since: time.Now().Add(-time.Minute), last: time.Now()},
 	}
-	refused := completion{Completion: store.Completion{Outcome: store.Postponed}}
+	refused := completion{Completion: queue.Completion{Outcome: queue.Postponed}}
 
 	if pause := s.backoff(refused); pause < 7*time.Second || pause > 16*time.Second {
 		t.Errorf("the pause after a minute is %s", pause)
@@ -38,7 +39,7 @@ func TestBackoff_of_refused_messages_grows_with_time_until_a_success(t *testing.
 		t.Errorf("the pause after a message was refused behind one that had failed is %s", pause)
 	}
 
-	s.conclude(s.newLeasedDelivery(store.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now()), true)
+	s.conclude(s.newLeasedDelivery(queue.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now()), true)
 
 	if pause := s.backoff(refused); pause > time.Second {
 		t.Errorf("the pause after a success is %s", pause)

@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
@@ -29,8 +29,8 @@ type crashRecord struct {
 }
 
 func parseCrashRecord(lastError string) (r crashRecord) {
-	for strings.HasPrefix(lastError, store.LeaseExpired) {
-		lastError = lastError[len(store.LeaseExpired):]
+	for strings.HasPrefix(lastError, queue.LeaseExpired) {
+		lastError = lastError[len(queue.LeaseExpired):]
 		r.expiries++
 	}
 
@@ -51,7 +51,7 @@ func lastErrorOf(err error) string {
 
 // judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message whose last
 // allowed attempt died beside other messages gets an extra attempt.
-func judgeAttempt(l store.Leased, maxAttempts int) (suspect bool, exhausted error) {
+func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted error) {
 	switch r := parseCrashRecord(l.LastError); {
 	case l.Processed: // only its outputs remain to be published
 		return false, nil

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // A message becomes due at the time when a transaction began, but is only visible after its commit. Nearly all
@@ -28,7 +29,7 @@ const (
 //     restAfterFetch times its duration, up to longestRest.
 type cursor struct {
 	poll            time.Duration
-	near, back      store.Cursor
+	near, back      queue.Cursor
 	backAt, wholeAt time.Time // when to start at back again, and when at the beginning
 	widerAt         time.Time // when to start further back than the last time
 }
@@ -39,10 +40,10 @@ const (
 )
 
 // next returns where to start now.
-func (c *cursor) next(now time.Time) store.Cursor {
+func (c *cursor) next(now time.Time) queue.Cursor {
 	switch {
 	case !now.Before(c.wholeAt):
-		return store.Cursor{}
+		return queue.Cursor{}
 	case !now.Before(c.backAt):
 		return c.back
 	default:
@@ -57,8 +58,8 @@ func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
 func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
 
 // advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.
-func (c *cursor) advance(from store.Cursor, f store.Fetched, limit int, took time.Duration, err error, now time.Time) {
-	whole := from == store.Cursor{}
+func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took time.Duration, err error, now time.Time) {
+	whole := from == queue.Cursor{}
 	back := whole || from == c.back
 
 	if err == nil && f.Now != 0 { // otherwise the engine needs no cursors
@@ -81,8 +82,8 @@ func (c *cursor) advance(from store.Cursor, f store.Fetched, limit int, took tim
 }
 
 // nextStart returns where the next fetch can start, without missing messages of transactions that take less than late.
-func nextStart(f store.Fetched, limit int, late time.Duration) store.Cursor {
-	safe := store.Cursor{Due: f.Now - store.Time(late.Microseconds())}
+func nextStart(f queue.Fetched, limit int, late time.Duration) queue.Cursor {
+	safe := queue.Cursor{Due: f.Now - store.Time(late.Microseconds())}
 	if len(f.Messages) < limit || f.Last.Due >= safe.Due {
 		return safe
 	}

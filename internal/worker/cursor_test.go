@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 func TestCursor_fetches_from_further_back_and_from_the_beginning_now_and_then_and_less_often_while_that_is_slow(t *testing.T) {
@@ -55,7 +56,7 @@ func TestCursor_fetches_from_further_back_and_from_the_beginning_now_and_then_an
 		}
 
 		now = now.Add(fetch.took)
-		cursor.advance(from, store.Fetched{Now: store.Time(now.UnixMicro())}, 1, fetch.took, fetch.err, now)
+		cursor.advance(from, queue.Fetched{Now: store.Time(now.UnixMicro())}, 1, fetch.took, fetch.err, now)
 	}
 }
 
@@ -66,9 +67,9 @@ const (
 	near  = "the last one"
 )
 
-func (c *cursor) name(from store.Cursor) string {
+func (c *cursor) name(from queue.Cursor) string {
 	switch from {
-	case store.Cursor{}:
+	case queue.Cursor{}:
 		return whole
 	case c.back:
 		return back

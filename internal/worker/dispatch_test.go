@@ -8,7 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_it_and_goes_on(t *testing.T) {
@@ -22,11 +22,11 @@ func TestDispatch_of_a_message_that_a_slow_database_leased_too_long_ago_returns_
 		slots: slots{free: 1}, ready: make(chan *delivery, 1), completions: make(chan completion, 1),
 	}
 
-	s.ready <- s.newLeasedDelivery(store.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now().Add(-lease))
+	s.ready <- s.newLeasedDelivery(queue.Leased{}, wire.Stored{Message: message.NewMessage("e1", nil)}, time.Now().Add(-lease))
 	close(s.ready)
 	s.dispatchAll()
 
-	if c := <-s.completions; c.Outcome != store.Returned {
+	if c := <-s.completions; c.Outcome != queue.Returned {
 		t.Errorf("the outcome is %s", c.Outcome)
 	}
 

@@ -14,6 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // maxFetch limits the messages that are fetched in one transaction.
@@ -91,7 +92,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 	from := cursor.next(time.Now())
 
 	var (
-		fetched store.Fetched
+		fetched queue.Fetched
 		start   time.Time // before the leases began
 	)
 
@@ -99,7 +100,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 		start = time.Now()
 		lease := s.newLease()
 		lease.Outage = min(lease.Outage, b.shard.Outages.SinceOutage())
-		fetched, err = b.shard.Queue.Fetch(ctx, tx, s.queue, lease, from, n)
+		fetched, err = queue.For(b.shard).Fetch(ctx, tx, s.queue, lease, from, n)
 
 		return err
 	})
@@ -107,7 +108,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 		fetched.Messages = nil
 	}
 
-	slices.SortFunc(fetched.Messages, func(a, b store.Leased) int { return cmp.Compare(a.Seq, b.Seq) })
+	slices.SortFunc(fetched.Messages, func(a, b queue.Leased) int { return cmp.Compare(a.Seq, b.Seq) })
 
 	deliveries = make([]*delivery, 0, len(fetched.Messages))
 
@@ -127,7 +128,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 
 	b.behind.Store(false)
 
-	if from != (store.Cursor{}) { // the cursor may have skipped some
+	if from != (queue.Cursor{}) { // the cursor may have skipped some
 		b.wakeIn(cursor.untilWider(time.Now()))
 	}
 
@@ -135,7 +136,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 }
 
 // admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns nil.
-func (s *subscription) admit(l store.Leased, start time.Time) *delivery {
+func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
 	if stored.Message == nil { // it cannot be read, or is no longer needed
@@ -151,15 +152,15 @@ func (s *subscription) admit(l store.Leased, start time.Time) *delivery {
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
 		s.host.Logger.Error("Inbox skipped a stored message that needs a newer version; upgrade this process", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
-		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: time.Minute}, err)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Postponed, Delay: time.Minute}, err)
 	case processed:
-		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Done}, nil)
 	case err != nil:
-		s.completeUnhandled(d, store.Completion{Outcome: store.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
 	case refusal != nil:
-		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, refusal)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Rejected}, refusal)
 	case exhausted != nil:
-		s.completeUnhandled(d, store.Completion{Outcome: store.Exhausted}, exhausted)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Exhausted}, exhausted)
 	case s.storeUnderRealID(d):
 	default:
 		d.row.suspect = suspect
@@ -171,7 +172,7 @@ func (s *subscription) admit(l store.Leased, start time.Time) *delivery {
 }
 
 // completeUnhandled completes a message that no handler gets.
-func (s *subscription) completeUnhandled(d *delivery, end store.Completion, err error) {
+func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
 	d.cancel(errCompleted)
 	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err}) // as if processed, so that no hook tells of a handler
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
@@ -66,7 +67,7 @@ func (s *subscription) isIdle() bool {
 }
 
 // setAside returns a leased message to the table without counting the attempt, and marks it if it is a suspect.
-func (s *subscription) setAside(d *delivery, end store.Completion) {
+func (s *subscription) setAside(d *delivery, end queue.Completion) {
 	var mark error
 	if d.row.suspect {
 		mark = errSuspect
@@ -85,7 +86,7 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 
 	for _, d := range deliveries {
 		if d.row.suspect { // another suspect is running
-			s.setAside(d, store.Completion{Outcome: store.Postponed, Delay: s.host.DB.Timing.Poll})
+			s.setAside(d, queue.Completion{Outcome: queue.Postponed, Delay: s.host.DB.Timing.Poll})
 		} else {
 			s.ready <- d
 		}
@@ -101,7 +102,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
 	for _, d := range deliveries {
-		s.setAside(d, store.Completion{Outcome: store.Returned})
+		s.setAside(d, queue.Completion{Outcome: queue.Returned})
 	}
 
 	s.awaitBriefly(s.workers.areIdle)
@@ -144,7 +145,7 @@ func (s *subscription) dispatchOne(b *backlog) *delivery {
 
 	d := deliveries[0]
 	if d.row.suspect && !d.row.crashes.marked { // without the mark, a crash would not convict it
-		s.setAside(d, store.Completion{Outcome: store.Returned})
+		s.setAside(d, queue.Completion{Outcome: queue.Returned})
 	} else {
 		s.ready <- d
 	}

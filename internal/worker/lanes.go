@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // lanes divide work among shards. Each shard has a queue and, while that is not empty, a goroutine. So no batch spans shards, and
@@ -95,16 +96,16 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 		}
 	}
 
-	queue, taken, n := l.queues[shard], make(store.Keys), 0
-	for ; n < min(len(queue), maxBatch) && !taken[l.eventOf(queue[n]).Key]; n++ {
-		taken[l.eventOf(queue[n]).Key] = true
+	waiting, taken, n := l.queues[shard], make(store.Keys), 0
+	for ; n < min(len(waiting), maxBatch) && !taken[l.eventOf(waiting[n]).Key]; n++ {
+		taken[l.eventOf(waiting[n]).Key] = true
 	}
 
-	if l.queues[shard] = queue[n:]; n == 0 {
+	if l.queues[shard] = waiting[n:]; n == 0 {
 		delete(l.queues, shard)
 	}
 
-	return queue[:n:n]
+	return waiting[:n:n]
 }
 
 // shardKeysOf returns nil without sharding.
@@ -121,6 +122,6 @@ func shardKeysOf[T any](items []T, eventOf func(T) store.Event) (keys []store.Sh
 	return keys
 }
 
-func eventOfArrival(a store.Arrival) store.Event { return a.Event }
+func eventOfArrival(a queue.Arrival) store.Event { return a.Event }
 
 func eventOfCompletion(c completion) store.Event { return c.delivery.Event }

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // hasGeneratedID reports whether the subscriber made up the event's id, for a message that had none. Such an id is a
@@ -38,7 +39,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 
 	a := s.identify(msg)
 	if errors.Is(a.Refused, store.ErrNoShardKey) {
-		s.completeUnhandled(d, store.Completion{Outcome: store.Rejected}, a.Refused)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Rejected}, a.Refused)
 
 		return true
 	}
@@ -52,9 +53,9 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 	}
 
 	if err := s.storeReplacement(d, a); err != nil {
-		s.completeUnhandled(d, store.Completion{Outcome: store.Postponed, Delay: s.settings.InitialBackoff}, err)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Postponed, Delay: s.settings.InitialBackoff}, err)
 	} else {
-		s.completeUnhandled(d, store.Completion{Outcome: store.Done}, nil)
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Done}, nil)
 	}
 
 	return true
@@ -62,7 +63,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 
 var errReidentified = errors.New("inbox: the message arrived without an event id")
 
-func (s *subscription) storeReplacement(d *delivery, a store.Arrival) error {
+func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 	err := hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, _ *store.DB) error {
 		return s.host.DB.LinkEvents(ctx, d.Event, a.Event)
 	})
@@ -74,7 +75,7 @@ func (s *subscription) storeReplacement(d *delivery, a store.Arrival) error {
 		a.Received = []*message.Message{a.Message}
 		lease := s.newLease()
 
-		return s.store(&lease, []store.Arrival{a})
+		return s.store(&lease, []queue.Arrival{a})
 	}
 
 	// Only a requeued dead letter goes before the messages that wait for this delivery.

@@ -3,7 +3,7 @@ package worker
 import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // republish publishes the kept messages of a processed event, without its handler. Only returned messages need the router,
@@ -33,14 +33,14 @@ func (s *subscription) republish(d *delivery) {
 		case err != nil:
 			s.completePublishing(d, d.Policy.JudgePublishing(d.claim(), err), err)
 		case len(outputs.Returned) == 0:
-			s.completePublishing(d, store.Done, nil)
+			s.completePublishing(d, queue.Done, nil)
 		default:
 			s.offerOrReturn(d)
 		}
 	}
 }
 
-func (s *subscription) completePublishing(d *delivery, outcome store.Outcome, err error) {
+func (s *subscription) completePublishing(d *delivery, outcome queue.Outcome, err error) {
 	d.cancel(errCompleted)
-	s.complete(completion{Completion: store.Completion{Outcome: outcome}, delivery: d, stage: attempt.Publishing, err: err})
+	s.complete(completion{Completion: queue.Completion{Outcome: outcome}, delivery: d, stage: attempt.Publishing, err: err})
 }

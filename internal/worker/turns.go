@@ -9,6 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // With WithStoreOnFailure, the order of a key rests on two rules:
@@ -133,12 +134,12 @@ func nackInOrder(arrived *message.Message) {
 
 // needsLookup reports whether the handler might start although the message's key is held. The middleware claims the event before
 // it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests its key.
-func (s *subscription) needsLookup(a store.Arrival) bool {
+func (s *subscription) needsLookup(a queue.Arrival) bool {
 	return !s.wrapped && !s.underMiddleware.Load() && !isRedelivered(a.Message)
 }
 
 // mayBeHeld looks an ordering key up. It returns true after an error: storing is always in order, and it handles outages.
-func (s *subscription) mayBeHeld(a store.Arrival) bool {
+func (s *subscription) mayBeHeld(a queue.Arrival) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.Statement)
 	defer cancel()
 
@@ -148,7 +149,7 @@ func (s *subscription) mayBeHeld(a store.Arrival) bool {
 }
 
 // storeAlone stores a message that has its turn, and answers the broker.
-func (s *subscription) storeAlone(a store.Arrival) (err error) {
+func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 	if isRedelivered(a.Message) {
 		defer s.noteRedelivery()
 	}
@@ -159,7 +160,7 @@ func (s *subscription) storeAlone(a store.Arrival) (err error) {
 
 		lease := s.newLease()
 		a.Received = []*message.Message{a.Message}
-		err = s.retryWhileLocked(waiting, func() error { return s.store(&lease, []store.Arrival{a}) })
+		err = s.retryWhileLocked(waiting, func() error { return s.store(&lease, []queue.Arrival{a}) })
 	}
 
 	if err != nil {
@@ -172,7 +173,7 @@ func (s *subscription) storeAlone(a store.Arrival) (err error) {
 // storeHeld stores a message whose claim has found its key held. The next message of its ticket's line waits for that.
 func (s *subscription) storeHeld(d *delivery) {
 	if ticket := ticketOf(d.arrived); ticket.AwaitTurn() {
-		ticket.RecordOutcome(s.storeAlone(store.Arrival{Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived}))
+		ticket.RecordOutcome(s.storeAlone(queue.Arrival{Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived}))
 	}
 }
 

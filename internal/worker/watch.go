@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // watch looks for consumers that are paused, and for due messages of all subscriptions that have nothing to do. One look for all
@@ -90,7 +91,7 @@ func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (
 			}
 
 			if err == nil && len(idle) > 0 {
-				due, err = db.Queue.Due(ctx, tx, idle)
+				due, err = queue.For(db).Due(ctx, tx, idle)
 			}
 
 			return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Answer is how the router has ended an attempt, and in which circumstances.
@@ -25,12 +26,12 @@ type Policy struct {
 
 // JudgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes a dead
 // letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a batch together.
-func (p Policy) JudgePublishing(claim Claim, err error) store.Outcome {
+func (p Policy) JudgePublishing(claim Claim, err error) queue.Outcome {
 	if errors.Is(err, publish.ErrRefused) && claim.Number() >= p.MaxAttempts && (claim.Retries == 0 || claim.WasRefused) {
-		return store.Undeliverable
+		return queue.Undeliverable
 	}
 
-	return store.Retry
+	return queue.Retry
 }
 
 var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
@@ -52,9 +53,9 @@ const (
 // Decision is the outcome of an attempt.
 type Decision struct {
 	Action  Action
-	Outcome store.Outcome
+	Outcome queue.Outcome
 	Delay   time.Duration // requested by the handler; 0 means the usual backoff
-	Forgets bool          // with store.Done: the handler failed, so the event must not stay on record
+	Forgets bool          // with queue.Done: the handler failed, so the event must not stay on record
 
 	Stage    Stage // that the attempt had reached
 	Err      error // the last error, or nil
@@ -73,33 +74,33 @@ func Decide(s State, answer Answer, p Policy) Decision {
 
 	switch {
 	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
-		d.Outcome, d.Err = store.Rejected, s.Partial
+		d.Outcome, d.Err = queue.Rejected, s.Partial
 	case s.Held && !s.Claim.IsLeased():
-		d.Outcome, d.Action = store.Returned, Enqueue
+		d.Outcome, d.Action = queue.Returned, Enqueue
 
 		return d
 	case s.Held:
-		d.Outcome = store.Returned
+		d.Outcome = queue.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
 		d.Outcome = p.JudgePublishing(s.Claim, s.Err)
 	case answer.Acked && s.Call.Failed && (s.Stage == Handling || s.Stage == Lost) && !unpublished: // as a poison queue does
-		d.Outcome, d.Forgets = store.Done, true
+		d.Outcome, d.Forgets = queue.Done, true
 	case answer.Acked, s.Stage == Skipped, s.Stage == Deleted, s.Stage == Processed && !unpublished:
-		d.Outcome = store.Done
+		d.Outcome = queue.Done
 	case s.Stage == Publishing, unpublished:
 		d.Outcome, d.Err = p.JudgePublishing(s.Claim, s.Err), cmp.Or(s.Err, errNotPublished)
 	case verdict.Reject:
-		d.Outcome = store.Rejected
+		d.Outcome = queue.Rejected
 	case verdict.Postpone:
-		d.Outcome, d.Delay = store.Postponed, verdict.Delay
+		d.Outcome, d.Delay = queue.Postponed, verdict.Delay
 	case answer.Interrupted, s.Stage == Lost: // not the message's fault
-		d.Outcome = store.Returned
+		d.Outcome = queue.Returned
 	case answer.Excused:
-		d.Outcome = store.Postponed
+		d.Outcome = queue.Postponed
 	case s.Claim.Number() >= p.MaxAttempts:
-		d.Outcome = store.Dead
+		d.Outcome = queue.Dead
 	default:
-		d.Outcome = store.Retry
+		d.Outcome = queue.Retry
 	}
 
 	d.Action = chooseAction(s, d.Outcome, answer)
@@ -107,15 +108,15 @@ func Decide(s State, answer Answer, p Policy) Decision {
 	return d
 }
 
-func chooseAction(s State, outcome store.Outcome, answer Answer) Action {
+func chooseAction(s State, outcome queue.Outcome, answer Answer) Action {
 	switch {
 	case s.Claim.IsLeased():
 		return Complete
-	case outcome == store.Done:
+	case outcome == queue.Done:
 		return Ack
-	case outcome == store.Returned && answer.TakenBack:
+	case outcome == queue.Returned && answer.TakenBack:
 		return Nack
-	case outcome == store.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
+	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
 		return Wait
 	default: // also after the broker's ack deadline, which the next delivery would overrun too
 		return Store

@@ -62,7 +62,7 @@ func (t *transaction) claimCurrent(ctx context.Context, w *Work) error {
 		}
 
 		if w.Claim.IsLeased() {
-			if owned, err := t.p.DB.Queue.Owned(ctx, t.tx, []store.Token{w.Claim.Token}); err != nil || !owned[w.Key] {
+			if owned, err := t.p.DB.Ledger.Owned(ctx, t.tx, []store.Token{w.Claim.Token}); err != nil || !owned[w.Key] {
 				return errors.Join(err, store.ErrLeaseLost)
 			}
 		}

@@ -13,14 +13,16 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Engine is MariaDB 10.6 or newer, or MySQL 8.0.19 or newer.
 type Engine struct{}
 
 var (
-	_ store.Engine  = Engine{}
-	_ store.Proxied = Engine{}
+	_ store.Engine     = Engine{}
+	_ queue.Statements = Engine{}
+	_ store.Proxied    = Engine{}
 )
 
 // Name returns "mysql".

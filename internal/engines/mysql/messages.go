@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // tokenList returns the argument for {owned}.
@@ -68,30 +69,36 @@ const maxStatementBytes = 1 << 19
 const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
 
 // StoreMessages stores the messages of a queue. It returns 0 if no message has an ordering key, since only bounds need the last seq.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) (int64, error) {
-	err := insertMessages(ctx, tx, queue, l, data, messages)
-	if err != nil || !slices.ContainsFunc(messages, func(m store.Message) bool { return m.OrderingKey != 0 }) {
+func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (int64, error) {
+	err := insertMessages(ctx, tx, queueName, l, data, messages)
+	if err != nil || !slices.ContainsFunc(messages, func(m queue.Message) bool { return m.OrderingKey != 0 }) {
 		return 0, err
 	}
 
 	return store.Get[int64](ctx, tx, lastSeq)
 }
 
-func insertMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) error {
+func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
+
+	return err
+}
+
+func insertMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) error {
 	if half := len(messages) / 2; half > 0 && len(data) > maxStatementBytes {
 		start := messages[half].Start - messages[0].Start
 
-		if err := insertMessages(ctx, tx, queue, l, data[:start], messages[:half]); err != nil {
+		if err := insertMessages(ctx, tx, queueName, l, data[:start], messages[:half]); err != nil {
 			return err
 		}
 
-		return insertMessages(ctx, tx, queue, l, data[start:], messages[half:])
+		return insertMessages(ctx, tx, queueName, l, data[start:], messages[half:])
 	}
 
-	rows := list(messages, func(m store.Message) []any {
+	rows := list(messages, func(m queue.Message) []any {
 		return []any{m.Key.Hex(), m.OrderingKey, m.Leased, m.Delay.Microseconds(), m.Refused, m.Start - messages[0].Start, m.Size}
 	})
-	_, err := tx.Exec(ctx, storeMessages, queue[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
+	_, err := tx.Exec(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 
 	return err
 }
@@ -130,7 +137,7 @@ func (Engine) RepairNumbering(context.Context, *store.Tx) error { return nil }
 const (
 	newAttempt = `(p.owner IS NULL OR p.due_at > {now} - INTERVAL ? MICROSECOND)`
 	lastError  = `CASE WHEN p.owner IS NOT NULL AND ` + newAttempt + `
-		THEN CONCAT('` + store.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
+		THEN CONCAT('` + queue.LeaseExpired + `', LEFT(COALESCE(p.last_error, ''), 1000)) ELSE p.last_error END`
 	leaseFetched = `UPDATE {rows}
 		SET p.attempts = p.attempts + ` + newAttempt + `, p.last_error = ` + lastError + `,
 			p.owner = ?, p.lease = ?, p.due_at = {now} + INTERVAL ? MICROSECOND`
@@ -151,14 +158,14 @@ var (
 )
 
 // Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
-func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (f store.Fetched, err error) {
+func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (f queue.Fetched, err error) {
 	var (
 		outage = l.Outage.Microseconds()
 		locked []rowID
 	)
 
 	scan := func(rows *sql.Rows) error {
-		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
+		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
 		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
 		f.Messages, locked = append(f.Messages, m), append(locked, rowID{f.Last.Seq, m.Key})
 
@@ -166,7 +173,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l s
 	}
 
 	for size := limit; len(locked) < limit; size *= 2 {
-		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queue[:], int64(from.Due), int64(from.Due), from.Seq, size)
+		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queueName[:], int64(from.Due), int64(from.Due), from.Seq, size)
 		if err != nil {
 			return f, err
 		}
@@ -174,7 +181,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l s
 		var candidates []rowID
 
 		for _, p := range found {
-			from = store.Cursor{Due: p.At, Seq: p.Seq}
+			from = queue.Cursor{Due: p.At, Seq: p.Seq}
 
 			if row := (rowID{p.Seq, p.Key}); !slices.Contains(locked, row) { // a message appears twice if another worker rescheduled it just before it was locked
 				candidates = append(candidates, row)
@@ -275,7 +282,7 @@ func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, 
 	return gone, err
 }
 
-// release tries messages again whose event is processed, unless they are [store.Undeliverable]: their outputs are not published.
+// release tries messages again whose event is processed, unless they are [queue.Undeliverable]: their outputs are not published.
 // due_at comes last, and each column is only read before it is set, because MySQL sets them one after another.
 const (
 	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
@@ -288,7 +295,7 @@ const (
 )
 
 // Release ends leases of messages that are not done.
-func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []store.Completion) (store.Keys, error) {
+func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	tokens := make([]store.Token, len(completions))
 	for i, c := range completions {
 		tokens[i] = c.Token
@@ -299,8 +306,8 @@ func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []store.C
 		return released, err
 	}
 
-	completions = slices.DeleteFunc(slices.Clone(completions), func(c store.Completion) bool { return !released[c.Key] })
-	_, err = tx.Exec(ctx, release, list(completions, func(c store.Completion) []any {
+	completions = slices.DeleteFunc(slices.Clone(completions), func(c queue.Completion) bool { return !released[c.Key] })
+	_, err = tx.Exec(ctx, release, list(completions, func(c queue.Completion) []any {
 		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err)
 	}))
 

@@ -7,16 +7,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
 // WriteHistories leaves room for the other columns, so that the row still fits into a packet.
-func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []store.HistoryWrite) error {
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	_, err := tx.Exec(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
 		STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
-		list(writes, func(w store.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
+		list(writes, func(w queue.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
 
 	return err
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Sharded is the engine for tables with the column shard_key. Pinned transactions run the statements of [Engine]. Routed
@@ -17,8 +18,9 @@ type Sharded struct {
 }
 
 var (
-	_ store.Engine  = Sharded{}
-	_ store.Sharder = Sharded{}
+	_ store.Engine     = Sharded{}
+	_ queue.Statements = Sharded{}
+	_ store.Sharder    = Sharded{}
 )
 
 // MaxShardKeyBytes is the size of the column for text keys.
@@ -160,8 +162,8 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 }
 
 // Fetch also reads the shard keys of the messages.
-func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (store.Fetched, error) {
-	f, err := e.Engine.Fetch(ctx, tx, queue, l, from, limit)
+func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (queue.Fetched, error) {
+	f, err := e.Engine.Fetch(ctx, tx, queueName, l, from, limit)
 	if err != nil || len(f.Messages) == 0 {
 		return f, err
 	}
@@ -185,7 +187,7 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l 
 
 		return err
 	}, `SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`,
-		list(f.Messages, func(m store.Leased) []any { return []any{m.Key.Hex()} }))
+		list(f.Messages, func(m queue.Leased) []any { return []any{m.Key.Hex()} }))
 
 	for i, m := range f.Messages {
 		f.Messages[i].ShardKey = shardKeys[m.Key]

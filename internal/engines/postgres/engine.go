@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Engine is PostgreSQL 12 or newer.
@@ -14,6 +15,7 @@ type Engine struct{}
 
 var (
 	_ store.Engine      = Engine{}
+	_ queue.Statements  = Engine{}
 	_ store.Partitioner = Engine{}
 )
 

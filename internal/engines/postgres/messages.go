@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // tokenList returns the arguments for {owned}.
@@ -58,15 +59,21 @@ const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 	SELECT COALESCE(max(seq), 0) FROM stored`
 
 // StoreMessages stores the messages of a queue.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) (last int64, err error) {
-	args := lists(messages, 7, func(m store.Message) []string {
+func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (last int64, err error) {
+	args := lists(messages, 7, func(m queue.Message) []string {
 		return []string{
 			m.Key.String(), strconv.FormatInt(int64(m.OrderingKey), 10), strconv.FormatBool(m.Leased), strconv.FormatInt(m.Delay.Milliseconds(), 10),
 			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
 		}
 	})
 
-	return store.Get[int64](ctx, tx, storeMessages, append([]any{queue.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), data}, args...)...)
+	return store.Get[int64](ctx, tx, storeMessages, append([]any{queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), data}, args...)...)
+}
+
+func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
+
+	return err
 }
 
 // RepairNumbering needs the privilege to change the sequence, which only the owner has by default.
@@ -95,7 +102,7 @@ const (
 		UPDATE {payloads} AS p SET owner = $2, lease = $3,
 			attempts = p.attempts + CASE WHEN p.owner IS NULL OR p.due_at > now() - $8::bigint * interval '1 ms' THEN 1 ELSE 0 END,
 			last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > now() - $8::bigint * interval '1 ms'
-				THEN '` + store.LeaseExpired + `' || left(COALESCE(p.last_error, ''), 1000) ELSE p.last_error END,
+				THEN '` + queue.LeaseExpired + `' || left(COALESCE(p.last_error, ''), 1000) ELSE p.last_error END,
 			due_at = clock_timestamp() + $4::bigint * interval '1 ms'
 		WHERE p.key = ANY(ARRAY(SELECT key FROM due))
 		RETURNING p.key, {bound}, p.attempts, COALESCE(p.ordering_key, 0), p.message, COALESCE(p.last_error, ''),
@@ -109,14 +116,14 @@ const (
 
 // Fetch leases messages that are due. Their events are looked up by a statement whose arguments are the keys. One that finds the keys
 // itself would lock all partitions.
-func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, from store.Cursor, limit int) (f store.Fetched, err error) {
+func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (f queue.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
+		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
 		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due, &f.Last.Seq, &f.Now)
 		f.Messages = append(f.Messages, m)
 
 		return err
-	}, fetch, queue.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due), from.Seq, l.Outage.Milliseconds())
+	}, fetch, queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due), from.Seq, l.Outage.Milliseconds())
 	if err != nil {
 		return f, err
 	}
@@ -131,17 +138,17 @@ func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l sto
 }
 
 // readRecords sets the fields of fetched messages that come from the ledger.
-func readRecords(ctx context.Context, tx *store.Tx, messages []store.Leased) error {
-	records := make(map[identity.Key]store.Leased, len(messages))
+func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) error {
+	records := make(map[identity.Key]queue.Leased, len(messages))
 
 	err := tx.Each(ctx, func(rows *sql.Rows) error {
-		var r store.Leased
+		var r queue.Leased
 
 		err := rows.Scan(&r.Key, &r.Processed, &r.ReceivedAt)
 		records[r.Key] = r
 
 		return err
-	}, finished, lists(messages, 1, func(m store.Leased) []string { return []string{m.Key.String()} })...)
+	}, finished, lists(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
 
 	for i, m := range messages {
 		messages[i].Processed, messages[i].ReceivedAt = records[m.Key].Processed, records[m.Key].ReceivedAt
@@ -226,9 +233,9 @@ const release = `WITH known AS MATERIALIZED (
 	SELECT {keys} FROM released`
 
 // Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
-// are not published, unless it is [store.Undeliverable].
-func (Engine) Release(ctx context.Context, tx *store.Tx, completions []store.Completion) (store.Keys, error) {
-	return tx.Keys(ctx, release, lists(completions, 6, func(c store.Completion) []string {
+// are not published, unless it is [queue.Undeliverable].
+func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
+	return tx.Keys(ctx, release, lists(completions, 6, func(c queue.Completion) []string {
 		return []string{
 			c.Key.String(), c.Owner.String(), strconv.FormatInt(c.Number, 10), string(c.Outcome), strconv.FormatInt(c.Delay.Milliseconds(), 10), c.Err,
 		}

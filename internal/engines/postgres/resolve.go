@@ -8,16 +8,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
 // WriteHistories finds each message's arguments by the position of its key. Before version 14, substring allocates the
 // requested length for a compressed value, however short the value is.
-func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []store.HistoryWrite) error {
+func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
 			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
-		lists(writes, 3, func(w store.HistoryWrite) []string {
+		lists(writes, 3, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
 		})...)
 

@@ -10,12 +10,16 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Engine is SQLite 3.41 or newer.
 type Engine struct{}
 
-var _ store.Engine = Engine{}
+var (
+	_ store.Engine     = Engine{}
+	_ queue.Statements = Engine{}
+)
 
 // Name returns "sqlite".
 func (Engine) Name() string { return "sqlite" }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // tokenList returns the argument for {owned}.
@@ -51,16 +52,22 @@ const storeMessages = `INSERT INTO {payloads} (key, queue, ordering_key, due_at,
 	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
 
 // StoreMessages stores the messages of a queue. Nobody asks for numbers, since there are no bounds.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, data []byte, messages []store.Message) (int64, error) {
-	rows := list(messages, func(m store.Message) []string {
+func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (int64, error) {
+	rows := list(messages, func(m queue.Message) []string {
 		return []string{
 			m.Key.Hex(), strconv.FormatInt(int64(m.OrderingKey), 10), strconv.FormatBool(m.Leased), strconv.FormatInt(m.Delay.Milliseconds(), 10),
 			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
 		}
 	})
-	_, err := tx.Exec(ctx, storeMessages, rows, queue[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
+	_, err := tx.Exec(ctx, storeMessages, rows, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
 
 	return 0, err
+}
+
+func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
+	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
+
+	return err
 }
 
 // RepairNumbering does nothing: a new row always has the highest number.
@@ -72,7 +79,7 @@ func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { 
 const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now} + ?4,
 		attempts = p.attempts + (p.owner IS NULL OR p.due_at > {now} - ?6),
 		last_error = CASE WHEN p.owner IS NOT NULL AND p.due_at > {now} - ?6
-			THEN '` + store.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
+			THEN '` + queue.LeaseExpired + `' || substr(COALESCE(p.last_error, ''), 1, 1000) ELSE p.last_error END
 	WHERE p.seq IN (SELECT seq FROM {payloads} WHERE queue = ?1 AND due_at <= {now} ORDER BY due_at, seq LIMIT ?5)
 	RETURNING key, seq, attempts, COALESCE(ordering_key, 0), message, COALESCE(last_error, ''),
 		(SELECT {ms:received_at} * 1000 FROM {ledger} AS l WHERE l.key = {:payloads}.key),
@@ -80,14 +87,14 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
 // Fetch leases messages that are due. It needs no cursors: an index has no entries of deleted rows.
-func (Engine) Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, l store.Lease, _ store.Cursor, limit int) (f store.Fetched, err error) {
+func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, _ queue.Cursor, limit int) (f queue.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		m := store.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
+		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
 		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs)
 		f.Messages = append(f.Messages, m)
 
 		return err
-	}, fetch, queue[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), limit, l.Outage.Milliseconds())
+	}, fetch, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), limit, l.Outage.Milliseconds())
 
 	return f, err
 }
@@ -158,9 +165,9 @@ const (
 )
 
 // Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
-// are not published, unless it is [store.Undeliverable].
-func (Engine) Release(ctx context.Context, tx *store.Tx, completions []store.Completion) (store.Keys, error) {
-	return tx.Keys(ctx, release, list(completions, func(c store.Completion) []string {
+// are not published, unless it is [queue.Undeliverable].
+func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
+	return tx.Keys(ctx, release, list(completions, func(c queue.Completion) []string {
 		return []string{
 			c.Key.Hex(), c.Owner.Hex(), strconv.FormatInt(c.Number, 10), string(c.Outcome), strconv.FormatInt(c.Delay.Milliseconds(), 10), c.Err,
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
@@ -62,7 +63,7 @@ type unerased struct {
 }
 
 func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, left unerased, err error) {
-	n, err = o.changeMessages(ctx, keys, erasing, func(c *store.Change) (int, error) {
+	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err == nil {
 			err = o.AddResolutions(ctx, c.Tx, entries)

@@ -8,6 +8,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // Operator works on the tables of one inbox or shard. It is safe for concurrent use.
@@ -58,14 +59,14 @@ type Statements interface {
 // attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
 // wait, but not before one that is leased.
 func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
-	return o.changeMessages(ctx, keys, requeueing, func(c *store.Change) (int, error) {
+	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
 		return c.Requeue(ctx, wire.Requeued)
 	})
 }
 
 // DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
 func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
-	return o.changeMessages(ctx, keys, abandoning, func(c *store.Change) (int, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
 		return o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
 	})
 }
@@ -90,11 +91,11 @@ var (
 	pausing    = schema.Needs{"upkeep": schema.Remove}
 )
 
-// changeMessages is [store.DB.ChangeMessages] for a role whose policies allow the action.
+// changeMessages is [queue.ChangeMessages] for a role whose policies allow the action.
 func (o *Operator) changeMessages(
-	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *store.Change) (int, error),
+	ctx context.Context, keys []identity.Key, needed schema.Needs, change func(c *queue.Change) (int, error),
 ) (int64, error) {
-	return o.db.ChangeMessages(ctx, keys, func(c *store.Change) (int, error) {
+	return queue.ChangeMessages(ctx, o.db, keys, func(c *queue.Change) (int, error) {
 		if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, needed); err != nil {
 			return 0, err
 		}
@@ -110,7 +111,7 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 			return err
 		}
 
-		found, err := shard.Queue.Forget(ctx, key)
+		found, err := queue.For(shard).Forget(ctx, key)
 		known = known || found
 
 		return err
@@ -151,7 +152,7 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 	})
 
 	for i := 0; i < len(placeholders) && err == nil; i++ {
-		_, err = shard.Queue.Forget(ctx, placeholders[i])
+		_, err = queue.For(shard).Forget(ctx, placeholders[i])
 	}
 
 	return err

@@ -11,11 +11,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // CancelAll gives up unprocessed events whose messages wait, and returns their number.
 func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
-	return o.changeMessages(ctx, keys, abandoning, func(c *store.Change) (int, error) {
+	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err != nil {
 			return 0, err
@@ -69,7 +70,7 @@ func (e Entry) Revision() string {
 func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte) error {
 	keys := []identity.Key{key}
 
-	n, err := o.changeMessages(ctx, keys, requeueing, func(c *store.Change) (int, error) {
+	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, true)
 		if err != nil || !locked[key] || len(entries) == 0 || revision == "" || entries[0].Revision() != revision {
 			return 0, err
@@ -99,7 +100,7 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 }
 
 // lockEntries locks the messages that no worker has, and then reads the entries of all keys.
-func (o *Operator) lockEntries(ctx context.Context, c *store.Change, keys []identity.Key, messages bool) ([]Entry, store.Keys, error) {
+func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []identity.Key, messages bool) ([]Entry, store.Keys, error) {
 	locked, err := c.LockUnleased(ctx)
 	if err != nil {
 		return nil, nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 // SummaryStatements read the facts about stored messages that lists show.
@@ -129,7 +130,7 @@ func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Ent
 			byKey[b.Key].OrderingKey, byKey[b.Key].Behind = fmt.Sprintf("#%016x", int64(b.OrderingKey)), b.Behind
 		}
 
-		names, err := o.StepsWithPrefix(ctx, tx, chunk, store.OrderingKeyStep)
+		names, err := o.StepsWithPrefix(ctx, tx, chunk, queue.OrderingKeyStep)
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -23,14 +24,14 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 		db.New(t, partitioned)
 
 		var (
-			s      = storeOf(t, db.DB, db)
-			key    = identity.FirstKeyAt(today().Add(time.Hour))
-			keys   = []identity.Key{key}
-			events = []store.Event{{Key: key}}
-			tokens = []store.Token{{Key: key}}
-			batch  []identity.Key
-			leased []store.Token
-			queue  = identity.FirstKeyAt(today().Add(2 * time.Hour)) // also the key of its only message
+			s         = storeOf(t, db.DB, db)
+			key       = identity.FirstKeyAt(today().Add(time.Hour))
+			keys      = []identity.Key{key}
+			events    = []store.Event{{Key: key}}
+			tokens    = []store.Token{{Key: key}}
+			batch     []identity.Key
+			leased    []store.Token
+			queueName = identity.FirstKeyAt(today().Add(2 * time.Hour)) // also the key of its only message
 		)
 
 		for i := range 1000 { // as in a large batch
@@ -38,7 +39,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 			leased = append(leased, store.Token{Key: batch[i]})
 		}
 
-		db.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+" (key, queue, due_at, attempts, message) VALUES ($1, $2, now(), 0, '')", queue.String(), queue.String())
+		db.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+" (key, queue, due_at, attempts, message) VALUES ($1, $2, now(), 0, '')", queueName.String(), queueName.String())
 
 		e := postgres.Engine{}
 		own := func(ctx context.Context, fn func(tx *store.Tx) error) error { return s.Write(ctx, fn) }
@@ -69,13 +70,13 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 			},
 			"store events": func(ctx context.Context, tx *store.Tx) error { _, err := e.StoreEvents(ctx, tx, events); return err },
 			"fetch": func(ctx context.Context, tx *store.Tx) error {
-				fetched, err := e.Fetch(ctx, tx, queue, store.Lease{}, store.Cursor{}, 1)
+				fetched, err := e.Fetch(ctx, tx, queueName, queue.Lease{}, queue.Cursor{}, 1)
 				require.Equal(t, "fetched", len(fetched.Messages), 1)
 
 				return err
 			},
 			"release": func(ctx context.Context, tx *store.Tx) error {
-				_, err := e.Release(ctx, tx, []store.Completion{{Token: tokens[0], Outcome: store.Returned}})
+				_, err := e.Release(ctx, tx, []queue.Completion{{Token: tokens[0], Outcome: queue.Returned}})
 
 				return err
 			},

@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -334,7 +335,7 @@ func TestALeaseBeginsWhenItIsWritten(t *testing.T) {
 
 		s := store.New(db.DB, postgres.Engine{}, tables, store.Settings{Logger: watermill.NopLogger{}})
 		ev := identity.Event{Consumer: billing, ID: "e1"}
-		_, _, err = s.Queue.Store(t.Context(), orders, &store.Lease{}, []store.Arrival{{
+		_, _, err = queue.For(s).Store(t.Context(), orders, &queue.Lease{}, []queue.Arrival{{
 			Event: store.Event{Event: ev, Key: identity.KeyOf(ev)}, Message: delivery("e1"),
 		}})
 		require.OK(t, err)
@@ -345,7 +346,7 @@ func TestALeaseBeginsWhenItIsWritten(t *testing.T) {
 			asked, err := store.Get[int64](t.Context(), tx, `SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint FROM pg_sleep(0.1)`)
 			require.OK(t, err)
 
-			fetched, err := s.Queue.Fetch(t.Context(), tx, store.QueueOf(billing, orders), store.Lease{Number: 1, Duration: lease}, store.Cursor{}, 1)
+			fetched, err := queue.For(s).Fetch(t.Context(), tx, queue.NameOf(billing, orders), queue.Lease{Number: 1, Duration: lease}, queue.Cursor{}, 1)
 			require.OK(t, err)
 			require.Equal(t, "fetched", len(fetched.Messages), 1)
 

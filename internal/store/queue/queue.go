@@ -1,4 +1,7 @@
-package store
+// Package queue keeps stored messages: it stores them, leases them to workers, ends the leases, and keeps the messages of an
+// ordering key in order. Each engine implements [Statements] for it. A message that is handled straight from the broker
+// does not pass this package.
+package queue
 
 import (
 	"context"
@@ -13,18 +16,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Queue stores messages and completes their leases, and keeps messages with the same ordering key in order.
 type Queue struct {
 	LeaseStatements
 
-	db     *DB
-	bounds bounds
+	statements OrderedStatements // unexported because they need the locks of the ordering keys
+	db         *store.DB
+	bounds     *bounds
 }
 
-// QueueOf returns the name of the queue of a consumer's topic, which is a hash.
-func QueueOf(consumer, topic string) (name identity.Key) {
+// For returns the Queue of an inbox or a shard, whose engine must implement [Statements].
+func For(db *store.DB) *Queue {
+	engine := db.Engine.(Statements)
+
+	return &Queue{LeaseStatements: engine, statements: engine, db: db, bounds: store.StateOf[bounds](db)}
+}
+
+// NameOf returns the name of the queue of a consumer's topic, which is a hash.
+func NameOf(consumer, topic string) (name identity.Key) {
 	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, consumer), topic))
 	copy(name[:], hash[:])
 
@@ -37,22 +49,15 @@ type Lease struct {
 	Owner    identity.Key
 	Number   int64
 	Duration time.Duration
-	Outage   time.Duration // how long ago the last one has ended, see [Outages.SinceOutage]
+	Outage   time.Duration // how long ago the last one has ended, see [store.Outages.SinceOutage]
 
 	tried bool // by a Store, which may have been committed without an answer
 }
 
-// Token is the fencing token of a leased message, which is needed to write about it. It is valid as long as the message's
-// row has this owner and number.
-type Token struct {
-	Key, Owner identity.Key
-	Number     int64
-}
-
 // Arrival is a message to be stored.
 type Arrival struct {
-	Event
-	OrderingKey OrderingKey
+	store.Event
+	OrderingKey store.OrderingKey
 	Received    []*message.Message // all messages of this event in the batch, with Message as the first; only the worker uses them
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and its ordering key is not held
@@ -62,7 +67,7 @@ type Arrival struct {
 	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
 
 	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
-	Recorded Fingerprint
+	Recorded store.Fingerprint
 }
 
 // Result is the result of storing one Arrival.
@@ -80,7 +85,7 @@ const (
 // Message is a message as it is written: encoded as [wire.Stored], from Start on in the data of all.
 type Message struct {
 	Key         identity.Key
-	OrderingKey OrderingKey
+	OrderingKey store.OrderingKey
 	Leased      bool
 	Delay       time.Duration
 	Refused     string
@@ -91,18 +96,18 @@ type Message struct {
 // the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the same lease,
 // which still has what an earlier try has stored.
 func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
-	tokens := make([]Token, len(arrivals))
+	tokens := make([]store.Token, len(arrivals))
 	for i, a := range arrivals {
-		tokens[i] = Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
+		tokens[i] = store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
 	}
 
 	again := lease.tried
 	lease.tried = true
 
-	store := func(tx *Tx, active activeSeqs) error {
+	write := func(tx *store.Tx, active activeSeqs) error {
 		start, stored = time.Now(), make([]Result, len(arrivals))
 
-		var order []OrderingKey
+		var order []store.OrderingKey
 		for _, a := range arrivals {
 			order = append(order, a.OrderingKey)
 		}
@@ -121,7 +126,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			return err
 		}
 
-		var leased Keys // by an earlier try
+		var leased store.Keys // by an earlier try
 		if again {
 			if leased, err = q.Renew(ctx, tx, tokens, lease.Duration); err != nil {
 				return err
@@ -136,7 +141,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 		var (
 			messages []Message
 			data     []byte
-			waiting  = make(map[OrderingKey]bool)
+			waiting  = make(map[store.OrderingKey]bool)
 		)
 
 		for i, a := range resolved {
@@ -181,7 +186,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			return nil
 		}
 
-		last, err := q.db.queueStatements.StoreMessages(ctx, tx, QueueOf(arrivals[0].Consumer, topic), *lease, data, messages)
+		last, err := q.statements.StoreMessages(ctx, tx, NameOf(arrivals[0].Consumer, topic), *lease, data, messages)
 		if err != nil {
 			return err
 		}
@@ -189,12 +194,12 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 		return q.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
 	}
 
-	err = q.inOrder(ctx, store)
+	err = q.inOrder(ctx, write)
 	if errors.Is(err, errNumbering) {
 		q.bounds.reset()
 
-		if err = q.db.Write(ctx, func(tx *Tx) error { return q.db.queueStatements.RepairNumbering(ctx, tx) }); err == nil {
-			err = q.inOrder(ctx, store)
+		if err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) }); err == nil {
+			err = q.inOrder(ctx, write)
 		}
 	}
 
@@ -202,7 +207,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 }
 
 // recordedFingerprint returns the fingerprint that an event has on record after it was stored.
-func recordedFingerprint(e Event, fresh Keys, known Sightings) Fingerprint {
+func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings) store.Fingerprint {
 	sighting, isKnown := known[e.Key]
 
 	switch {
@@ -216,8 +221,8 @@ func recordedFingerprint(e Event, fresh Keys, known Sightings) Fingerprint {
 }
 
 // storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.
-func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fresh Keys, unfinished Sightings, err error) {
-	fresh, err = q.db.queueStatements.StoreEvents(ctx, tx, events)
+func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, unfinished store.Sightings, err error) {
+	fresh, err = q.db.Ledger.StoreEvents(ctx, tx, events)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -234,7 +239,7 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *Tx, events []Event) (fre
 		return fresh, nil, nil
 	}
 
-	if unfinished, err = q.db.queueStatements.Unfinished(ctx, tx, known); err == nil {
+	if unfinished, err = q.statements.Unfinished(ctx, tx, known); err == nil {
 		err = tx.ConfirmRecord(ctx, known[0])
 	}
 
@@ -247,7 +252,7 @@ var errNumbering = errors.New("the sequence of stored messages was reset")
 
 // makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq, or 0 if the
 // engine has no use for it.
-func (q *Queue) makeStoredDue(ctx context.Context, tx *Tx, order []OrderingKey, last int64, active activeSeqs) error {
+func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs) error {
 	if len(order) == 0 || last == 0 {
 		return q.makeNextDue(ctx, tx, order, active)
 	}
@@ -271,27 +276,27 @@ func (q *Queue) makeStoredDue(ctx context.Context, tx *Tx, order []OrderingKey, 
 
 // Cursor is a position in the order in which a queue's messages are fetched. The zero value is the beginning.
 type Cursor struct {
-	Due Time
+	Due store.Time
 	Seq int64
 }
 
 // Fetched is the result of one Fetch.
 type Fetched struct {
 	Messages []Leased
-	Last     Cursor // of the last message
-	Now      Time   // 0 if the engine needs no cursors
+	Last     Cursor     // of the last message
+	Now      store.Time // 0 if the engine needs no cursors
 }
 
 // Leased is a message that was leased.
 type Leased struct {
-	Token
-	ShardKey    ShardKey
-	OrderingKey OrderingKey
+	store.Token
+	ShardKey    store.ShardKey
+	OrderingKey store.OrderingKey
 	Seq         int64 // its position in the order of storing; 0 if it was requeued, on engines with bounds
 	Attempts    int
-	ReceivedAt  Time   // 0 if the event is not on record
-	Data        []byte // see wire.DecodeStored
-	Processed   bool   // only its outputs remain to be published
+	ReceivedAt  store.Time // 0 if the event is not on record
+	Data        []byte     // see wire.DecodeStored
+	Processed   bool       // only its outputs remain to be published
 	Outputs     bool
 	LastError   string // see LeaseExpired
 }
@@ -325,8 +330,8 @@ func (o Outcome) IsDead() bool {
 
 // Completion is the end of one lease.
 type Completion struct {
-	Token
-	OrderingKey OrderingKey
+	store.Token
+	OrderingKey store.OrderingKey
 	Seq         int64
 	Outcome     Outcome
 	Delay       time.Duration
@@ -339,15 +344,15 @@ type Completion struct {
 }
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
-func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned Keys, err error) {
-	err = q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
+func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned store.Keys, err error) {
+	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
 		var (
-			order     []OrderingKey
-			done      []Token
+			order     []store.OrderingKey
+			done      []store.Token
 			published []identity.Key
 			forgotten []identity.Key
 			others    []Completion
-			unsure    []Token // what happens to them depends on whether their events are processed
+			unsure    []store.Token // what happens to them depends on whether their events are processed
 		)
 
 		for _, c := range completions {
@@ -384,14 +389,14 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		}
 
 		if len(unsure) > 0 { // a transaction whose answer was lost may still be committing
-			if _, err := q.db.queueStatements.Lock(ctx, tx, unsure); err != nil {
+			if _, err := q.statements.Lock(ctx, tx, unsure); err != nil {
 				return err
 			}
 		}
 
-		owned = make(Keys, len(completions))
+		owned = make(store.Keys, len(completions))
 
-		var committed Sightings // by a transaction whose answer was lost
+		var committed store.Sightings // by a transaction whose answer was lost
 
 		if len(forgotten) > 0 {
 			if committed, err = q.db.Ledger.Processed(ctx, tx, forgotten); err != nil {
@@ -400,7 +405,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 		}
 
 		if len(done) > 0 {
-			finished, err := q.db.queueStatements.Finish(ctx, tx, done, published)
+			finished, err := q.statements.Finish(ctx, tx, done, published)
 			if err != nil {
 				return err
 			}
@@ -410,7 +415,7 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 
 		for _, key := range forgotten {
 			if owned[key] && !committed[key].Matches {
-				if _, err := q.db.queueStatements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
+				if _, err := q.statements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
 					return err
 				}
 			}
@@ -437,9 +442,9 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned K
 
 // yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued while they
 // were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
-func (q *Queue) yieldToRequeued(ctx context.Context, tx *Tx, completions []Completion, released Keys) error {
+func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
 	var (
-		order  []OrderingKey
+		order  []store.OrderingKey
 		bounds []int64
 	)
 
@@ -453,12 +458,12 @@ func (q *Queue) yieldToRequeued(ctx context.Context, tx *Tx, completions []Compl
 		return nil
 	}
 
-	return q.db.queueStatements.MakeNotDue(ctx, tx, order, bounds)
+	return q.statements.MakeNotDue(ctx, tx, order, bounds)
 }
 
 // release ends the leases of messages that stay in the table, and returns the keys of those that the owner still had.
-func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (Keys, error) {
-	released, err := q.db.queueStatements.Release(ctx, tx, completions)
+func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error) {
+	released, err := q.statements.Release(ctx, tx, completions)
 	if err != nil {
 		return nil, err
 	}
@@ -476,14 +481,14 @@ func (q *Queue) release(ctx context.Context, tx *Tx, completions []Completion) (
 		if released[c.Key] && c.Blocks && c.Outcome.IsDead() {
 			blocking = append(blocking, c.Key)
 
-			if err := tx.keepBlockedName(ctx, c); err != nil {
+			if err := q.keepBlockedName(ctx, tx, c); err != nil {
 				return nil, err
 			}
 		}
 	}
 
 	if len(blocking) > 0 {
-		if err := q.db.queueStatements.Block(ctx, tx, blocking); err != nil {
+		if err := q.statements.Block(ctx, tx, blocking); err != nil {
 			return nil, err
 		}
 	}

@@ -1,4 +1,4 @@
-package store
+package queue
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // HistoryWrite adds records to the history at the end of a stored message. The payload stays on the server.
@@ -34,14 +35,14 @@ func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Recor
 const maxHistoryBytes = 128 << 10
 
 // writeHistories changes messages that the transaction has locked.
-func (q *Queue) writeHistories(ctx context.Context, tx *Tx, writes []HistoryWrite) error {
+func (q *Queue) writeHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error {
 	for len(writes) > 0 {
 		n := 0
 		for size := 0; n < len(writes) && size < maxHistoryBytes; n++ {
 			size += len(writes[n].Records)
 		}
 
-		if err := q.db.queueStatements.WriteHistories(ctx, tx, writes[:n]); err != nil {
+		if err := q.statements.WriteHistories(ctx, tx, writes[:n]); err != nil {
 			return err
 		}
 
@@ -52,7 +53,7 @@ func (q *Queue) writeHistories(ctx context.Context, tx *Tx, writes []HistoryWrit
 }
 
 // recordAction adds an operator's action to the history of messages that the transaction has locked.
-func (q *Queue) recordAction(ctx context.Context, tx *Tx, keys Keys, action wire.Kind) error {
+func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys, action wire.Kind) error {
 	var writes []HistoryWrite
 	for key := range keys {
 		writes = append(writes, NewHistoryWrite(key, wire.Stored{}, wire.NewRecord(action)))
@@ -67,4 +68,16 @@ func FailureRecord(kind wire.Kind, err error) wire.Record {
 	r.Error, r.Stack = identity.LastError(err), call.StackOf(err)
 
 	return r
+}
+
+// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter. The tab
+// keeps the name apart from the printable names of handlers' steps.
+const OrderingKeyStep = "\tordering key"
+
+func (q *Queue) keepBlockedName(ctx context.Context, tx *store.Tx, c Completion) error {
+	if c.BlockedName == "" {
+		return nil
+	}
+
+	return q.db.Ledger.KeepStep(ctx, tx, c.Key, OrderingKeyStep, []byte(c.BlockedName))
 }

@@ -1,43 +1,22 @@
-package store
+package queue
 
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"slices"
 	"sync"
 
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// OrderingKey identifies the messages of a queue that have the same ordering key; 0 is none.
-//
-// Of the messages with an ordering key that are not dead letters, only one is due or leased: the first by seq, but requeued
-// ones go before the others. The rest wait, and all wait while a dead letter blocks the key.
-// Changing this requires the lock of the ordering key.
-type OrderingKey int64
-
-// OrderingKeyOf hashes an ordering key. Two different keys have the same hash once in 2^63 cases, which only costs some
-// concurrency.
-func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
-	if key == "" {
-		return 0
-	}
-
-	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, queue[:]), key))
-
-	return OrderingKey(binary.BigEndian.Uint64(hash[:])>>1) | 1
-}
-
 // activeSeqs has the seq of the message that is due or leased, for ordering keys that a transaction has changed.
-type activeSeqs map[OrderingKey]int64
+type activeSeqs map[store.OrderingKey]int64
 
 // inOrder runs a transaction that may change which messages of ordering keys are due, and remembers what it has found.
-func (q *Queue) inOrder(ctx context.Context, fn func(tx *Tx, active activeSeqs) error) error {
+func (q *Queue) inOrder(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {
 	var active activeSeqs
 
-	err := q.db.Write(ctx, func(tx *Tx) error {
+	err := q.db.Write(ctx, func(tx *store.Tx) error {
 		active = make(activeSeqs)
 
 		return fn(tx, active)
@@ -51,10 +30,10 @@ func (q *Queue) inOrder(ctx context.Context, fn func(tx *Tx, active activeSeqs) 
 
 // lockOrderingKeys locks the distinct ordering keys among those given, so that nobody else changes which of their messages is due,
 // and returns them. The locks are taken in order, to prevent deadlocks.
-func (q *Queue) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKey) ([]OrderingKey, error) {
+func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []store.OrderingKey) ([]store.OrderingKey, error) {
 	const locks = 256
 
-	order = slices.DeleteFunc(order, func(k OrderingKey) bool { return k == 0 })
+	order = slices.DeleteFunc(order, func(k store.OrderingKey) bool { return k == 0 })
 	if len(order) == 0 {
 		return nil, nil
 	}
@@ -69,7 +48,7 @@ func (q *Queue) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKe
 
 	slices.Sort(needed)
 
-	server, err := q.db.queueStatements.LockOrder(ctx, tx, slices.Compact(needed))
+	server, err := q.statements.LockOrder(ctx, tx, slices.Compact(needed))
 	if err == nil {
 		q.bounds.keepOnlyOf(server)
 	}
@@ -79,7 +58,7 @@ func (q *Queue) lockOrderingKeys(ctx context.Context, tx *Tx, order []OrderingKe
 
 // makeNextDue makes the first message of each ordering key due, unless one is already. It needs the keys' locks. A message in active was
 // dispatched, so it is a bound, also if the numbering has started again and the bound that is remembered is too high.
-func (q *Queue) makeNextDue(ctx context.Context, tx *Tx, order []OrderingKey, active activeSeqs) error {
+func (q *Queue) makeNextDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, active activeSeqs) error {
 	if len(order) == 0 {
 		return nil
 	}
@@ -90,12 +69,29 @@ func (q *Queue) makeNextDue(ctx context.Context, tx *Tx, order []OrderingKey, ac
 		bounds[i] = cmp.Or(active[k], bounds[i])
 	}
 
-	due, err := q.db.queueStatements.MakeDue(ctx, tx, order, bounds)
+	due, err := q.statements.MakeDue(ctx, tx, order, bounds)
 	for k, seq := range due {
 		active[k] = max(active[k], seq)
 	}
 
 	return err
+}
+
+// findHeldOfLeased returns the held keys among those of the arrivals that are to be leased. It needs the keys' locks.
+func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []Arrival) (store.HeldKeys, error) {
+	var order []store.OrderingKey
+
+	for _, a := range arrivals {
+		if a.Lease && a.OrderingKey != 0 {
+			order = append(order, a.OrderingKey)
+		}
+	}
+
+	if len(order) == 0 {
+		return nil, nil
+	}
+
+	return tx.FindHeld(ctx, order)
 }
 
 // bounds remembers, for each ordering key, a seq before which it has only dead letters and requeued messages. This keeps lookups by ordering key
@@ -112,7 +108,7 @@ func (q *Queue) makeNextDue(ctx context.Context, tx *Tx, order []OrderingKey, ac
 type bounds struct {
 	mu     sync.Mutex
 	server string // where the bounds were found; "": the engine needs none
-	seqs   map[OrderingKey]int64
+	seqs   map[store.OrderingKey]int64
 }
 
 // maxBounds limits the memory to a few megabytes.
@@ -132,7 +128,7 @@ func (b *bounds) keepOnlyOf(server string) {
 // reset forgets all bounds.
 func (b *bounds) reset() { b.keepOnlyOf("") }
 
-func (b *bounds) of(order []OrderingKey) []int64 {
+func (b *bounds) of(order []store.OrderingKey) []int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -153,7 +149,7 @@ func (b *bounds) raise(active activeSeqs) {
 	}
 
 	if b.seqs == nil {
-		b.seqs = make(map[OrderingKey]int64)
+		b.seqs = make(map[store.OrderingKey]int64)
 	}
 
 	for k, seq := range active {

@@ -1,6 +1,10 @@
-package store
+package queue
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
 
 func TestBounds_only_rise_until_the_server_is_another_one(t *testing.T) {
 	t.Parallel()
@@ -10,7 +14,7 @@ func TestBounds_only_rise_until_the_server_is_another_one(t *testing.T) {
 	require := func(when string, want int64) {
 		t.Helper()
 
-		if got := b.of([]OrderingKey{1})[0]; got != want {
+		if got := b.of([]store.OrderingKey{1})[0]; got != want {
 			t.Errorf("%s the bound is %d, not %d", when, got, want)
 		}
 	}
@@ -34,7 +38,7 @@ func TestBounds_are_of_a_limited_number_of_ordering_keys(t *testing.T) {
 
 	b.keepOnlyOf("server")
 
-	for k := range OrderingKey(maxBounds + 10) {
+	for k := range store.OrderingKey(maxBounds + 10) {
 		b.raise(activeSeqs{k: 1})
 	}
 

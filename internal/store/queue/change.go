@@ -1,4 +1,4 @@
-package store
+package queue
 
 import (
 	"context"
@@ -7,26 +7,27 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Change is a transaction in which an operator changes stored messages. It holds the locks of their ordering keys.
 type Change struct {
-	Tx *Tx
+	Tx *store.Tx
 
 	queue *Queue
 	keys  []identity.Key
-	order []OrderingKey // sorted
+	order []store.OrderingKey // sorted
 }
 
 // ChangeMessages runs an operator's action on each shard, under the locks of the messages' ordering keys, and then makes the
 // next message of each key due. change returns the number of events that it has changed.
-func (db *DB) ChangeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (total int64, err error) {
+func ChangeMessages(ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error)) (total int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
 
-	err = db.EachShard(ctx, func(shard *DB) error {
-		n, err := shard.Queue.changeMessages(ctx, keys, change)
+	err = db.EachShard(ctx, func(shard *store.DB) error {
+		n, err := For(shard).changeMessages(ctx, keys, change)
 		total += n
 
 		return err
@@ -38,8 +39,8 @@ func (db *DB) ChangeMessages(ctx context.Context, keys []identity.Key, change fu
 func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (int64, error) {
 	var changed int
 
-	err := q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
-		order, err := q.db.queueStatements.OrderingKeys(ctx, tx, keys)
+	err := q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+		order, err := q.statements.OrderingKeys(ctx, tx, keys)
 		if err != nil {
 			return err
 		}
@@ -70,7 +71,7 @@ func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change 
 var errStoredMeanwhile = errors.New("a message was stored after the ordering keys were locked")
 
 // LockUnleased locks the messages that no worker has, and returns their keys.
-func (c *Change) LockUnleased(ctx context.Context) (Keys, error) {
+func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 	locked, err := c.statements().LockUnleased(ctx, c.Tx, c.keys)
 	if err != nil {
 		return nil, err
@@ -119,19 +120,19 @@ func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []by
 	return c.statements().ReplaceMessage(ctx, c.Tx, key, data)
 }
 
-func (c *Change) statements() QueueStatements { return c.queue.db.queueStatements }
+func (c *Change) statements() OrderedStatements { return c.queue.statements }
 
 // Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
 // handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards. All other
 // transactions take it first, and a deadlock makes one side begin again.
 func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
-	err = q.inOrder(ctx, func(tx *Tx, active activeSeqs) error {
-		order, err := q.db.queueStatements.OrderingKeys(ctx, tx, []identity.Key{key})
+	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+		order, err := q.statements.OrderingKeys(ctx, tx, []identity.Key{key})
 		if err != nil {
 			return err
 		}
 
-		if known, err = q.db.queueStatements.Forget(ctx, tx, key, true); err != nil {
+		if known, err = q.statements.Forget(ctx, tx, key, true); err != nil {
 			return err
 		}
 
