@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/worker"
@@ -274,13 +275,6 @@ func isClosed(ch <-chan struct{}) bool {
 const collisionLogInterval = time.Minute
 
 func (ib *Inbox) reportCollision(ctx context.Context, ev Event) {
-	now := time.Now()
-
-	last, logged := ib.collisionLogs.LoadOrStore(ev.Consumer, now)
-	if !logged || now.Sub(last.(time.Time)) >= collisionLogInterval && ib.collisionLogs.CompareAndSwap(ev.Consumer, last, now) {
-		ib.logger.Error("Inbox skipped a duplicate whose payload differs from the first delivery; check that the producer gives each event its own id",
-			worker.ErrCollision, fieldsOf(ev))
-	}
-
+	ib.advice.WarnEvery(collisionLogInterval, advice.Collision, identity.Event(ev), worker.ErrCollision)
 	ib.callHook(ctx, ib.hooks.Collision, ev)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -62,7 +63,7 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 
 	n, err := action.run(ib, ctx, identityKeys(keys), decision)
 	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
-		ib.logger.Error("Inbox does not record that events were "+string(r.Kind)+", so they look processed; allow this role to insert into the table",
+		ib.advice.WarnAlways(advice.UnrecordedResolution.With(r.Kind),
 			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
 
 		var more int64

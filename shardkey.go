@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/engines/mysql"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -48,7 +49,7 @@ func (c *config) configureSharding() error {
 	}
 
 	if c.batching > 1 {
-		c.logger.Error("Inbox does not share transactions among events with shard keys; remove WithBatching, and add shards for more throughput",
+		c.advice.WarnAlways(advice.BatchingWithShards,
 			fmt.Errorf("WithBatching(%d) with WithShardKey", c.batching), nil)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/doctor"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -169,6 +170,6 @@ func (ib *Inbox) warnOfStalledOutbox(ctx context.Context) {
 	}
 
 	for _, f := range findings {
-		ib.logger.Error("Inbox found an outbox whose messages are not forwarded; reset it as docs/outputs.md describes", errors.New(f.Problem), nil)
+		ib.advice.WarnAlways(advice.StalledOutbox, errors.New(f.Problem), nil)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/registry"
@@ -153,8 +154,7 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 func (ib *Inbox) logFindings(check *registry.ImportCheck) {
 	for _, f := range check.Findings() {
 		if f.Certainty != registry.Unchecked {
-			ib.logger.Error("Inbox has imported events that their consumer may handle again; correct the events, and import them again",
-				errors.New(f.Text), nil)
+			ib.advice.WarnAlways(advice.MismatchedImport, errors.New(f.Text), nil)
 		}
 	}
 }

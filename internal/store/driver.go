@@ -8,6 +8,8 @@ import (
 	"reflect"
 
 	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // Driver describes a database/sql driver.
@@ -113,8 +115,7 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 		case d.Known:
 			db.warnOfDriverVersion(d.Weakness)
 		default:
-			db.Settings.Logger.Error("Inbox does not recognise its database driver, so some guarantees are weaker; "+
-				"use a supported driver, or give the wrapper's connection a method Unwrap() driver.Conn", errors.New(d.Weakness), db.logFields())
+			db.Settings.Advice.WarnAlways(advice.UnknownDriver, errors.New(d.Weakness), db.logFields())
 		}
 
 		return nil
@@ -122,8 +123,7 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 }
 
 func (db *DB) warnOfDriverVersion(weakness string) {
-	db.Settings.Logger.Error("Inbox does not recognise this version of its database driver, so some guarantees are weaker; "+
-		"use a version from docs/supported.md", errors.New(weakness), db.logFields())
+	db.Settings.Advice.WarnAlways(advice.UnknownDriverVersion, errors.New(weakness), db.logFields())
 }
 
 // checkErrorCode warns once if the code of a server's error cannot be read. Only an error shows its type, so this check cannot be

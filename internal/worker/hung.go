@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
@@ -63,7 +64,7 @@ func (s *subscription) awaitAnswer(d *delivery) (acked, ok bool) {
 func (s *subscription) logSlowHandler(d *delivery, took time.Duration) {
 	now, last := time.Now(), s.slowLogged.Load()
 	if (last == nil || now.Sub(*last) >= s.settings.slowAfter()) && s.slowLogged.CompareAndSwap(last, &now) {
-		s.host.Logger.Error("Inbox has a long-running handler that may hang; set WithHandlerTimeout",
+		s.host.Advice.WarnAlways(advice.NoHandlerTimeout,
 			fmt.Errorf("no ack or nack after %s", took.Round(time.Second)), d.Event.LogFields())
 	}
 }

@@ -2,11 +2,12 @@ package worker
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // Workers are the subscribers of one inbox. It is safe for concurrent use.
@@ -112,8 +113,7 @@ func (w *Workers) remove(s *subscriber) {
 // part.
 func (w *Workers) start(s *subscription) {
 	if w.add(s) {
-		s.host.Logger.Error("Inbox has a second subscription of a consumer to a topic, and each event goes to only one of them; give each handler a Subscriber of its own",
-			errors.New("each handler needs its own consumer name; use WithConcurrency for parallelism"), s.fields())
+		s.host.Advice.WarnAlways(advice.SecondSubscription, nil, s.fields())
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -97,8 +98,8 @@ func (w *Writer) deleteExpired(ctx context.Context) {
 }
 
 func (w *Writer) warnIfForbidden(err error) {
-	if w.db.Engine.ClassifyError(err) == store.Forbidden && !w.warnedOfGrowth.Swap(true) {
-		w.db.Settings.Logger.Error("Inbox may not delete the heartbeats of ended processes, so each restart adds a row; allow this role to delete from the table",
+	if w.db.Engine.ClassifyError(err) == store.Forbidden {
+		w.db.Settings.Advice.WarnIn("", advice.UndeletableHeartbeats,
 			err, watermill.LogFields{"table": w.db.Tables.Side("upkeep").String()})
 	}
 }

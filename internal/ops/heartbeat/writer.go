@@ -6,7 +6,6 @@ import (
 	"os"
 	"runtime/debug"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -24,7 +23,6 @@ type Writer struct {
 	turn chan struct{} // holds a value while a call of Run writes
 	last Beat          // as it was committed; guarded by turn
 
-	warnedOfGrowth atomic.Bool
 }
 
 // NewWriter returns a writer without connecting.

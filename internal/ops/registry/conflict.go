@@ -1,11 +1,11 @@
 package registry
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -34,13 +34,10 @@ type conflict struct {
 	Noticed store.Time `json:"noticed"`
 }
 
+func conflictOf(w advice.Warning) conflict { return conflict{Problem: w.Problem, Fix: w.Fix} }
+
 // retiredAfter is the time without a start after which a consumer is no longer compared with other consumers.
 const retiredAfter = 30 * 24 * time.Hour
-
-const (
-	fixIdentity  = "undo the change, or add WithFormerIdentity"
-	fixRetention = "use one retention in all processes, or give each service its own WithTable"
-)
 
 func (r record) isSameService(other record) bool {
 	return r.Program == other.Program && r.Schema == other.Schema
@@ -63,12 +60,9 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 
 		switch same := current.isSameService(other); {
 		case same && !known && !current.HasFormerIdentity && current.Topic != "" && current.Topic == other.Topic:
-			return conflict{
-				Problem: fmt.Sprintf("is new, and %q of the same topic is missing: a renamed consumer handles processed events again", otherName),
-				Fix:     "if it was renamed, " + fixIdentity,
-			}
+			return conflictOf(advice.RenamedConsumer.With(otherName))
 		case !same && current.Retention != other.Retention:
-			return conflict{Problem: fmt.Sprintf("has a different retention from %q, and the shorter applies to both", otherName), Fix: fixRetention}
+			return conflictOf(advice.DifferentRetention.With(otherName))
 		}
 	}
 
@@ -77,21 +71,15 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 
 // compare returns the conflict between two processes of one consumer.
 func (r record) compare(previous record) conflict {
-	const handledAgain = "changed its %s from %q to %q, so processed events may be handled again"
-
 	switch {
 	case !r.isSameService(previous):
-		return conflict{
-			Problem: fmt.Sprintf("is used by %q in schema %q and by %q in schema %q, which skip each other's events",
-				previous.Program, previous.Schema, r.Program, r.Schema),
-			Fix: "give each service its own WithTable",
-		}
+		return conflictOf(advice.SharedConsumer.With(previous.Program, previous.Schema, r.Program, r.Schema))
 	case !r.HasFormerIdentity && r.Options != previous.Options:
-		return conflict{Problem: fmt.Sprintf(handledAgain, "identity options", previous.Options, r.Options), Fix: fixIdentity}
+		return conflictOf(advice.ChangedSetting.With("identity options", previous.Options, r.Options))
 	case !r.HasFormerIdentity && r.TopicIsSource && previous.TopicIsSource && r.Topic != previous.Topic:
-		return conflict{Problem: fmt.Sprintf(handledAgain, "topic", previous.Topic, r.Topic), Fix: fixIdentity}
+		return conflictOf(advice.ChangedSetting.With("topic", previous.Topic, r.Topic))
 	case r.Retention > 0 && r.Retention < previous.Retention:
-		return conflict{Problem: fmt.Sprintf("shortened its retention from %s to %s for all processes", previous.Retention, r.Retention), Fix: fixRetention}
+		return conflictOf(advice.ShortenedRetention.With(previous.Retention, r.Retention))
 	default:
 		return conflict{}
 	}

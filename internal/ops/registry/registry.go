@@ -5,7 +5,6 @@ package registry
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"runtime/debug"
@@ -17,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -87,8 +87,6 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(values, s) })
 }
 
-var errConflict = errors.New("the consumer's settings conflict with those of an earlier process")
-
 // registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay has passed.
 func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	defer r.pending.Add(-1)
@@ -99,14 +97,14 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 
-	logger, fields := r.db.Settings.Logger, watermill.LogFields{"consumer": s.consumer}
+	fields := watermill.LogFields{"consumer": s.consumer}
 
 	switch c, err := r.register(ctx, s); {
 	case err != nil: // Check and the upkeep use the same table, and report the cause
-		logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
+		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
 		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
 	case c.Problem != "":
-		logger.Error("Inbox consumer "+c.Problem+"; "+c.Fix, errConflict, fields)
+		r.db.Settings.Advice.WarnOfConflict(advice.Warning{Problem: c.Problem, Fix: c.Fix}, fields)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -20,7 +21,7 @@ func (u *Upkeep) shardKeysDuty() duty {
 		}
 
 		if i := slices.IndexFunc(doubled, func(key identity.Key) bool { return !slices.Contains(reported, key) }); i >= 0 {
-			u.Logger.Error("Inbox has handled events on several shards; check their effects, and make WithShardKey return the same key for every delivery",
+			u.DB.Settings.Advice.WarnAlways(advice.UnstableShardKey,
 				fmt.Errorf("%d of the latest events, such as %s", len(doubled), doubled[i]), u.fields())
 		}
 
