@@ -124,7 +124,7 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
 func completeInTx(ctx context.Context, fn func(tx *process.Tx) error) error {
-	if p := attempt.From(ctx); p.Attempt != nil && !p.IsInCall() {
+	if p := attempt.From(ctx); p.Attempt != nil && p.Call == nil {
 		return p.Attempt.Source.RunInTx(ctx, func(tx attempt.Tx) error { return fn(tx.(*process.Tx)) })
 	}
 

@@ -230,7 +230,7 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 		ctx := msg.Context()
 		_, dispatched := attempt.From(ctx).Dispatched()
 
-		if _, nested := attempt.From(ctx).RunningCall(ib.db); dispatched || nested {
+		if dispatched || ib.runningCall(msg) != nil {
 			return next(msg) // the subscriber or the outer middleware counts
 		}
 

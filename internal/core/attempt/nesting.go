@@ -1,8 +1,8 @@
 package attempt
 
 import (
+	"context"
 	"errors"
-	"iter"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -19,37 +19,36 @@ type Nesting struct {
 	wrote atomic.Bool
 }
 
-// BeginNesting is called before attempt a calls its handler with msg, from position p. It returns nil if the call is not nested.
-func (p *Position) BeginNesting(a *Attempt, msg *message.Message) (n *Nesting) {
-	for host := range p.hosts(a, msg) {
+// BeginNesting is called before the attempt's handler gets msg. It returns nil unless ctx comes from another inbox's
+// handler call for the same message.
+func (a *Attempt) BeginNesting(ctx context.Context, msg *message.Message) (n *Nesting) {
+	a.forEachHost(ctx, msg, func(host *Attempt) {
 		if n == nil {
 			n = new(Nesting)
 		}
 
-		if host.nesting.CompareAndSwap(nil, n) { // otherwise a call in between watches that transaction
+		if host.nesting.CompareAndSwap(nil, n) { // otherwise a call in between already watches that transaction
 			n.hosts = append(n.hosts, host)
 		}
-	}
+	})
 
 	return n
 }
 
 // DeferHosts tells the attempts around a that their handler has not run, because a's inbox has the event in its queue.
-func (p *Position) DeferHosts(a *Attempt, msg *message.Message) {
-	for host := range p.hosts(a, msg) {
-		host.noteDeferred()
-	}
+func (a *Attempt) DeferHosts(ctx context.Context, msg *message.Message) {
+	a.forEachHost(ctx, msg, (*Attempt).noteDeferred)
 }
 
-// hosts iterates over the attempts besides a whose handlers have got msg and lead to p.
-func (p *Position) hosts(a *Attempt, msg *message.Message) iter.Seq[*Attempt] {
-	return func(yield func(*Attempt) bool) {
-		for outer := range p.Outward() {
-			if outer.call != nil && outer.Attempt != a && isSameMessage(outer.given, msg) && !yield(outer.Attempt) {
-				return
-			}
+// forEachHost calls fn for the hosts of a: the other attempts in whose handler call for msg the context was made.
+func (a *Attempt) forEachHost(ctx context.Context, msg *message.Message, fn func(host *Attempt)) {
+	From(ctx).Enclosing(func(p *Position) bool {
+		if p.Call != nil && p.Attempt != a && isSameMessage(p.Message, msg) {
+			fn(p.Attempt)
 		}
-	}
+
+		return false
+	})
 }
 
 func isSameMessage(a, b *message.Message) bool { return a == b || a.UUID != "" && a.UUID == b.UUID }

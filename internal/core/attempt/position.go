@@ -2,25 +2,22 @@ package attempt
 
 import (
 	"context"
-	"iter"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 // Position is the place of a context in an attempt: in front of the handler, inside a call of the handler, or detached from
 // the transaction. A position never changes.
 type Position struct {
-	Attempt  *Attempt // nil if the context belongs to no attempt
-	Detached bool     // by inbox.WithoutTx
-	InOnce   bool     // inside a function of inbox.Once
+	Attempt  *Attempt         // nil if the context belongs to no attempt
+	Call     Tx               // the transaction of the handler call that got the context; nil in front of the handler
+	Message  *message.Message // the message that the handler got in that call
+	Detached bool             // set by inbox.WithoutTx
+	InOnce   bool             // the context was given to a function of inbox.Once
 
-	call  Tx               // of the handler's call that got the context; nil in front of the handler
-	given *message.Message // to that call
 	route route
 	left  bool      // see Leave
-	outer *Position // of the context from which the attempt's or the call's context was derived
+	outer *Position // the position of the parent context
 }
 
 // route is the topic and the handler of a router, as the router puts them into a message's context.
@@ -38,7 +35,7 @@ var nowhere = &Position{}
 // From returns the position of a context. It never returns nil.
 //
 // An in-memory Pub/Sub may pass the context of a published message on to another handler. Such a context belongs to no attempt,
-// and only [Position.Origins] leads to the publisher's attempt.
+// and only [Position.Origin] leads to the publisher's attempt.
 func From(ctx context.Context) *Position {
 	p, ok := ctx.Value(contextKey{}).(*Position)
 
@@ -53,7 +50,7 @@ func From(ctx context.Context) *Position {
 }
 
 func (p *Position) isOn(r route) bool {
-	if p.call != nil {
+	if p.Call != nil {
 		return r == p.route
 	}
 
@@ -85,13 +82,13 @@ func (a *Attempt) DispatchContext(ctx context.Context, topic, consumer string) c
 // CallContext returns the context for a call of the handler with msg in tx. The context stays bound to tx, so a goroutine
 // that outlives the call cannot write in a later transaction of the attempt.
 func (a *Attempt) CallContext(ctx context.Context, tx Tx, msg *message.Message) context.Context {
-	return Position{Attempt: a, call: tx, given: msg, route: routeOf(ctx), outer: From(ctx)}.into(ctx)
+	return Position{Attempt: a, Call: tx, Message: msg, route: routeOf(ctx), outer: From(ctx)}.into(ctx)
 }
 
 // WithStandIn returns the context for a copy that the running handler gets in place of its message.
 func WithStandIn(ctx context.Context, standIn *message.Message) context.Context {
 	p := *From(ctx)
-	p.given = standIn
+	p.Message = standIn
 
 	return p.into(ctx)
 }
@@ -121,127 +118,46 @@ func Leave(ctx context.Context) context.Context {
 	return p.into(ctx)
 }
 
-// Tx returns the transaction that code at this position uses, even if it has ended, or nil.
+// Tx returns the transaction that code at this position uses, or nil. The transaction may have ended.
 func (p *Position) Tx() Tx {
 	switch {
 	case p.Attempt == nil || p.Detached:
 		return nil
-	case p.call != nil:
-		return p.call
+	case p.Call != nil:
+		return p.Call
 	default:
 		return p.Attempt.Tx()
 	}
 }
 
-// IsInCall reports whether the context was given to a handler by the middleware, or is derived from such a context.
-func (p *Position) IsInCall() bool { return p.call != nil }
-
-// Outward iterates over p and the positions around it: the front of its own attempt, and the attempts of nested middlewares.
-func (p *Position) Outward() iter.Seq[*Position] {
-	return func(yield func(*Position) bool) {
-		for q := p; q != nil && q.Attempt != nil && !q.left && yield(q); {
-			q = q.outer
-		}
+// Dispatched returns the innermost enclosing attempt that a subscriber of an inbox has dispatched.
+func (p *Position) Dispatched() (*Attempt, bool) {
+	if q := p.Enclosing(func(q *Position) bool { return q.Attempt.IsDispatched() }); q != nil {
+		return q.Attempt, true
 	}
+
+	return nil, false
 }
 
-// Nearest returns the first position of [Position.Outward] for which match is true, or nil. The search ends at a position that
-// inbox.WithoutTx has detached, and detached is then true.
-func (p *Position) Nearest(match func(*Position) bool) (found *Position, detached bool) {
-	for q := range p.Outward() {
-		if q.Detached {
-			return nil, true
-		}
-
+// Enclosing returns the innermost position that matches, or nil. It tests p and the positions around p: the front of the
+// same attempt, and the attempts of outer middlewares. Every tested position has an attempt.
+func (p *Position) Enclosing(match func(*Position) bool) *Position {
+	for q := p; q != nil && q.Attempt != nil && !q.left; q = q.outer {
 		if match(q) {
-			return q, false
+			return q
 		}
 	}
 
-	return nil, p.Detached
+	return nil
 }
 
-// Origins is [Position.Outward], continued through the attempts that have published the message in memory.
-func (p *Position) Origins() iter.Seq[*Position] {
-	return func(yield func(*Position) bool) {
-		for q := p; q != nil && !q.left; q = q.outer {
-			if q.Attempt != nil && !yield(q) {
-				return
-			}
-		}
-	}
-}
-
-// Dispatched returns the attempt that an inbox subscriber has dispatched, if the position is in or below such an attempt.
-func (p *Position) Dispatched() (*Attempt, bool) { return firstDispatched(p.Outward()) }
-
-// DispatchedOrigin is [Position.Dispatched] among the origins.
-func (p *Position) DispatchedOrigin() (*Attempt, bool) { return firstDispatched(p.Origins()) }
-
-func firstDispatched(positions iter.Seq[*Position]) (*Attempt, bool) {
-	for p := range positions {
-		if p.Attempt.IsDispatched() {
-			return p.Attempt, true
+// Origin is like Enclosing, but also searches the attempts that have published the message through an in-memory Pub/Sub.
+func (p *Position) Origin(match func(*Position) bool) *Position {
+	for q := p; q != nil && !q.left; q = q.outer {
+		if q.Attempt != nil && match(q) {
+			return q
 		}
 	}
 
-	return nil, false
-}
-
-// IsNested reports whether the context comes from a handler's call, in any inbox.
-func (p *Position) IsNested() bool {
-	for origin := range p.Origins() {
-		if origin.call != nil {
-			return true
-		}
-	}
-
-	return false
-}
-
-// ComesFrom reports whether the context is derived from the context of a call in tx.
-func (p *Position) ComesFrom(tx Tx) bool {
-	for origin := range p.Origins() {
-		if origin.call == tx {
-			return true
-		}
-	}
-
-	return false
-}
-
-// HasRunningOrigin reports whether the context comes from a handler that is still running, in any inbox.
-func (p *Position) HasRunningOrigin() bool {
-	for origin := range p.Origins() {
-		if origin.call != nil && origin.call.Open() {
-			return true
-		}
-	}
-
-	return false
-}
-
-// RunningCall returns the position of the nearest handler that is running in a transaction of db, if there is such a handler.
-func (p *Position) RunningCall(db *store.DB) (*Position, bool) {
-	for origin := range p.Origins() {
-		if origin.call != nil && origin.call.Open() && origin.Attempt.DB.Same(db) {
-			return origin, true
-		}
-	}
-
-	return nil, false
-}
-
-// WasGiven reports whether the call at this position has got msg.
-func (p *Position) WasGiven(msg *message.Message) bool { return p.given == msg }
-
-// PrecedesWrappedHandler reports whether the message is on its way to a handler that opens its own transaction in db.
-func (p *Position) PrecedesWrappedHandler(db *store.DB) bool {
-	for q := range p.Outward() {
-		if q.Attempt.DB.Same(db) {
-			return q.call == nil && !q.Detached && q.Attempt.State().Wrapped && q.Attempt.Tx() == nil
-		}
-	}
-
-	return false
+	return nil
 }

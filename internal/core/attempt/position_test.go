@@ -77,8 +77,10 @@ func TestFrom(t *testing.T) {
 		}
 	}
 
-	if passedOn := From(routed(t, call, "mailer", "invoices")); !passedOn.IsNested() || !passedOn.ComesFrom(first) {
-		t.Error("a context that was passed on has lost its origin")
+	isFirstCall := func(p *Position) bool { return p.Call == first }
+
+	if passedOn := From(routed(t, call, "mailer", "invoices")); passedOn.Origin(isFirstCall) == nil || passedOn.Enclosing(isFirstCall) != nil {
+		t.Error("a context that was passed on must keep its origin, and must not be enclosed by it")
 	}
 }
 

@@ -65,5 +65,7 @@ func (t *transaction) logFields() watermill.LogFields {
 func (t *transaction) isNested() bool {
 	w := t.works[0]
 
-	return w.Nested && attempt.From(w.Context).HasRunningOrigin() || bypass.Find(t.p.DB.Pool.DB) != nil
+	isRunning := func(p *attempt.Position) bool { return p.Call != nil && p.Call.Open() }
+
+	return attempt.From(w.Context).Origin(isRunning) != nil || bypass.Find(t.p.DB.Pool.DB) != nil
 }

@@ -114,3 +114,8 @@ func (w *Work) Wrap(ctx context.Context, doing string, err error) error {
 
 	return fmt.Errorf("inbox: %s event %s: %w", doing, w.Event.Event, err)
 }
+
+// IsNested reports whether ctx comes from a handler call, in any inbox.
+func IsNested(ctx context.Context) bool {
+	return attempt.From(ctx).Origin(func(p *attempt.Position) bool { return p.Call != nil }) != nil
+}
