@@ -43,7 +43,11 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 		return nil, nil, err
 	}
 
-	if route.Report(query); route.Scope != nil {
+	if route.ReportsWrites() && !sqltext.IsPlainRead(query) {
+		route.ReportWrite()
+	}
+
+	if route.Scope != nil {
 		return &Scope{route.Scope}, nil, nil
 	}
 
@@ -101,7 +105,9 @@ type Scope struct{ scope *session.Scope }
 
 // Exec calls send, which runs query, when the connection is free.
 func (s *Scope) Exec(ctx context.Context, query string, send func() error) error {
-	return s.scope.Exec(ctx, query, send)
+	parsed := sqltext.Parse(query)
+
+	return s.scope.Exec(ctx, &parsed, send)
 }
 
 // Result is the result of a query. Both methods free the connection, and return the query's error.
@@ -120,7 +126,9 @@ type Cursor interface {
 
 // Query calls send, which runs query and opens result, when the connection is free.
 func (s *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (Cursor, error) {
-	cursor, err := s.scope.Query(ctx, query, nil, result, send)
+	parsed := sqltext.Parse(query)
+
+	cursor, err := s.scope.Query(ctx, &parsed, nil, result, send)
 	if err != nil {
 		return nil, err
 	}

@@ -7,8 +7,9 @@ import "context"
 //
 // The caller has exclusive use of the connection. After an error, it must roll the transaction back.
 type Guard interface {
-	// Admit precedes each statement of a handler. It engages the guard if the statement could end the transaction without failing.
-	Admit(ctx context.Context, statement string) error
+	// Admit precedes each statement of a handler. mayEndTx says that the statement could end the transaction without
+	// failing, which engages the guard.
+	Admit(ctx context.Context, mayEndTx bool) error
 	// Engage follows a failed statement, and precedes statements that the inbox does not see. Further calls do nothing.
 	Engage(ctx context.Context) error
 	// IsEngaged is safe for concurrent use.

@@ -52,11 +52,11 @@ func addGuard(ctx context.Context, tx *store.Tx) error {
 
 func (g *guard) IsEngaged() bool { return g.engaged.Load() }
 
-func (g *guard) Admit(ctx context.Context, statement string) error {
+func (g *guard) Admit(ctx context.Context, mayEndTx bool) error {
 	switch {
 	case g.IsEngaged():
 		return nil
-	case hasEnded(g.tx), !keepsTransaction(statement, g.tx.Batch):
+	case hasEnded(g.tx), mayEndTx:
 		return g.Engage(ctx)
 	default:
 		return g.changeSession(ctx, false)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -20,9 +19,9 @@ type Statement struct {
 	Deliberate bool // its context is not simply missing
 }
 
-// Report logs the statement if it may write and has lost its context.
-func (s *Statement) Report(query string) {
-	if !s.Deliberate && !sqltext.IsPlainRead(query) {
+// ReportWrite logs a statement that may write, if it has lost its context.
+func (s *Statement) ReportWrite() {
+	if !s.Deliberate {
 		s.WarnOfCallSite(advice.WriteWithoutContext)
 	}
 }
@@ -119,9 +118,9 @@ func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error
 const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
 
 // WatchConn is [Statement.Watch] for a connection of database/sql.
-func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, query string, send func() error) error {
+func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error) error {
 	limiter, ok := s.DB.Engine.(store.WaitLimiter)
-	if !ok || sqltext.IsPlainRead(query) {
+	if !ok || plainRead {
 		return s.Watch(backend, send)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
@@ -68,7 +69,7 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 }
 
 // joined calls send, which runs a statement in a handler's transaction.
-func (c *conn) joined(query string, send func() error) error {
+func (c *conn) joined(query *sqltext.Statement, send func() error) error {
 	if c.tx != nil {
 		return send()
 	}

@@ -18,21 +18,24 @@ import (
 
 // Route says where the statements of a context go. The zero value is the pool.
 type Route struct {
-	Scope    *session.Scope     // the handler's transaction, or nil
-	Detached bool               // the context asks for the pool on purpose
-	Warn     func(query string) // if not nil, is told of each statement, because a write would be a mistake
+	Scope    *session.Scope // the handler's transaction, or nil
+	Detached bool           // the context asks for the pool on purpose
+	OnWrite  func()         // if not nil, a write is a mistake, and OnWrite precedes each statement that may write
 
 	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
 }
 
-// Report logs a statement that is about to run, if it is a mistake.
-func (r Route) Report(query string) {
-	if r.Warn != nil {
-		r.Warn(query)
+// ReportsWrites reports whether [Route.ReportWrite] does anything. If not, the caller need not parse its statement.
+func (r Route) ReportsWrites() bool { return r.OnWrite != nil || r.Bypass != nil }
+
+// ReportWrite precedes a statement that may write, and logs it if it is a mistake.
+func (r Route) ReportWrite() {
+	if r.OnWrite != nil {
+		r.OnWrite()
 	}
 
 	if r.Bypass != nil {
-		r.Bypass.Report(query)
+		r.Bypass.ReportWrite()
 	}
 }
 
@@ -82,8 +85,8 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 		return Route{}, errNotJoined
 	}
 
-	if outer != nil && outer.Warn != nil {
-		route.Warn = outer.Warn
+	if outer != nil && outer.OnWrite != nil {
+		route.OnWrite = outer.OnWrite
 	}
 
 	if route.Bypass = nil; route.Scope == nil {
@@ -102,5 +105,5 @@ func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
 
 	begunElsewhere := outer != nil && outer.Bypass == nil
 
-	return &bypass.Statement{Handler: handler, Deliberate: route.Detached || route.Warn != nil || begunElsewhere}
+	return &bypass.Statement{Handler: handler, Deliberate: route.Detached || route.OnWrite != nil || begunElsewhere}
 }

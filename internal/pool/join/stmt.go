@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // stmt is a statement of a virtual connection. Each execution is routed by its own context. It uses a real prepared
@@ -12,8 +14,18 @@ import (
 type stmt struct {
 	conn       *conn
 	query      string
-	onPool     *poolStmt // or nil
-	preparedIn int       // conn.uses at that time
+	parsed     sqltext.Statement // see parse
+	onPool     *poolStmt         // or nil
+	preparedIn int               // conn.uses at that time
+}
+
+// parse parses the text on first use. A statement that goes straight to the pool is never parsed.
+func (s *stmt) parse() *sqltext.Statement {
+	if s.parsed.Text != s.query {
+		s.parsed = sqltext.Parse(s.query)
+	}
+
+	return &s.parsed
 }
 
 // poolStmt is a statement that is prepared on the real pool, and shared by all virtual connections.
@@ -124,7 +136,9 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 		return nil, err
 	}
 
-	route.Report(s.query)
+	if route.ReportsWrites() && !s.parse().PlainRead {
+		route.ReportWrite()
+	}
 
 	send := func() error {
 		return s.run(ctx, route, func(r runner) (err error) {
@@ -140,7 +154,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 	if route.Scope == nil {
 		err = send()
 	} else {
-		err = s.conn.joined(s.query, func() error { return route.Scope.Exec(ctx, s.query, send) })
+		err = s.conn.joined(s.parse(), func() error { return route.Scope.Exec(ctx, s.parse(), send) })
 	}
 
 	return result, err
@@ -158,7 +172,9 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		return nil, err
 	}
 
-	route.Report(s.query)
+	if route.ReportsWrites() && !s.parse().PlainRead {
+		route.ReportWrite()
+	}
 
 	result := &rows{}
 	send := func(ctx context.Context) error {
@@ -174,8 +190,8 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	if route.Scope == nil {
 		err = send(ctx)
 	} else {
-		err = s.conn.joined(s.query, func() (err error) {
-			result.cursor, err = route.Scope.Query(ctx, s.query, arguments(args), result, send)
+		err = s.conn.joined(s.parse(), func() (err error) {
+			result.cursor, err = route.Scope.Query(ctx, s.parse(), arguments(args), result, send)
 
 			return err
 		})
@@ -195,7 +211,7 @@ func (s *stmt) run(ctx context.Context, route Route, fn func(runner) error) erro
 	if route.Bypass != nil {
 		unwatched := fn
 		fn = func(r runner) error {
-			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.query, func() error { return unwatched(r) })
+			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.parse().PlainRead, func() error { return unwatched(r) })
 		}
 	}
 

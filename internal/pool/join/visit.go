@@ -20,7 +20,7 @@ func (v *visit) steer(route Route) Route {
 		*v = visit{scope: route.Scope}
 	case route.Scope != nil:
 		v.scope = route.Scope
-	case v.scope != nil && v.scope.IsOpen() && !route.Detached && route.Warn == nil:
+	case v.scope != nil && v.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
 		return Route{Scope: v.scope}
 	}
 
@@ -28,12 +28,12 @@ func (v *visit) steer(route Route) Route {
 }
 
 // begin precedes a statement that joins, and returns a function for its result.
-func (v *visit) begin(query string) (end func(err error)) {
+func (v *visit) begin(query *sqltext.Statement) (end func(err error)) {
 	if v.pinned {
 		return v.note
 	}
 
-	if !sqltext.IsPlainRead(query) {
+	if !query.PlainRead {
 		v.pinned = true
 		v.scope.Tx().Pins.Add(1)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // Result is the result of a query. Both methods free the connection, and return the query's error.
@@ -29,7 +31,9 @@ type Cursor struct {
 }
 
 // Query calls send, which runs query with the context that it gets and opens result, with exclusive use of the connection.
-func (sc *Scope) Query(ctx context.Context, query string, args []any, result Result, send func(context.Context) error) (*Cursor, error) {
+func (sc *Scope) Query(
+	ctx context.Context, query *sqltext.Statement, args []any, result Result, send func(context.Context) error,
+) (*Cursor, error) {
 	s := sc.session
 
 	if err := s.lock(); err != nil {

@@ -1,6 +1,9 @@
 package session
 
-import "github.com/watermill-inbox/inbox/internal/store"
+import (
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
 
 // Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
 // session fails.
@@ -20,12 +23,15 @@ func (s *Session) Expose() error {
 }
 
 // admit precedes each statement, see [store.Guard].
-func (s *Session) admit(statement string) error {
+func (s *Session) admit(command sqltext.Command) error {
 	if s.tx.Guard == nil {
 		return nil
 	}
 
-	return s.abortOn(s.tx.Guard.Admit(s.ctx, statement))
+	// In a batch, the guard sets a savepoint of its own, which the release of an earlier savepoint would also release.
+	keepsTx := command == sqltext.DataCommand || command == sqltext.SavepointCommand && !s.tx.Batch
+
+	return s.abortOn(s.tx.Guard.Admit(s.ctx, !keepsTx))
 }
 
 // noteFailedStatement engages the guard, because the server may have rolled back.
@@ -47,8 +53,10 @@ func (s *Session) abortOn(err error) error {
 
 // execOwn runs a statement of the session itself, such as SAVEPOINT.
 func (s *Session) execOwn(statement string) error {
-	if err := s.admit(statement); err != nil {
-		return err
+	if s.tx.Guard != nil { // saves the parse
+		if err := s.admit(sqltext.Parse(statement).Command); err != nil {
+			return err
+		}
 	}
 
 	s.tx.NoteStatement()

@@ -226,7 +226,7 @@ func (sc *Scope) inTurn(ctx context.Context, fn func() error) error {
 }
 
 // Exec calls send, which runs query, with exclusive use of the connection.
-func (sc *Scope) Exec(ctx context.Context, query string, send func() error) error {
+func (sc *Scope) Exec(ctx context.Context, query *sqltext.Statement, send func() error) error {
 	if err := sc.session.lock(); err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ type statement struct {
 	mayWrite bool
 }
 
-func (sc *Scope) start(ctx context.Context, query string, args []any) (st statement, err error) {
+func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any) (st statement, err error) {
 	if err := sc.awaitTurn(ctx, false); err != nil {
 		return st, err
 	}
@@ -260,12 +260,12 @@ func (sc *Scope) start(ctx context.Context, query string, args []any) (st statem
 		return st, err
 	}
 
-	if err := sc.session.admit(query); err != nil {
+	if err := sc.session.admit(query.Command); err != nil {
 		return st, err
 	}
 
-	effects, mayWrite := sqltext.EffectsOf(query), !sqltext.IsPlainRead(query)
-	if err := sc.checkSnapshot(query, args, effects, mayWrite); err != nil {
+	effects, mayWrite := query.Effects, !query.PlainRead
+	if err := sc.checkSnapshot(query.Text, args, effects, mayWrite); err != nil {
 		return st, err
 	}
 

@@ -118,8 +118,8 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 
 // noteControl precedes a statement. Any statement but a query or a change of rows gets the savepoints that it may expect: for example,
 // only RELEASE ends the effect of SET TRANSACTION READ ONLY.
-func (s *Session) noteControl(query string) error {
-	if len(s.savepoints) == 0 && s.thrift.controlled || sqltext.IsDataStatement(query) {
+func (s *Session) noteControl(query *sqltext.Statement) error {
+	if len(s.savepoints) == 0 && s.thrift.controlled || query.DataOnly {
 		return nil
 	}
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestEffectsOf(t *testing.T) {
+func TestEffects(t *testing.T) {
 	t.Parallel()
 
 	for query, want := range map[string]Effects{
@@ -32,8 +32,8 @@ func TestEffectsOf(t *testing.T) {
 			MayCommit: true, ChangesSession: true, Staging: []Staging{{"b", false}},
 		},
 	} {
-		if got := EffectsOf(query); !reflect.DeepEqual(got, want) {
-			t.Errorf("EffectsOf(%q) = %+v", query, got)
+		if got := Parse(query).Effects; !reflect.DeepEqual(got, want) {
+			t.Errorf("Parse(%q).Effects = %+v", query, got)
 		}
 	}
 }

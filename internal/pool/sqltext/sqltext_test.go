@@ -29,10 +29,14 @@ func TestIsPlainRead(t *testing.T) {
 		if got := IsPlainRead(query); got != want {
 			t.Errorf("IsPlainRead(%q) = %t", query, got)
 		}
+
+		if got := Parse(query).PlainRead; got != want {
+			t.Errorf("Parse(%q).PlainRead = %t", query, got)
+		}
 	}
 }
 
-func TestIsDataStatement(t *testing.T) {
+func TestDataOnly(t *testing.T) {
 	t.Parallel()
 
 	for query, want := range map[string]bool{
@@ -50,8 +54,41 @@ func TestIsDataStatement(t *testing.T) {
 		"CALL book()":                                   false,
 		"/*! COMMIT */":                                 false,
 	} {
-		if got := IsDataStatement(query); got != want {
-			t.Errorf("IsDataStatement(%q) = %t", query, got)
+		if got := Parse(query).DataOnly; got != want {
+			t.Errorf("Parse(%q).DataOnly = %t", query, got)
 		}
+	}
+}
+
+func TestCommand(t *testing.T) {
+	t.Parallel()
+
+	for query, want := range map[string]Command{
+		"INSERT INTO t VALUES (?)":                       DataCommand,
+		"\n\tupdate\nt SET a = 1;\n":                     DataCommand,
+		"-- name: Get :one\nSELECT a FROM t":             DataCommand,
+		"/* trace */ WITH d AS (SELECT 1) DELETE FROM t": DataCommand,
+		"SAVEPOINT inbox_1":                              SavepointCommand,
+		"ROLLBACK TO SAVEPOINT inbox_1":                  SavepointCommand,
+		"ROLLBACK AND CHAIN":                             OtherCommand,
+		"BEGIN":                                          OtherCommand,
+		"CALL charge(?)":                                 OtherCommand,
+		"CREATE TABLE t SELECT 1":                        OtherCommand,
+		"SELECT 1; ROLLBACK; INSERT INTO t VALUES (1)":   OtherCommand,
+		"/*!CREATE TABLE t */ SELECT 1":                  OtherCommand,
+		"/*M! CREATE TABLE t */ SELECT 1":                OtherCommand,
+		"-- select \nCOMMIT":                             OtherCommand,
+		"--\nCREATE TABLE t\nSELECT 1":                   OtherCommand,
+		"":                                               OtherCommand,
+	} {
+		if got := Parse(query).Command; got != want {
+			t.Errorf("Parse(%q).Command = %d, want %d", query, got, want)
+		}
+	}
+}
+
+func BenchmarkParse(b *testing.B) {
+	for b.Loop() {
+		Parse(`INSERT INTO charges (order_id, amount) VALUES ($1, $2)`)
 	}
 }

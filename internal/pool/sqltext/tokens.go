@@ -2,6 +2,7 @@ package sqltext
 
 import (
 	"iter"
+	"slices"
 	"strings"
 )
 
@@ -80,3 +81,16 @@ func isWordByte(b byte) bool {
 }
 
 func (t token) isName() bool { return t != "" && (isWordByte(t[0]) || t[0] == '"' || t[0] == '`') }
+
+func (t token) is(word string) bool { return len(t) == len(word) && strings.EqualFold(string(t), word) }
+
+func (t token) isAny(words []string) bool { return slices.ContainsFunc(words, t.is) }
+
+// unqualified returns a name without its schema.
+func (t token) unqualified() token {
+	if t == "" || !isWordByte(t[0]) {
+		return t
+	}
+
+	return t[strings.LastIndexByte(string(t), '.')+1:]
+}
