@@ -6,7 +6,7 @@ import "context"
 // retries every error until its context ends.
 func (t *Tx) Interruptible(parent context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
-	t.transaction.session.OnDoom(cancel)
+	t.transaction.session.SetInterrupt(cancel)
 
 	if parent.Done() != nil && !t.transaction.tx.Batch { // the context of a batch ends by itself
 		t.Work.interrupts = append(t.Work.interrupts, cancel)

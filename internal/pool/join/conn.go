@@ -13,11 +13,11 @@ import (
 // conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
 // returns to its own pool. So a sql.Conn keeps its session state.
 type conn struct {
-	driver *Driver
-	real   *sql.Conn // or nil
-	tx     *tx       // or nil
-	uses   int       // how often the connection has returned to its pool
-	visit  visit
+	driver  *Driver
+	real    *sql.Conn // or nil
+	tx      *tx       // or nil
+	uses    int       // how often the connection has returned to its pool
+	session connSession
 
 	// Set while a handler has borrowed the real connection.
 	giveBack func()
@@ -61,11 +61,11 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	}
 
 	route, err := c.driver.Route(ctx, nil)
-	if c.visit.note(err); err != nil {
+	if c.session.note(err); err != nil {
 		return route, err
 	}
 
-	return c.visit.steer(route), nil
+	return c.session.steer(route), nil
 }
 
 // joined calls send, which runs a statement in a handler's transaction.
@@ -74,7 +74,7 @@ func (c *conn) joined(query *sqltext.Statement, send func() error) error {
 		return send()
 	}
 
-	end := c.visit.begin(query)
+	end := c.session.begin(query)
 	err := send()
 	end(err)
 
@@ -138,7 +138,7 @@ func (c *conn) releaseReal() {
 // IsValid is called by database/sql whenever the connection returns to its pool.
 func (c *conn) IsValid() bool {
 	c.uses++
-	c.visit.end()
+	c.session.end()
 	c.releaseReal()
 
 	return true
@@ -148,7 +148,7 @@ func (c *conn) IsValid() bool {
 func (*conn) ResetSession(context.Context) error { return nil }
 
 func (c *conn) Close() error {
-	c.visit.end()
+	c.session.end()
 	c.releaseReal()
 
 	return nil

@@ -5,19 +5,19 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// visit is the use of a handler's transaction by a virtual connection, until that returns to its pool. Only a sql.Conn has
+// connSession is the use of a handler's transaction by a virtual connection, until that returns to its pool. Only a sql.Conn has
 // several statements in one visit, and its user expects them to share a session.
-type visit struct {
+type connSession struct {
 	scope  *session.Scope // nil before the first statement that joins
 	pinned bool           // a statement may have changed the session
 	failed bool           // a later statement has failed, and may have been the attempt to undo the change
 }
 
 // steer keeps a statement without a handler's context in the session of its predecessors.
-func (v *visit) steer(route Route) Route {
+func (v *connSession) steer(route Route) Route {
 	switch {
 	case route.Scope != nil && (v.scope == nil || v.scope.Tx() != route.Scope.Tx()):
-		*v = visit{scope: route.Scope}
+		*v = connSession{scope: route.Scope}
 	case route.Scope != nil:
 		v.scope = route.Scope
 	case v.scope != nil && v.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
@@ -28,7 +28,7 @@ func (v *visit) steer(route Route) Route {
 }
 
 // begin precedes a statement that joins, and returns a function for its result.
-func (v *visit) begin(query *sqltext.Statement) (end func(err error)) {
+func (v *connSession) begin(query *sqltext.Statement) (end func(err error)) {
 	if v.pinned {
 		return v.note
 	}
@@ -41,13 +41,13 @@ func (v *visit) begin(query *sqltext.Statement) (end func(err error)) {
 	return func(error) {}
 }
 
-func (v *visit) note(err error) { v.failed = v.failed || v.pinned && err != nil }
+func (v *connSession) note(err error) { v.failed = v.failed || v.pinned && err != nil }
 
 // end keeps the pin after a failure, so that the real connection is closed instead of passing its state to the next user.
-func (v *visit) end() {
+func (v *connSession) end() {
 	if v.pinned && !v.failed {
 		v.scope.Tx().Pins.Add(-1)
 	}
 
-	*v = visit{}
+	*v = connSession{}
 }

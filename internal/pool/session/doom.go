@@ -6,35 +6,35 @@ import (
 	"fmt"
 )
 
-// ErrDoomed answers every call after a failure that only a new transaction can overcome. It neither wraps nor quotes that
+// ErrMustRetry answers every call after a failure that only a new transaction can overcome. It neither wraps nor quotes that
 // failure, so a repository's own retry loop does not take it for retryable.
-var ErrDoomed = errors.New("inbox: the handler's transaction cannot continue; return this error, and the inbox calls the handler again")
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, and the inbox calls the handler again")
 
-// doom fails the session for a reason that a repeated attempt may not meet, and interrupts the handler.
-func (s *Session) doom(reason error) {
+// failForRetry fails the session for a reason that a repeated attempt may not meet, and interrupts the handler.
+func (s *Session) failForRetry(reason error) {
 	if s.failure != nil {
 		return
 	}
 
 	s.fail(reason)
-	s.doomed = true
+	s.mustRetry = true
 
 	if interrupt := s.interrupt.Load(); interrupt != nil {
-		(*interrupt)(ErrDoomed)
+		(*interrupt)(ErrMustRetry)
 	}
 }
 
 // refusal returns the error for the calls of a handler after a failure, or nil.
 func (s *Session) refusal() error {
-	if err := s.check(); !s.doomed {
+	if err := s.check(); !s.mustRetry {
 		return err
 	}
 
-	return ErrDoomed
+	return ErrMustRetry
 }
 
-// OnDoom sets the function that ends the context of the running handler.
-func (s *Session) OnDoom(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
+// SetInterrupt sets the function that ends the context of the running handler.
+func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
 
 // Explain returns the error of a handler's call, given what the handler has returned. In a doomed transaction that is the
 // original failure, whatever the handler has made of it.
@@ -43,7 +43,7 @@ func (s *Session) Explain(returned error) error {
 	defer s.mu.Unlock()
 
 	switch {
-	case !s.doomed || errors.Is(returned, s.failure):
+	case !s.mustRetry || errors.Is(returned, s.failure):
 		return returned
 	case returned == nil:
 		return s.failure

@@ -19,7 +19,7 @@ func (s *Session) Expose() error {
 
 	s.bufferResult()
 
-	return s.abortOn(s.tx.Guard.Engage(s.ctx))
+	return s.failAndRollBack(s.tx.Guard.Engage(s.ctx))
 }
 
 // admit precedes each statement, see [store.Guard].
@@ -31,18 +31,18 @@ func (s *Session) admit(command sqltext.Command) error {
 	// In a batch, the guard sets a savepoint of its own, which the release of an earlier savepoint would also release.
 	keepsTx := command == sqltext.DataCommand || command == sqltext.SavepointCommand && !s.tx.Batch
 
-	return s.abortOn(s.tx.Guard.Admit(s.ctx, !keepsTx))
+	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
 }
 
 // noteFailedStatement engages the guard, because the server may have rolled back.
 func (s *Session) noteFailedStatement() {
 	if s.tx.Guard != nil {
-		_ = s.abortOn(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
+		_ = s.failAndRollBack(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
 	}
 }
 
-// abortOn rolls back after an error that leaves the server's transaction in doubt, so that the handler cannot write outside it.
-func (s *Session) abortOn(err error) error {
+// failAndRollBack rolls back after an error that leaves the server's transaction in doubt, so that the handler cannot write outside it.
+func (s *Session) failAndRollBack(err error) error {
 	if err != nil {
 		s.fail(err)
 		_ = s.tx.SQL.Rollback()

@@ -117,9 +117,9 @@ func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 	}
 
 	if s.adapted { // the inbox has lowered the level, and can raise it again
-		s.doom(&IsolationError{Needed: sql.LevelSerializable})
+		s.failForRetry(&IsolationError{Needed: sql.LevelSerializable})
 
-		return ErrDoomed
+		return ErrMustRetry
 	}
 
 	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
@@ -271,7 +271,7 @@ func (s *Session) rollBack(sp *savepoint) error {
 	}
 
 	if err != nil {
-		return s.abortOn(fmt.Errorf("inbox: rolling back to a savepoint: %w", err))
+		return s.failAndRollBack(fmt.Errorf("inbox: rolling back to a savepoint: %w", err))
 	}
 
 	return nil

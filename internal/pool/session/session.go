@@ -35,7 +35,7 @@ type Session struct {
 	callback         atomic.Pointer[string]                  // the goroutine that the running statement waits for, see Scope.EnterCallback
 	exposed          atomic.Bool                             // user code has the transaction itself
 	reported         atomic.Pointer[error]                   // by Fail, and not yet in failure
-	interrupt        atomic.Pointer[context.CancelCauseFunc] // see OnDoom
+	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
 	mayHaveCommitted atomic.Bool                             // see noteMayCommit
 	missed           atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
 
@@ -49,7 +49,7 @@ type Session struct {
 	lastUse        time.Time          // of the connection, while a savepoint is open
 	abortedBy      error              // the statement error after which the server accepts only a rollback
 	failure        error              // why the transaction must not be committed
-	doomed         bool               // see doom
+	mustRetry      bool               // see failForRetry
 
 	adapted  bool // see Adapt
 	final    bool // see Adapt
@@ -57,7 +57,7 @@ type Session struct {
 	snapshot snapshot
 	locks    sessionLocks
 	staging  []sqltext.Staging
-	thrift   thrift
+	reuse    savepointReuse
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -103,7 +103,7 @@ func (s *Session) check() error {
 	}
 
 	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
-		s.doom(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
+		s.failForRetry(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
 	}
 
 	return s.failure
@@ -340,7 +340,7 @@ func (st statement) finish(err error) error {
 		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
 		s.fail(err)
 	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err): // only a new transaction can succeed
-		s.doom(err)
+		s.failForRetry(err)
 	case st.guard != nil:
 		_ = s.rollBack(st.guard) // a failed rollback fails the session
 	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):

@@ -96,9 +96,9 @@ func (sc *Scope) checkSnapshot(query string, args []any, effects sqltext.Effects
 		return err
 	}
 
-	s.doom(&IsolationError{Needed: needed})
+	s.failForRetry(&IsolationError{Needed: needed})
 
-	return ErrDoomed
+	return ErrMustRetry
 }
 
 // hasOwnLevel reports whether the user is known to have chosen a level that keeps no snapshot.

@@ -26,8 +26,8 @@ type SavepointUse struct {
 	Needed bool // a batch could not have omitted the call's savepoints
 }
 
-// thrift is the session's state for saving round trips.
-type thrift struct {
+// savepointReuse is the session's state for saving round trips.
+type savepointReuse struct {
 	omits      bool  // the running call's savepoints
 	controlled bool  // a statement may have depended on savepoints or changed them
 	callBegan  int64 // statements before the running call
@@ -40,7 +40,7 @@ func (s *Session) BeginCall(mayOmit bool) {
 	defer s.mu.Unlock()
 
 	_, costly := s.dialect.(store.SpareKeeper)
-	s.thrift.omits, s.thrift.callBegan, s.thrift.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}
+	s.reuse.omits, s.reuse.callBegan, s.reuse.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}
 }
 
 // SavepointUse describes the latest call.
@@ -48,7 +48,7 @@ func (s *Session) SavepointUse() SavepointUse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	return s.thrift.use
+	return s.reuse.use
 }
 
 // ReleaseSpare ends the spare savepoint, if writes would cost more inside it.
@@ -68,7 +68,7 @@ func (s *Session) ReleaseSpare() error {
 }
 
 // knowsSavepoints reports whether the server's savepoints are certain to be those that the session has set.
-func (s *Session) knowsSavepoints() bool { return !s.exposed.Load() && !s.thrift.controlled }
+func (s *Session) knowsSavepoints() bool { return !s.exposed.Load() && !s.reuse.controlled }
 
 // spareKeeper returns nil unless sp can come from the spare, and become the spare.
 func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
@@ -83,15 +83,15 @@ func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
 
 // set sets a savepoint on the server, unless it can be omitted or is already there.
 func (s *Session) set(sp *savepoint) error {
-	if sp.omitted = s.thrift.omits && sp.ofUser && s.knowsSavepoints(); sp.omitted {
+	if sp.omitted = s.reuse.omits && sp.ofUser && s.knowsSavepoints(); sp.omitted {
 		return nil
 	}
 
 	s.savepointCount++
 
 	keeper := s.spareKeeper(sp)
-	if keeper != nil && s.tx.Statements() == s.thrift.callBegan {
-		s.thrift.use.First = true
+	if keeper != nil && s.tx.Statements() == s.reuse.callBegan {
+		s.reuse.use.First = true
 	}
 
 	switch exists, empty := s.tx.TakeSpare(); {
@@ -119,15 +119,15 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 // noteControl precedes a statement. Any statement but a query or a change of rows gets the savepoints that it may expect: for example,
 // only RELEASE ends the effect of SET TRANSACTION READ ONLY.
 func (s *Session) noteControl(query *sqltext.Statement) error {
-	if len(s.savepoints) == 0 && s.thrift.controlled || query.DataOnly {
+	if len(s.savepoints) == 0 && s.reuse.controlled || query.DataOnly {
 		return nil
 	}
 
-	s.thrift.controlled = true
-	s.thrift.use.Needed = s.thrift.use.Needed || s.usersTransaction() != nil
+	s.reuse.controlled = true
+	s.reuse.use.Needed = s.reuse.use.Needed || s.usersTransaction() != nil
 
 	if slices.ContainsFunc(s.savepoints, func(sp *savepoint) bool { return sp.omitted }) {
-		s.doom(errNoSavepoint)
+		s.failForRetry(errNoSavepoint)
 
 		return s.refusal()
 	}
@@ -148,11 +148,11 @@ func (s *Session) noteRollback(sp *savepoint) error {
 		return nil
 	}
 
-	if s.thrift.use.Needed = true; !sp.omitted {
+	if s.reuse.use.Needed = true; !sp.omitted {
 		return nil
 	}
 
-	s.doom(errNoSavepoint)
+	s.failForRetry(errNoSavepoint)
 
 	return s.refusal()
 }
