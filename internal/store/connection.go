@@ -149,8 +149,8 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 func (tx *Tx) End(err error) (lost bool) {
 	tx.endsOnce.Do(func() {
 		tx.committing.Lock()
-		ended := tx.committed || tx.SQL.Rollback() == nil
-		unrestored := !tx.committed && tx.ChangedSession.Load()
+		committed := tx.committed
+		ended := committed || tx.SQL.Rollback() == nil
 		tx.committing.Unlock()
 
 		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
@@ -166,10 +166,10 @@ func (tx *Tx) End(err error) (lost bool) {
 			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
 
 		// Closing a connection of SQLite can lose a database in memory.
-		pinned := (unrestored || tx.Pins.Load() > 0) && !tx.db.Engine.OneWriter()
+		dirty := tx.Leftovers.Remain(committed) && !tx.db.Engine.OneWriter()
 
 		// After a failover, a new connection may reach the new server.
-		if pinned || tx.Altered.Load() || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
+		if dirty || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
 			tx.db.discard(tx.Conn)
 		} else {
 			_ = tx.Conn.Close()

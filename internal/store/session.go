@@ -58,6 +58,25 @@ func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
 	return fmt.Errorf("%w: %w", errNoTransaction, err)
 }
 
+// Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next user
+// must not inherit them, so [Tx.End] closes a connection that has leftovers. It is safe for concurrent use.
+type Leftovers struct {
+	count           atomic.Int32
+	unlessCommitted atomic.Bool
+}
+
+// Add counts n more leftovers. A negative n reports leftovers that have been removed from the session.
+func (l *Leftovers) Add(n int) { l.count.Add(int32(n)) }
+
+// AddUnlessCommitted records a change that the handler is trusted to undo if its transaction commits. In a failed
+// transaction, the inbox may have refused the statement that undoes the change.
+func (l *Leftovers) AddUnlessCommitted() { l.unlessCommitted.Store(true) }
+
+// Remain reports whether the session may still have leftovers after the transaction.
+func (l *Leftovers) Remain(committed bool) bool {
+	return l.count.Load() > 0 || !committed && l.unlessCommitted.Load()
+}
+
 // restoration is a list of statements that undo session settings, the latest first.
 type restoration struct {
 	statement string

@@ -27,16 +27,12 @@ type Tx struct {
 
 	// Only the engine sets these.
 
-	Stamp   string      // by which Unclaim finds the rows that this transaction has claimed; "" if it needs none
-	Status  func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
-	Guard   Guard       // set with the first claim; nil if the server needs none
-	Altered atomic.Bool // the connection has a setting that no other transaction must get, so End gives it up
+	Stamp  string      // by which Unclaim finds the rows that this transaction has claimed; "" if it needs none
+	Status func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
+	Guard  Guard       // set with the first claim; nil if the server needs none
 
-	// Pins counts the user's sessions that may have left a lock or a setting on the connection. End gives it up unless that is 0.
-	Pins atomic.Int32
-	// ChangedSession is set when the user's code changes the session. Without a commit, End gives the connection up, because the
-	// statement that undoes the change may have been refused.
-	ChangedSession atomic.Bool
+	// Leftovers are the reasons to close the connection after the transaction.
+	Leftovers Leftovers
 	// HasRead is set by the inbox's own queries, which can fix the transaction's snapshot.
 	HasRead atomic.Bool
 

@@ -100,15 +100,18 @@ func briefly(ctx context.Context, tx *store.Tx, fn func() error) error {
 
 // withSetting changes the session for fn. If the session cannot be restored, the connection is given up.
 func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
-	altered := tx.Altered.Swap(true)
+	tx.Leftovers.Add(1)
 
 	if _, err := tx.Exec(ctx, set); err != nil {
 		return err
 	}
 
 	err := fn()
+
 	_, restoring := tx.Exec(ctx, restore)
-	tx.Altered.Store(altered || restoring != nil)
+	if restoring == nil {
+		tx.Leftovers.Add(-1)
+	}
 
 	return errors.Join(err, restoring)
 }

@@ -105,7 +105,9 @@ func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 		k.firstShardFailed.Store(err != nil)
 	}
 
-	tx.Altered.Store(!hasSettings.Bool)
+	if !hasSettings.Bool {
+		tx.Leftovers.Add(1)
+	}
 
 	return nil
 }

@@ -35,7 +35,7 @@ func (v *connSession) begin(query *sqltext.Statement) (end func(err error)) {
 
 	if !query.PlainRead {
 		v.pinned = true
-		v.scope.Tx().Pins.Add(1)
+		v.scope.Tx().Leftovers.Add(1)
 	}
 
 	return func(error) {}
@@ -46,7 +46,7 @@ func (v *connSession) note(err error) { v.failed = v.failed || v.pinned && err !
 // end keeps the pin after a failure, so that the real connection is closed instead of passing its state to the next user.
 func (v *connSession) end() {
 	if v.pinned && !v.failed {
-		v.scope.Tx().Pins.Add(-1)
+		v.scope.Tx().Leftovers.Add(-1)
 	}
 
 	*v = connSession{}

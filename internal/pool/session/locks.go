@@ -33,13 +33,13 @@ func (st statement) noteLocks() {
 		st.scope.handler.NoteEarlyUnlock()
 	}
 
-	s.tx.Pins.Add(int32(len(s.locks.held) - held))
+	s.tx.Leftovers.Add(len(s.locks.held) - held)
 }
 
 // pinIfLocking follows a failed statement. The server may have granted its lock before the failure, for example just as a batch's
 // lock timeout expired, and only the end of the connection releases that lock.
 func (st statement) pinIfLocking() {
 	if st.effects.TakesLock {
-		st.scope.session.tx.Pins.Add(1)
+		st.scope.session.tx.Leftovers.Add(1)
 	}
 }

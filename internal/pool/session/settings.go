@@ -6,6 +6,6 @@ type sessionReverter interface{ RevertsSession() }
 // noteSessionChange precedes a statement that changes the session, which it may do even if it then fails.
 func (s *Session) noteSessionChange() {
 	if _, reverts := s.dialect.(sessionReverter); !reverts {
-		s.tx.ChangedSession.Store(true)
+		s.tx.Leftovers.AddUnlessCommitted()
 	}
 }
