@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -67,6 +68,7 @@ func TestBroadcast_handler(t *testing.T) {
 		testdb.ForEachDialect(t, "gets one warning under "+name, func(t *testing.T, db *testdb.DB) {
 			for _, s := range broadcast(t, db, start) {
 				require.Equal(t, "calls", s.calls.Load(), 10)
+				require.Eventually(t, "the lookup has ended", func() bool { return len(s.log.Captured()[watermill.ErrorLogLevel]) > 0 })
 				s.requireOneWarning(t, "WithoutHandlers")
 			}
 		})

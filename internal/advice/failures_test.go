@@ -19,17 +19,17 @@ func TestOvertaking_needs_a_later_arrival_while_the_failed_event_waits(t *testin
 
 	o.NoteFailure(failed, arrived)
 
-	if o.NoteEnd(other, arrived.Add(-time.Second), true) {
+	if o.end(other, arrived.Add(-time.Second), true) {
 		t.Error("an earlier arrival has overtaken")
 	}
 
-	if o.NoteEnd(failed, arrived, false) || o.NoteEnd(other, later, true) {
+	if o.end(failed, arrived, false) || o.end(other, later, true) {
 		t.Error("a finished event was overtaken")
 	}
 
 	o.NoteFailure(failed, arrived)
 
-	if first, second := o.NoteEnd(other, later, true), o.NoteEnd(other, later, true); !first || second {
+	if first, second := o.end(other, later, true), o.end(other, later, true); !first || second {
 		t.Errorf("got the reports %t and %t, want only the first", first, second)
 	}
 }

@@ -1,0 +1,171 @@
+package house_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+const advicePackage = root + "/internal/advice"
+
+// A caller cannot act on a detector's opinion, because the detectors return nothing and change no message.
+func TestAdvice_decides_nothing(t *testing.T) {
+	t.Parallel()
+
+	mayReturn := []string{
+		"With",      // formats a warning
+		"HasWarned", // lets a caller skip a check that could only repeat a warning
+		"Value",     // passes on the value of the parent context
+	}
+
+	inspectAdvice(t, func(at token.Position, n ast.Node) {
+		switch n := n.(type) {
+		case *ast.FuncDecl:
+			if n.Name.IsExported() && n.Type.Results != nil && !slices.Contains(mayReturn, n.Name.Name) {
+				t.Errorf("%s: %s returns a result, on which its caller could base a decision", at, n.Name)
+			}
+		case *ast.CallExpr:
+			if name := calledName(n); slices.Contains([]string{"Ack", "Nack", "SetContext", "Set", "panic"}, name) {
+				t.Errorf("%s: %s changes what happens to a message", at, name)
+			}
+		}
+	})
+}
+
+func TestAdvice_makes_no_message_wait(t *testing.T) {
+	t.Parallel()
+
+	const lookup = "lookUp" // the only function that may ask the database
+
+	background := make(map[*ast.CallExpr]bool)
+
+	var function string
+
+	inspectAdvice(t, func(at token.Position, n ast.Node) {
+		switch n := n.(type) {
+		case *ast.ImportSpec:
+			if top, _, _ := strings.Cut(strings.Trim(n.Path.Value, `"`), "/"); top == "database" || top == "net" || top == "os" {
+				t.Errorf("%s: %s is for input and output", at, n.Path.Value)
+			}
+		case *ast.FuncDecl:
+			function = n.Name.Name
+		case *ast.GoStmt:
+			background[n.Call] = true
+		case *ast.ChanType, *ast.SelectStmt, *ast.SendStmt:
+			t.Errorf("%s: a channel can block", at)
+		case *ast.UnaryExpr:
+			if n.Op == token.ARROW {
+				t.Errorf("%s: a channel can block", at)
+			}
+		case *ast.CallExpr:
+			name := calledName(n)
+			if name == "Sleep" || name == "Wait" || name == "ProcessedAt" && function != lookup || name == lookup && !background[n] {
+				t.Errorf("%s: %s can block", at, name)
+			}
+		}
+	})
+}
+
+// The catalogue is the counterpart of TestErrorsInLogs_say_what_to_do, which sees only the line that joins the two texts.
+func TestWarnings_are_in_the_catalogue_with_a_problem_and_a_fix(t *testing.T) {
+	t.Parallel()
+
+	problems := make(map[string]bool)
+
+	for _, p := range packages(t) {
+		inspect(t, p, func(at token.Position, n ast.Node) {
+			warning, ok := n.(*ast.CompositeLit)
+			if !ok || !isWarningType(p, warning.Type) {
+				return
+			}
+
+			switch problem, fix := textOf(warning, "Problem"), textOf(warning, "Fix"); {
+			case p.ImportPath != advicePackage || filepath.Base(at.Filename) != "warnings.go":
+				if problem != "" || fix != "" {
+					t.Errorf("%s: this warning belongs in internal/advice/warnings.go", at)
+				}
+			case problem == "" || fix == "":
+				t.Errorf("%s: a warning needs a problem and a fix", at)
+			case problems[problem]:
+				t.Errorf("%s: an earlier warning has the same problem, and would suppress this warning", at)
+			default:
+				problems[problem] = true
+			}
+		})
+	}
+
+	if len(problems) < 40 {
+		t.Errorf("only %d warnings were found", len(problems))
+	}
+}
+
+func isWarningType(p pkg, typ ast.Expr) bool {
+	if qualified, ok := typ.(*ast.SelectorExpr); ok {
+		return isNamed(qualified.X, "advice") && isNamed(qualified.Sel, "Warning")
+	}
+
+	return p.ImportPath == advicePackage && isNamed(typ, "Warning")
+}
+
+func isNamed(e ast.Expr, name string) bool {
+	id, ok := e.(*ast.Ident)
+
+	return ok && id.Name == name
+}
+
+// textOf returns the constant text in a field of a struct literal.
+func textOf(literal *ast.CompositeLit, field string) string {
+	for _, element := range literal.Elts {
+		if pair, ok := element.(*ast.KeyValueExpr); ok && isNamed(pair.Key, field) {
+			return literals(pair.Value)
+		}
+	}
+
+	return ""
+}
+
+// calledName returns the unqualified name of a called function or method.
+func calledName(call *ast.CallExpr) string {
+	switch fun := call.Fun.(type) {
+	case *ast.Ident:
+		return fun.Name
+	case *ast.SelectorExpr:
+		return fun.Sel.Name
+	default:
+		return ""
+	}
+}
+
+func inspectAdvice(t *testing.T, visit func(token.Position, ast.Node)) {
+	t.Helper()
+
+	all := packages(t)
+
+	i := slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == advicePackage })
+	if i < 0 {
+		t.Fatalf("%s is missing", advicePackage)
+	}
+
+	inspect(t, all[i], visit)
+}
+
+// inspect visits the syntax nodes of a package without its tests, parents before their children.
+func inspect(t *testing.T, p pkg, visit func(token.Position, ast.Node)) {
+	t.Helper()
+
+	for _, name := range p.GoFiles {
+		fset := token.NewFileSet()
+		file, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, 0)
+		require.OK(t, err)
+
+		for n := range ast.Preorder(file) {
+			visit(fset.Position(n.Pos()), n)
+		}
+	}
+}
