@@ -3,10 +3,12 @@ package worker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
@@ -277,4 +279,84 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
 	case queue.Returned:
 	}
+}
+
+// historyWrite returns the records that a completion adds to its message's history.
+func (c completion) historyWrite() queue.HistoryWrite {
+	row, number := c.delivery.row, c.delivery.claim().Number()
+	if c.Outcome == queue.Done || row.unreadable {
+		return queue.HistoryWrite{}
+	}
+
+	var records []wire.Record
+
+	if n := row.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
+		r := queue.FailureRecord(wire.LeaseExpired, fmt.Errorf("attempts without an outcome, as when the process dies: %d", n))
+		r.At, r.Attempt = r.At.Add(-c.took), number-1
+		records = append(records, r)
+	}
+
+	if kind, ok := historyKinds[c.Outcome]; ok && !errors.Is(c.err, errSuspect) {
+		r := queue.FailureRecord(kind, c.err)
+		if c.took > 0 {
+			r.Attempt, r.Duration = number, c.took
+		}
+
+		records = append(records, r)
+	}
+
+	return queue.NewHistoryWrite(c.Key, row.content, records...)
+}
+
+var historyKinds = map[queue.Outcome]wire.Kind{
+	queue.Retry: wire.Failed, queue.Postponed: wire.Postponed, queue.Dead: wire.Dead, queue.Rejected: wire.Dead, queue.Exhausted: wire.Dead,
+	queue.Undeliverable: wire.Dead,
+}
+
+// pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See [queue.Arrival].DiesInTurn.
+func pendingRefusal(history []wire.Record) error {
+	if len(history) != 1 || history[0].Kind != wire.Refused {
+		return nil
+	}
+
+	return errors.New(history[0].Error)
+}
+
+// republish publishes the kept messages of a processed event, without its handler. Only returned messages need the router,
+// so the delivery is dispatched afterwards if the event has any.
+func (s *subscription) republish(d *delivery) {
+	var (
+		outputs wire.Outputs
+		done    = make(chan error, 1)
+	)
+
+	s.leases.track(d)
+
+	go func() { // the subscription must be able to end while a publisher hangs
+		var err error
+		if outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event); err == nil {
+			err = s.host.Publishers.PublishKept(d.ctx, d.Event.Event, outputs.Kept)
+		}
+
+		done <- err
+	}()
+
+	select {
+	case <-s.life.working.Done():
+		s.leases.forget(d)
+	case err := <-done:
+		switch {
+		case err != nil:
+			s.completePublishing(d, d.Policy.JudgePublishing(d.claim(), err), err)
+		case len(outputs.Returned) == 0:
+			s.completePublishing(d, queue.Done, nil)
+		default:
+			s.offerOrReturn(d)
+		}
+	}
+}
+
+func (s *subscription) completePublishing(d *delivery, outcome queue.Outcome, err error) {
+	d.cancel(errCompleted)
+	s.complete(completion{Completion: queue.Completion{Outcome: outcome}, delivery: d, stage: attempt.Publishing, err: err})
 }

@@ -1,13 +1,19 @@
 package worker
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
@@ -70,4 +76,164 @@ func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted erro
 // AMQP subscriber and the modules in brokers/ set these keys.
 func isRedelivered(msg *message.Message) bool {
 	return msg.Metadata["_watermill_amqp_redelivered"] == "true" || msg.Metadata["nats_redelivered"] == "true"
+}
+
+// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
+const isolationPoll = 5 * time.Millisecond
+
+// isolation lets one suspect of an inbox run at a time, while no other handler starts.
+type isolation struct {
+	taken     atomic.Bool // a subscription is running its suspects
+	exclusive atomic.Bool // other messages have to wait
+}
+
+// tryBegin begins an isolation, unless another is under way.
+func (i *isolation) tryBegin() bool {
+	if !i.taken.CompareAndSwap(false, true) {
+		return false
+	}
+
+	i.exclusive.Store(true)
+
+	return true
+}
+
+// takeSlots reserves up to n slots, and none during an isolation.
+func (s *subscription) takeSlots(n int) int {
+	if n = s.slots.take(n); s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
+		s.slots.give(n)
+
+		return 0
+	}
+
+	return n
+}
+
+// tryStartUnstored counts a running handler that has no slot, and returns false during an isolation.
+func (s *subscription) tryStartUnstored() bool {
+	if s.unstored.Add(1); s.workers.isolation.exclusive.Load() {
+		s.unstored.Add(-1)
+
+		return false
+	}
+
+	return true
+}
+
+// noteRedelivery makes suspects wait for Timing.RedeliveryQuiet from now on.
+func (s *subscription) noteRedelivery() {
+	now := time.Now()
+	s.lastRedelivery.Store(&now)
+}
+
+// isIdle reports whether a crash would cost no message of this subscription an attempt.
+func (s *subscription) isIdle() bool {
+	return s.slots.available() >= s.settings.Concurrency && s.unstored.Load() == 0 &&
+		s.storingRedeliveries.Load() == 0 && time.Since(*s.lastRedelivery.Load()) >= s.host.DB.Timing.RedeliveryQuiet
+}
+
+// setAside returns a leased message to the table without counting the attempt, and marks it if it is a suspect.
+func (s *subscription) setAside(d *delivery, end queue.Completion) {
+	var mark error
+	if d.row.suspect {
+		mark = errSuspect
+	}
+
+	s.completeUnhandled(d, end, mark)
+}
+
+// dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
+func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
+	if slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect }) && s.workers.isolation.tryBegin() {
+		s.isolate(b, deliveries)
+
+		return true
+	}
+
+	for _, d := range deliveries {
+		if d.row.suspect { // another suspect is running
+			s.setAside(d, queue.Completion{Outcome: queue.Postponed, Delay: s.host.DB.Timing.Poll})
+		} else {
+			s.ready <- d
+		}
+	}
+
+	return false
+}
+
+// isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
+// against them.
+func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
+	s.host.Logger.Error("Inbox runs messages one at a time, because their leases expired; find out why the process died",
+		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
+
+	for _, d := range deliveries {
+		s.setAside(d, queue.Completion{Outcome: queue.Returned})
+	}
+
+	s.awaitBriefly(s.workers.areIdle)
+
+	finished := func() bool { return true }
+
+	for range deliveries {
+		d := s.dispatchOne(b)
+		if d == nil {
+			break
+		}
+
+		if finished = d.recorded.Load; !s.awaitBriefly(finished) {
+			break
+		}
+	}
+
+	s.workers.isolation.exclusive.Store(false)
+	s.workers.Wake()
+
+	s.handlers.Go(func() { // a slow suspect goes on beside other messages, but not beside other suspects
+		pollUntil(s.life.working, finished)
+		s.workers.isolation.taken.Store(false)
+	})
+}
+
+// dispatchOne leases and dispatches the first due message. It returns nil if that is not possible now.
+func (s *subscription) dispatchOne(b *backlog) *delivery {
+	if s.life.isEnding() || s.slots.take(1) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(s.life.messages, s.host.DB.Timing.Statement)
+	defer cancel()
+
+	deliveries, _ := s.fetch(ctx, b, new(cursor), 1) // the next regular fetch reports a lasting error
+	if len(deliveries) == 0 {
+		return nil
+	}
+
+	d := deliveries[0]
+	if d.row.suspect && !d.row.crashes.marked { // without the mark, a crash would not convict it
+		s.setAside(d, queue.Completion{Outcome: queue.Returned})
+	} else {
+		s.ready <- d
+	}
+
+	return d
+}
+
+// awaitBriefly waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
+func (s *subscription) awaitBriefly(condition func() bool) bool {
+	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.IsolationWait)
+	defer cancel()
+
+	return pollUntil(ctx, condition)
+}
+
+// pollUntil reports whether a condition has become true before ctx ended.
+func pollUntil(ctx context.Context, condition func() bool) bool {
+	for !condition() {
+		if store.Sleep(ctx, isolationPoll); ctx.Err() != nil {
+			return false
+		}
+	}
+
+	return true
 }

@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -175,4 +178,208 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
 	d.cancel(errCompleted)
 	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err}) // as if processed, so that no hook tells of a handler
+}
+
+// backlog is what a subscription knows about the messages in the table of one shard.
+type backlog struct {
+	shard  *store.DB
+	behind atomic.Bool   // some may be due
+	wake   chan struct{} // has a token when they are to be fetched
+
+	mu      sync.Mutex // guards the timer
+	timer   *time.Timer
+	wakesAt time.Time // zero: the timer is not running
+}
+
+// wakeUp makes the subscription look for due messages.
+func (b *backlog) wakeUp() {
+	select {
+	case b.wake <- struct{}{}:
+	default: // it is already going to
+	}
+}
+
+// wakeIn is wakeUp after a pause. Only the earliest one counts: the watch finds what becomes due later.
+func (b *backlog) wakeIn(pause time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	at := time.Now().Add(pause)
+	if !b.wakesAt.IsZero() && b.wakesAt.Before(at) {
+		return
+	}
+
+	if b.timer != nil {
+		b.timer.Stop()
+	}
+
+	b.wakesAt = at
+	b.timer = time.AfterFunc(pause, func() {
+		b.mu.Lock()
+		b.wakesAt = time.Time{}
+		b.mu.Unlock()
+
+		b.wakeUp()
+	})
+}
+
+func (b *backlog) stopTimer() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.timer != nil {
+		b.timer.Stop()
+	}
+}
+
+// backlogs has a backlog for each shard. Each has a goroutine that fetches, so a shard that is down holds up no other shard.
+type backlogs struct {
+	mu       sync.Mutex
+	list     []*backlog // replaced, never changed
+	fetching sync.WaitGroup
+}
+
+func (bs *backlogs) all() []*backlog {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+
+	return bs.list
+}
+
+// backlogOf returns the backlog of a shard, and starts fetching from a shard that is new.
+func (s *subscription) backlogOf(shard *store.DB) *backlog {
+	bs := &s.backlogs
+
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+
+	if i := slices.IndexFunc(bs.list, func(b *backlog) bool { return b.shard == shard }); i >= 0 {
+		return bs.list[i]
+	}
+
+	b := &backlog{shard: shard, wake: make(chan struct{}, 1)}
+	b.behind.Store(true)
+	b.wakeUp()
+
+	bs.list = append(slices.Clip(bs.list), b)
+
+	if !s.life.isEnding() {
+		bs.fetching.Go(func() { s.fetchAll(b) })
+	}
+
+	return b
+}
+
+// wakeAll makes the subscription look for due messages on all shards.
+func (bs *backlogs) wakeAll() {
+	for _, b := range bs.all() {
+		b.wakeUp()
+	}
+}
+
+// wakeBehind wakes the backlogs that may have due messages. They compete for slots, so the order is random.
+func (bs *backlogs) wakeBehind(except *backlog) {
+	list, offset := bs.all(), rand.IntN(1<<20)
+
+	for i := range list {
+		if b := list[(offset+i)%len(list)]; b != except && b.behind.Load() {
+			b.wakeUp()
+		}
+	}
+}
+
+// awaitFetches returns when the fetches of a subscription that is ending have ended.
+func (bs *backlogs) awaitFetches() {
+	bs.all() // waits for a call of backlogOf that has not seen the ending
+	bs.fetching.Wait()
+}
+
+func (bs *backlogs) stopTimers() {
+	for _, b := range bs.all() {
+		b.stopTimer()
+	}
+}
+
+// A message becomes due at the time when a transaction began, but is only visible after its commit. Nearly all
+// transactions take less than lateCommit, and most take less than soonCommit. So a fetch that starts this much before
+// the last position misses hardly any, or few, messages.
+const (
+	lateCommit = time.Second
+	soonCommit = 100 * time.Millisecond
+)
+
+// cursor decides where a fetch of due messages starts.
+//
+// PostgreSQL keeps the index entries of leased and completed messages until they are vacuumed, which has to wait for
+// all transactions that might still see them. A fetch from the beginning of a queue reads them all. So most fetches
+// start where the last one ended, and miss messages that became due before that position. These are found by two kinds
+// of rarer fetches:
+//
+//   - One per soonCommit starts further back. It finds messages that became due in a transaction slower than
+//     soonCommit.
+//   - One per poll interval starts at the beginning. It finds messages that were returned, that another process was
+//     about to lease, and those of transactions slower than lateCommit. If it is slow, the next one waits for
+//     restAfterFetch times its duration, up to longestRest.
+type cursor struct {
+	poll            time.Duration
+	near, back      queue.Cursor
+	backAt, wholeAt time.Time // when to start at back again, and when at the beginning
+	widerAt         time.Time // when to start further back than the last time
+}
+
+const (
+	restAfterFetch = 20
+	longestRest    = 30 * time.Second
+)
+
+// next returns where to start now.
+func (c *cursor) next(now time.Time) queue.Cursor {
+	switch {
+	case !now.Before(c.wholeAt):
+		return queue.Cursor{}
+	case !now.Before(c.backAt):
+		return c.back
+	default:
+		return c.near
+	}
+}
+
+// rewind makes the next fetch start at the beginning.
+func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
+
+// untilWider returns how long there will be no fetch that starts further back than the last one.
+func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
+
+// advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.
+func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took time.Duration, err error, now time.Time) {
+	whole := from == queue.Cursor{}
+	back := whole || from == c.back
+
+	if err == nil && f.Now != 0 { // otherwise the engine needs no cursors
+		c.near = nextStart(f, limit, soonCommit)
+
+		if back {
+			c.back = nextStart(f, limit, lateCommit)
+		}
+	}
+
+	if whole {
+		c.wholeAt = now.Add(max(c.poll, min(restAfterFetch*took, longestRest)))
+	}
+
+	if back {
+		c.backAt, c.widerAt = now.Add(soonCommit), c.wholeAt
+	} else {
+		c.widerAt = c.backAt
+	}
+}
+
+// nextStart returns where the next fetch can start, without missing messages of transactions that take less than late.
+func nextStart(f queue.Fetched, limit int, late time.Duration) queue.Cursor {
+	safe := queue.Cursor{Due: f.Now - store.Time(late.Microseconds())}
+	if len(f.Messages) < limit || f.Last.Due >= safe.Due {
+		return safe
+	}
+
+	return f.Last
 }

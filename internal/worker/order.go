@@ -2,12 +2,17 @@ package worker
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
+	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
@@ -195,4 +200,78 @@ func (s *subscription) noteMiddleware(state attempt.State) {
 	if state.UnderMiddleware && !s.underMiddleware.Load() {
 		s.underMiddleware.Store(true)
 	}
+}
+
+// sequenceKey is the ordering key of [Settings].Sequence. Stored messages have its hash, so it must not change.
+const sequenceKey = "\x00sequence"
+
+var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
+	"must be the shard key, or begin with the shard key and a slash")
+
+// orderingKeyOf returns the ordering key of a message that has just arrived: that of WithOrderingKey or, with WithStoreOnFailure,
+// that of the broker's subscriber.
+func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardKey) (store.OrderingKey, error) {
+	var (
+		ticket = ticketOf(msg)
+		key    string
+	)
+
+	switch {
+	case s.settings.OrderingKey != nil:
+		if key = s.settings.OrderingKey(msg); !staysOnShard(key, shardKey) {
+			return 0, errOrderAcrossShards
+		}
+	case !s.settings.StoreOnFailure || s.settings.Unordered:
+		return 0, nil
+	case ticket.Key() != "":
+		key = ticket.Key()
+	case s.settings.Sequence:
+		key = sequenceKey
+	}
+
+	if key != "" && key != ticket.Key() { // a failure in the ticket's line would return the message to the broker, out of its order
+		ordering.FromContext(msg.Context()).KeepNext()
+	}
+
+	if !staysOnShard(key, shardKey) { // the user has not asked for this key, so it orders only the messages of one shard key
+		key = fmt.Sprint(shardKey, "/", key)
+	}
+
+	return store.OrderingKeyOf(s.queue, key), nil
+}
+
+// staysOnShard reports whether all messages with this ordering key must have this shard key.
+func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
+	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
+}
+
+// ticketOf returns the ticket of a broker's message. An in-memory Pub/Sub may pass on the context of another message, with that
+// message's ticket.
+func ticketOf(arrived *message.Message) *ordering.Ticket {
+	if ticket := ordering.FromContext(arrived.Context()); ticket.BelongsTo(arrived) {
+		return ticket
+	}
+
+	return ordering.Unordered
+}
+
+// nameOrderingKey returns the printable ordering key of a message that is about to block it, since the table has only its hash.
+// It returns "" if the user's function no longer finds that key, for example because it needs the broker's context.
+func (d *delivery) nameOrderingKey() (name string) {
+	s := d.sub
+	if d.keySource == nil {
+		return ""
+	}
+
+	d.keySource.SetContext(s.routedContext(s.life.messages))
+
+	_ = call.Recover(func() error { // a panic only costs the name
+		if key := s.settings.OrderingKey(d.keySource); store.OrderingKeyOf(s.queue, key) == d.row.orderingKey {
+			name = identity.Printable(key)
+		}
+
+		return nil
+	})
+
+	return name
 }
