@@ -7,8 +7,12 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"io"
+	"strings"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // Engine is a database. An implementation has no state. Its statements name the tables of an inbox as {ledger}, {outputs},
@@ -131,3 +135,67 @@ func (e SchemaError) Error() string { return string(e) }
 
 // Unwrap returns [ErrNotMigrated].
 func (SchemaError) Unwrap() error { return ErrNotMigrated }
+
+// ParseIsolation returns the isolation level that a server calls name, such as "read committed" or "READ-COMMITTED".
+func ParseIsolation(name string) (sql.IsolationLevel, error) {
+	for level := sql.LevelReadUncommitted; level <= sql.LevelSerializable; level++ {
+		if strings.EqualFold(level.String(), strings.ReplaceAll(name, "-", " ")) {
+			return level, nil
+		}
+	}
+
+	return sql.LevelDefault, fmt.Errorf("unknown isolation level %q", name)
+}
+
+// CommitDetector is a dialect whose server lets a handler commit the event's transaction, and with it the claim.
+type CommitDetector interface {
+	// EnsureStamp sets the Stamp of a transaction whose handler is about to send a statement that may commit.
+	EnsureStamp(ctx context.Context, tx *Tx) error
+	// MayHaveEnded reports, without a round trip, whether statements that the inbox has not seen may have ended a transaction.
+	MayHaveEnded(tx *Tx) bool
+	// IsClaimedBy reports whether the transaction with a stamp has committed an event's claim. Any transaction matches "".
+	IsClaimedBy(ctx context.Context, tx *Tx, stamp string, key identity.Key) (bool, error)
+}
+
+// Diagnostics are the queries of the doctor. They change nothing.
+type Diagnostics interface {
+	// DurabilityRisks returns the settings with which a crash or a rollback breaks a guarantee. A risk is named after its setting.
+	DurabilityRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+	// OverdueMessages returns the first message of each queue in which no lease is running, if it has been due for longer than age.
+	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
+}
+
+// OutboxDiagnostics is implemented by engines on which a restored outbox can stop working.
+type OutboxDiagnostics interface {
+	// OutboxRisks returns a risk if watermill-sql's subscriber would skip messages.
+	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+}
+
+// RiskQuery detects a risk.
+type RiskQuery struct {
+	Name    string
+	Query   string // returns a text for each offending value or table
+	Problem string // its %s stands for these texts
+	Fix     string
+}
+
+// FindRisks returns a risk for each query that returns rows.
+func FindRisks(ctx context.Context, tx *Tx, queries []RiskQuery) (risks []SchemaRisk, err error) {
+	for _, q := range queries {
+		found, err := Rows(ctx, tx, ScanValue[string], q.Query)
+		if err != nil {
+			return nil, fmt.Errorf("checking %s: %w", q.Name, err)
+		}
+
+		if len(found) > 0 {
+			risks = append(risks, SchemaRisk{Name: q.Name, Problem: fmt.Sprintf(q.Problem, identity.Printable(strings.Join(found, ", "))), Fix: q.Fix})
+		}
+	}
+
+	return risks, nil
+}
+
+// SchemaRisk is a dangerous setting of the tables.
+type SchemaRisk struct {
+	Name, Problem, Fix string
+}

@@ -76,3 +76,36 @@ type Position struct {
 
 // ScanPosition reads the columns time, seq and key.
 func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &p.Seq, &p.Key) }
+
+// NoteStatements keep named texts in the upkeep table. A note's name is the row's duty, and its text is last_error. As with a
+// pause, its owner hides it from the list of duties.
+type NoteStatements interface {
+	// WriteNotes creates or replaces notes with distinct names, in one statement.
+	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error
+	// LockNote creates or locks a note. It waits for a second at most.
+	LockNote(ctx context.Context, tx *Tx, name string) error
+	// Notes returns the notes whose names begin with a text that has no wildcards of LIKE.
+	Notes(ctx context.Context, tx *Tx, prefix string) ([]Note, error)
+	DeleteNotes(ctx context.Context, tx *Tx, names []string) error
+}
+
+// Note has a name of up to 300 characters, and a text of up to 2,000.
+type Note struct{ Name, Text string }
+
+// ScanNote reads the columns name and text.
+func ScanNote(rows *sql.Rows, n *Note) error { return rows.Scan(&n.Name, &n.Text) }
+
+// ConsumerStatements keep each consumer's settings in the upkeep table, which needs neither a migration nor new privileges. The
+// row's duty is "consumer NAME", and last_error has the settings. As with a pause, its owner hides it from the list of duties.
+type ConsumerStatements interface {
+	// LockConsumer creates or locks a consumer's row. It returns the schema in which the connection finds unqualified tables.
+	LockConsumer(ctx context.Context, tx *Tx, name string) (schema string, err error)
+	UpdateConsumer(ctx context.Context, tx *Tx, row ConsumerRow) error
+	ConsumerRows(ctx context.Context, tx *Tx) ([]ConsumerRow, error)
+}
+
+// ConsumerRow has a consumer's printable name and its encoded settings.
+type ConsumerRow struct{ Name, Settings string }
+
+// ScanConsumerRow reads the columns name and settings.
+func ScanConsumerRow(rows *sql.Rows, c *ConsumerRow) error { return rows.Scan(&c.Name, &c.Settings) }

@@ -1,0 +1,276 @@
+package queue
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Outcome is what happens to a leased message at the end of its lease.
+type Outcome string
+
+// The outcomes. The SQL uses these texts.
+const (
+	Done      Outcome = "done"      // processed, or skipped
+	Retry     Outcome = "retry"     // due again after a delay
+	Dead      Outcome = "dead"      // a dead letter, out of attempts
+	Rejected  Outcome = "rejected"  // a dead letter, whatever attempts it has left
+	Exhausted Outcome = "exhausted" // a dead letter; this attempt does not count
+	Postponed Outcome = "postponed" // due again after a delay; this attempt does not count
+	Returned  Outcome = "returned"  // due now; this attempt does not count
+
+	// Undeliverable makes a dead letter of a processed event whose outputs the broker refuses. For a processed event, the engines
+	// treat every other outcome but Done as Retry.
+	Undeliverable Outcome = "undeliverable"
+)
+
+// IsDead reports whether the message becomes a dead letter.
+func (o Outcome) IsDead() bool {
+	return o == Dead || o == Rejected || o == Exhausted || o == Undeliverable
+}
+
+// Completion is the end of one lease.
+type Completion struct {
+	store.Token
+	OrderingKey store.OrderingKey
+	Seq         int64
+	Outcome     Outcome
+	Delay       time.Duration
+	Err         string
+	History     HistoryWrite // zero if there is nothing to record
+	Blocks      bool         // as a dead letter, the message blocks its ordering key
+	BlockedName string       // the printable ordering key that it blocks, or ""
+	Published   bool         // the event's outputs, so they can be deleted
+	Forgets     bool         // with Done: the event is not on record afterwards
+}
+
+// Complete ends leases, and returns the keys of the messages that the owner still had.
+func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned store.Keys, err error) {
+	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+		var (
+			order     []store.OrderingKey
+			done      []store.Token
+			published []identity.Key
+			forgotten []identity.Key
+			others    []Completion
+			unsure    []store.Token // what happens to them depends on whether their events are processed
+		)
+
+		for _, c := range completions {
+			order = append(order, c.OrderingKey)
+
+			if c.Forgets || c.Outcome.IsDead() {
+				unsure = append(unsure, c.Token)
+			}
+
+			if c.OrderingKey != 0 {
+				active[c.OrderingKey] = max(active[c.OrderingKey], c.Seq)
+			}
+
+			if c.Outcome != Done {
+				others = append(others, c)
+
+				continue
+			}
+
+			done = append(done, c.Token)
+
+			if c.Published {
+				published = append(published, c.Key)
+			}
+
+			if c.Forgets {
+				forgotten = append(forgotten, c.Key)
+			}
+		}
+
+		order, err := q.lockOrderingKeys(ctx, tx, order)
+		if err != nil {
+			return err
+		}
+
+		if len(unsure) > 0 { // a transaction whose answer was lost may still be committing
+			if _, err := q.statements.Lock(ctx, tx, unsure); err != nil {
+				return err
+			}
+		}
+
+		owned = make(store.Keys, len(completions))
+
+		var committed store.Sightings // by a transaction whose answer was lost
+
+		if len(forgotten) > 0 {
+			if committed, err = q.db.Ledger.Processed(ctx, tx, forgotten); err != nil {
+				return err
+			}
+		}
+
+		if len(done) > 0 {
+			finished, err := q.statements.Finish(ctx, tx, done, published)
+			if err != nil {
+				return err
+			}
+
+			maps.Copy(owned, finished)
+		}
+
+		for _, key := range forgotten {
+			if owned[key] && !committed[key].Matches {
+				if _, err := q.statements.Forget(ctx, tx, key, false); err != nil { // the next delivery needs its steps
+					return err
+				}
+			}
+		}
+
+		if len(others) > 0 {
+			released, err := q.release(ctx, tx, others)
+			if err != nil {
+				return err
+			}
+
+			maps.Copy(owned, released)
+
+			if err := q.yieldToRequeued(ctx, tx, others, released); err != nil {
+				return err
+			}
+		}
+
+		return q.makeNextDue(ctx, tx, order, active)
+	})
+
+	return owned, err
+}
+
+// yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued while they
+// were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
+func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
+	var (
+		order  []store.OrderingKey
+		bounds []int64
+	)
+
+	for _, c := range completions {
+		if c.OrderingKey != 0 && released[c.Key] && (c.Outcome == Retry || c.Outcome == Postponed) {
+			order, bounds = append(order, c.OrderingKey), append(bounds, c.Seq)
+		}
+	}
+
+	if len(order) == 0 {
+		return nil
+	}
+
+	return q.statements.MakeNotDue(ctx, tx, order, bounds)
+}
+
+// release ends the leases of messages that stay in the table, and returns the keys of those that the owner still had.
+func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error) {
+	released, err := q.statements.Release(ctx, tx, completions)
+	if err != nil {
+		return nil, err
+	}
+
+	var (
+		histories []HistoryWrite
+		blocking  []identity.Key
+	)
+
+	for _, c := range completions {
+		if released[c.Key] && len(c.History.Records) > 0 {
+			histories = append(histories, c.History)
+		}
+
+		if released[c.Key] && c.Blocks && c.Outcome.IsDead() {
+			blocking = append(blocking, c.Key)
+
+			if err := q.keepBlockedName(ctx, tx, c); err != nil {
+				return nil, err
+			}
+		}
+	}
+
+	if len(blocking) > 0 {
+		if err := q.statements.Block(ctx, tx, blocking); err != nil {
+			return nil, err
+		}
+	}
+
+	return released, q.writeHistories(ctx, tx, histories)
+}
+
+// HistoryWrite adds records to the history at the end of a stored message. The payload stays on the server.
+type HistoryWrite struct {
+	Key     identity.Key
+	Keep    int    // bytes of the encoded message that remain before the records
+	Records []byte // see wire.AppendRecords
+}
+
+// NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The zero
+// message stands for a message that was not read.
+func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Record) HistoryWrite {
+	const wholeMessage = 1 << 30
+
+	if len(stored.History)+len(records) <= wire.MaxRecords {
+		return HistoryWrite{Key: key, Keep: wholeMessage, Records: wire.AppendRecords(nil, records...)}
+	}
+
+	trimmed := wire.Trim(slices.Concat(stored.History, records))
+
+	return HistoryWrite{Key: key, Keep: stored.HistoryOffset, Records: wire.AppendRecords(nil, trimmed...)}
+}
+
+// maxHistoryBytes limits the records in one statement, for servers with a small packet size.
+const maxHistoryBytes = 128 << 10
+
+// writeHistories changes messages that the transaction has locked.
+func (q *Queue) writeHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error {
+	for len(writes) > 0 {
+		n := 0
+		for size := 0; n < len(writes) && size < maxHistoryBytes; n++ {
+			size += len(writes[n].Records)
+		}
+
+		if err := q.statements.WriteHistories(ctx, tx, writes[:n]); err != nil {
+			return err
+		}
+
+		writes = writes[n:]
+	}
+
+	return nil
+}
+
+// recordAction adds an operator's action to the history of messages that the transaction has locked.
+func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys, action wire.Kind) error {
+	var writes []HistoryWrite
+	for key := range keys {
+		writes = append(writes, NewHistoryWrite(key, wire.Stored{}, wire.NewRecord(action)))
+	}
+
+	return q.writeHistories(ctx, tx, writes)
+}
+
+// FailureRecord returns a record of an error.
+func FailureRecord(kind wire.Kind, err error) wire.Record {
+	r := wire.NewRecord(kind)
+	r.Error, r.Stack = identity.LastError(err), call.StackOf(err)
+
+	return r
+}
+
+// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter. The tab
+// keeps the name apart from the printable names of handlers' steps.
+const OrderingKeyStep = "\tordering key"
+
+func (q *Queue) keepBlockedName(ctx context.Context, tx *store.Tx, c Completion) error {
+	if c.BlockedName == "" {
+		return nil
+	}
+
+	return q.db.Ledger.KeepStep(ctx, tx, c.Key, OrderingKeyStep, []byte(c.BlockedName))
+}

@@ -1,0 +1,306 @@
+package queue
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/brokerdata"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Arrival is a message to be stored.
+type Arrival struct {
+	store.Event
+	OrderingKey store.OrderingKey
+	Received    []*message.Message // all messages of this event in the batch, with Message as the first; only the worker uses them
+	Message     *message.Message
+	Lease       bool          // store it leased, if it is new and its ordering key is not held
+	Unclaimed   bool          // its attempt has left it on record as unprocessed, and Lease applies as if it were new
+	Delay       time.Duration // until it is due
+	Refused     error         // why it becomes a dead letter, if it is new
+	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
+
+	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
+	Recorded store.Fingerprint
+}
+
+// Result is the result of storing one Arrival.
+type Result uint8
+
+// The results of storing.
+const (
+	StoredBefore Result = iota // a duplicate
+	StoredDue                  // due for any worker
+	StoredLeased               // leased by the caller
+	StoredDead                 // a dead letter, because it was refused
+	StoredBehind               // not leased, because its ordering key is held
+)
+
+// Message is a message as it is written: encoded as [wire.Stored], from Start on in the data of all.
+type Message struct {
+	Key         identity.Key
+	OrderingKey store.OrderingKey
+	Leased      bool
+	Delay       time.Duration
+	Refused     string
+	Start, Size int
+}
+
+// Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
+// the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the same lease,
+// which still has what an earlier try has stored.
+func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
+	tokens := make([]store.Token, len(arrivals))
+	for i, a := range arrivals {
+		tokens[i] = store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
+	}
+
+	again := lease.tried
+	lease.tried = true
+
+	write := func(tx *store.Tx, active activeSeqs) error {
+		start, stored = time.Now(), make([]Result, len(arrivals))
+
+		var order []store.OrderingKey
+		for _, a := range arrivals {
+			order = append(order, a.OrderingKey)
+		}
+
+		if _, err := q.lockOrderingKeys(ctx, tx, order); err != nil {
+			return err
+		}
+
+		resolved, events, err := q.claimFormerIdentities(ctx, tx, arrivals)
+		if err != nil {
+			return err
+		}
+
+		fresh, known, err := q.storeNewEvents(ctx, tx, events)
+		if err != nil {
+			return err
+		}
+
+		var leased store.Keys // by an earlier try
+		if again {
+			if leased, err = q.Renew(ctx, tx, tokens, lease.Duration); err != nil {
+				return err
+			}
+		}
+
+		held, err := q.findHeldOfLeased(ctx, tx, resolved)
+		if err != nil {
+			return err
+		}
+
+		var (
+			messages []Message
+			data     []byte
+			waiting  = make(map[store.OrderingKey]bool)
+		)
+
+		for i, a := range resolved {
+			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
+			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message, BrokerData: brokerdata.Encode(a.Message.Context())}
+
+			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
+
+			switch leasable := a.Lease && (fresh[a.Key] || a.Unclaimed && known[a.Key].Matches); {
+			case leased[a.Key]:
+				stored[i] = StoredLeased
+
+				continue
+			case leasable && !held[a.OrderingKey]:
+				stored[i], m.Leased = StoredLeased, true
+			case (leasable || fresh[a.Key]) && a.Refused != nil && a.DiesInTurn:
+				stored[i] = StoredDue
+				content.History = []wire.Record{FailureRecord(wire.Refused, a.Refused)}
+			case fresh[a.Key] && a.Refused != nil:
+				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
+				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
+			case leasable:
+				stored[i] = StoredBehind
+			case known[a.Key].Matches && held[a.OrderingKey]: // it has had its turn, so its outputs wait for no later message
+				stored[i], m.OrderingKey = StoredDue, 0
+			case fresh[a.Key], known[a.Key].Matches:
+				stored[i] = StoredDue
+			default:
+				continue
+			}
+
+			if m.OrderingKey != 0 && stored[i] != StoredDead {
+				waiting[m.OrderingKey] = true
+			}
+
+			data = wire.AppendStored(data, content)
+			m.Size = len(data) - m.Start
+			messages = append(messages, m)
+		}
+
+		if len(messages) == 0 {
+			return nil
+		}
+
+		last, err := q.statements.StoreMessages(ctx, tx, NameOf(arrivals[0].Consumer, topic), *lease, data, messages)
+		if err != nil {
+			return err
+		}
+
+		return q.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
+	}
+
+	err = q.inOrder(ctx, write)
+	if errors.Is(err, errNumbering) {
+		q.bounds.reset()
+
+		if err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) }); err == nil {
+			err = q.inOrder(ctx, write)
+		}
+	}
+
+	return stored, start, err
+}
+
+// recordedFingerprint returns the fingerprint that an event has on record after it was stored.
+func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings) store.Fingerprint {
+	sighting, isKnown := known[e.Key]
+
+	switch {
+	case fresh[e.Key]:
+		return e.Fingerprint
+	case !isKnown && e.Former != nil: // another arrival has continued under the same former identity
+		return known[e.Former.Key].Fingerprint
+	default:
+		return sighting.Fingerprint
+	}
+}
+
+// storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.
+func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, unfinished store.Sightings, err error) {
+	fresh, err = q.db.Ledger.StoreEvents(ctx, tx, events)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	var known []identity.Key
+
+	for _, e := range events {
+		if !fresh[e.Key] {
+			known = append(known, e.Key)
+		}
+	}
+
+	if len(known) == 0 {
+		return fresh, nil, nil
+	}
+
+	if unfinished, err = q.statements.Unfinished(ctx, tx, known); err == nil {
+		err = tx.ConfirmRecord(ctx, known[0])
+	}
+
+	return fresh, unfinished, err
+}
+
+// errNumbering is returned when new messages have lower numbers than old ones. An upgrade by logical replication does not copy
+// the state of sequences, and TRUNCATE may reset it.
+var errNumbering = errors.New("the sequence of stored messages was reset")
+
+// makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq, or 0 if the
+// engine has no use for it.
+func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs) error {
+	if len(order) == 0 || last == 0 {
+		return q.makeNextDue(ctx, tx, order, active)
+	}
+
+	if slices.Max(q.bounds.of(order)) > last {
+		return errNumbering
+	}
+
+	if err := q.makeNextDue(ctx, tx, order, active); err != nil {
+		return err
+	}
+
+	for _, seq := range active {
+		if seq > last {
+			return errNumbering
+		}
+	}
+
+	return nil
+}
+
+// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use them skip
+// the events. An arrival that only an old process has recorded continues under its former identity, as a duplicate
+// whose outputs may have to be published. It returns the arrivals in their order, and their events ordered by key, in
+// which order concurrent stores never deadlock.
+func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrivals []Arrival) (resolved []Arrival, events []store.Event, err error) {
+	var formers []store.Event
+
+	for _, a := range arrivals {
+		if a.Former != nil {
+			formers = append(formers, *a.Former)
+		}
+	}
+
+	fresh, err := tx.MarkProcessed(ctx, formers)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	if resolved = arrivals; len(formers) > 0 {
+		resolved = slices.Clone(arrivals) // the transaction may be repeated
+	}
+
+	events = make([]store.Event, 0, len(arrivals))
+
+	for i := range resolved {
+		a := &resolved[i]
+
+		adopts, err := q.resolveFormer(ctx, tx, a.Event, fresh)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		if adopts {
+			if slices.ContainsFunc(resolved, func(other Arrival) bool { return other.Key == a.Former.Key }) {
+				continue // a duplicate of that arrival
+			}
+
+			a.Event, a.Lease = *a.Former, false // the caller would hold the lease under the current key
+		}
+
+		events = append(events, a.Event)
+	}
+
+	slices.SortFunc(events, store.CompareKeys)
+
+	return resolved, events, nil
+}
+
+// resolveFormer marks a fresh former record, or else reports whether only an old process has recorded the event. It takes the
+// former key out of fresh, so that the placeholder names the first of several events.
+func (q *Queue) resolveFormer(ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys) (adopts bool, err error) {
+	if e.Former == nil {
+		return false, nil
+	}
+
+	if fresh[e.Former.Key] {
+		delete(fresh, e.Former.Key)
+
+		return false, tx.MarkFormer(ctx, e)
+	}
+
+	if current, err := q.db.Ledger.Record(ctx, tx, e.Key, false); err != nil || current.Known {
+		return false, err
+	}
+
+	_, isPlaceholder, err := tx.PlaceholderOf(ctx, e.Former.Key)
+
+	return !isPlaceholder, err
+}
