@@ -2,7 +2,10 @@ package wire
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -116,3 +119,99 @@ func DecodeStored(b []byte) (Stored, error) {
 
 	return s, nil
 }
+
+// Record is an entry in the history of a stored message. inbox.HistoryRecord documents its fields.
+//
+// Records follow the encoded message, each as length-prefixed JSON. So the history is copied and deleted with its message,
+// a record can be appended without reading the message, and versions that keep no history ignore it.
+type Record struct {
+	At       time.Time     `json:"at"`
+	Kind     Kind          `json:"kind"`
+	Attempt  int           `json:"attempt,omitempty"`
+	Duration time.Duration `json:"duration,omitempty"`
+	Error    string        `json:"error,omitempty"`
+	Stack    string        `json:"stack,omitempty"`
+}
+
+// Kind tells what a [Record] is about.
+type Kind string
+
+// The kinds of records. The texts are stored data.
+const (
+	Failed       Kind = "failed"
+	Postponed    Kind = "postponed"
+	LeaseExpired Kind = "lease expired"
+	Refused      Kind = "refused"
+	Dead         Kind = "dead"
+	Requeued     Kind = "requeued"
+	Edited       Kind = "edited"
+)
+
+// MaxRecords is the length to which [Trim] cuts a history.
+const MaxRecords = 30
+
+// NewRecord returns a record with the current time.
+func NewRecord(kind Kind) Record { return Record{At: time.Now().UTC(), Kind: kind} }
+
+// AppendRecords appends the encoding of records.
+func AppendRecords(b []byte, records ...Record) []byte {
+	for _, r := range records {
+		encoded, _ := json.Marshal(r) // cannot fail before the year 10000
+		b = identity.AppendPrefixed(b, encoded)
+	}
+
+	return b
+}
+
+// records reads the rest of the input. It leaves out damaged records, which must not keep the message from being handled.
+func (d *decoder) records() (records []Record) {
+	for len(d.rest) > 0 {
+		var r Record
+		if json.Unmarshal(d.take(d.number()), &r) == nil {
+			records = append(records, r)
+		}
+	}
+
+	return records
+}
+
+// Trim shortens a history in place. It keeps the first record and the newer half. Of the remaining records, it drops ordinary
+// failures before deaths and operator actions.
+func Trim(history []Record) []Record {
+	for len(history) > MaxRecords {
+		older := history[1 : len(history)-MaxRecords/2]
+		i := 1 + max(0, slices.IndexFunc(older, func(r Record) bool { return r.Kind == Failed || r.Kind == Postponed }))
+		history = slices.Delete(history, i, i+1)
+	}
+
+	return history
+}
+
+// Resolution records that an event was given up or erased. inbox.Resolution documents its fields. It is stored as JSON that other
+// versions read, so fields may only be added.
+type Resolution struct {
+	Kind   ResolutionKind `json:"kind"`
+	At     time.Time      `json:"at"`
+	By     string         `json:"by,omitempty"`
+	Reason string         `json:"reason,omitempty"`
+
+	Handled bool `json:"handled,omitempty"`
+
+	// Finished is set if an event was already processed or given up when it was erased.
+	Finished bool `json:"finished,omitempty"`
+
+	// These fields come from the deleted message.
+	Attempts  int    `json:"attempts,omitempty"`
+	LastError string `json:"last_error,omitempty"`
+}
+
+// ResolutionKind is the action that a [Resolution] records.
+type ResolutionKind string
+
+// The kinds of resolutions. The texts are stored data.
+const (
+	Discarded ResolutionKind = "discarded"
+	Cancelled ResolutionKind = "cancelled"
+	Erased    ResolutionKind = "erased"
+	Expired   ResolutionKind = "expired"
+)

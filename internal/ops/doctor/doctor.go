@@ -2,11 +2,15 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -95,5 +99,162 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 		Name:    "driver",
 		Problem: "the database driver or its version is unknown: " + weakness,
 		Fix:     "use a driver from docs/supported.md, or give the wrapper's connection a method Unwrap() driver.Conn",
+	}}, nil
+}
+
+// overdueAfter leaves time for a restart.
+const overdueAfter = 30 * time.Second
+
+// checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two messages, so a
+// queue counts only if the same message is still first a moment later.
+func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error) {
+	suspects, _, err := d.findOverdue(ctx)
+	if err != nil || len(suspects) == 0 {
+		return nil, err
+	}
+
+	store.Sleep(ctx, 2*d.DB.Timing.Poll) // every worker has polled by then
+
+	overdue, paused, err := d.findOverdue(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	overdue = slices.DeleteFunc(overdue, func(key identity.Key) bool { return !slices.Contains(suspects, key) })
+
+	entries, err := operator.For(d.DB).Summarize(ctx, overdue) // only the message has the topic
+	for _, e := range entries {
+		findings = append(findings, describeOverdue(e, paused))
+	}
+
+	slices.SortFunc(findings, func(a, b Finding) int { return cmp.Compare(a.Problem, b.Problem) })
+
+	return findings, err
+}
+
+func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused []string, err error) {
+	overdue, err = store.Gather(ctx, d.DB, func(tx *store.Tx) ([]identity.Key, error) {
+		return d.Diagnostics.OverdueMessages(ctx, tx, overdueAfter)
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
+		paused, err = operator.For(d.DB).Paused(ctx, tx)
+
+		return err
+	})
+
+	return overdue, paused, err
+}
+
+func describeOverdue(first operator.Entry, paused []string) Finding {
+	consumer, topic := identity.Printable(first.Event.Consumer), identity.Printable(first.Topic)
+
+	if slices.Contains(paused, consumer) {
+		return Finding{
+			Name:    "paused",
+			Problem: fmt.Sprintf("consumer %q is paused while stored messages of topic %q are due", consumer, topic),
+			Fix:     "end the pause with `inbox resume` or Inbox.Resume",
+		}
+	}
+
+	return Finding{
+		Name: "unserved-messages",
+		Problem: fmt.Sprintf("no process handles the stored messages of consumer %q and topic %q; the next message was received at %s",
+			consumer, topic, first.ReceivedAt.Format(time.RFC3339)),
+		Fix: "run a handler with this name and topic on the inbox's subscriber; after a rename, keep the old handler until its messages are done",
+	}
+}
+
+const (
+	// upkeepSilence is how long a running upkeep may record nothing. It looks for stale events about once a minute.
+	upkeepSilence = 10 * time.Minute
+	// purgeSilence is how long ago a process with a retention may have purged. It purges twenty times per retention, so this
+	// covers retentions of up to three years.
+	purgeSilence = 90 * 24 * time.Hour
+)
+
+func (d Doctor) checkUpkeep(ctx context.Context) (findings []Finding, err error) {
+	err = d.DB.Read(ctx, func(tx *store.Tx) error {
+		now, err := d.DB.Upkeep.Clock(ctx, tx)
+		if err != nil {
+			return err
+		}
+
+		duties, err := d.DB.Upkeep.Duties(ctx, tx)
+		if err == nil {
+			findings = judgeUpkeep(duties, now.Time(), d.Retention > 0)
+		}
+
+		return err
+	})
+
+	return findings, err
+}
+
+// judgeUpkeep goes by the recorded passes, because the upkeep may run in another process with other options.
+func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (findings []Finding) {
+	running := false
+
+	for _, duty := range duties {
+		silence := now.Sub(max(duty.Succeeded, duty.Failed).Time())
+		running = running || silence < upkeepSilence
+		hasRetention = hasRetention || duty.Name == "purge" && silence < purgeSilence
+
+		if duty.Failed > duty.Succeeded && silence < upkeepSilence { // a failing duty is retried sooner, unless it was switched off
+			findings = append(findings, Finding{
+				Name:    "upkeep",
+				Problem: fmt.Sprintf("the upkeep's duty %q fails: %s", duty.Name, duty.Err),
+				Fix:     "remove the cause of the error; the duty is retried automatically",
+			})
+		}
+	}
+
+	switch {
+	case !hasRetention:
+		findings = append(findings, Finding{
+			Name:    "retention",
+			Problem: "no process applies a retention, so the tables grow without limit",
+			Fix:     "set WithRetention to longer than any redelivery can take, and start `go ib.Run(ctx)` in every process",
+		})
+	case !running:
+		findings = append(findings, Finding{
+			Name:    "upkeep",
+			Problem: fmt.Sprintf("no process has run the upkeep in the last %.0f minutes, so the retention deletes nothing", upkeepSilence.Minutes()),
+			Fix:     "start `go ib.Run(ctx)` in every process",
+		})
+	}
+
+	return findings
+}
+
+// CheckOutbox reports outbox tables whose messages are no longer forwarded.
+func (d Doctor) CheckOutbox(ctx context.Context) (findings []Finding, err error) {
+	diagnostics, ok := d.Diagnostics.(store.OutboxDiagnostics)
+	if !ok {
+		return nil, nil
+	}
+
+	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
+		findings, err = diagnostics.OutboxRisks(ctx, tx)
+
+		return err
+	})
+
+	return findings, err
+}
+
+func (d Doctor) checkShardKeys(ctx context.Context) ([]Finding, error) {
+	doubled, err := d.DB.FindOnSeveralShards(ctx)
+	if len(doubled) == 0 {
+		return nil, err
+	}
+
+	return []Finding{{
+		Name:    "shard-key",
+		Problem: fmt.Sprintf("several shards have handled %d of the latest events, such as %s", len(doubled), doubled[0]),
+		Fix:     "check the effects of these events, and make WithShardKey return the same key for every delivery",
 	}}, nil
 }

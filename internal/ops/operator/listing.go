@@ -3,9 +3,119 @@ package operator
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
+
+// Filter selects events. inbox.Filter documents its fields.
+type Filter struct {
+	State, Consumer, EventID string
+	Keys                     []identity.Key
+	OlderThan                time.Duration
+	Newest, Brief, Blocking  bool
+	WithoutPayloads          bool
+}
+
+// The values of inbox.State that decide which listing is read.
+const (
+	stateDead        = "dead"
+	stateProcessed   = "processed"
+	stateUnprocessed = "unprocessed"
+)
+
+func isUnprocessed(state string) bool {
+	return state != "" && state != stateDead && state != stateProcessed
+}
+
+func (f Filter) matches(e Entry) bool {
+	since := e.ReceivedAt
+	if !e.DeadAt.IsZero() {
+		since = e.DeadAt
+	}
+
+	return (f.State == "" || f.State == e.State || f.State == stateUnprocessed && isUnprocessed(e.State)) &&
+		(!f.Blocking || e.Blocking) &&
+		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&
+		(f.EventID == "" || f.matchesID(e.Event.ID)) &&
+		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
+}
+
+func (f Filter) matchesID(id string) bool {
+	spellings := producer.Spellings(identity.Printable(f.EventID))
+
+	return slices.Contains(spellings[:], identity.Printable(id))
+}
+
+// List calls yield for each event that matches, until yield returns false.
+func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) error {
+	return o.listCandidates(ctx, f, func(e Entry) bool { return !f.matches(e) || yield(e) })
+}
+
+// listCandidates reads the shortest listing that contains all matching events.
+func (o *Operator) listCandidates(ctx context.Context, f Filter, each func(Entry) bool) error {
+	var (
+		entries []Entry
+		err     error
+	)
+
+	switch {
+	case f.WithoutPayloads:
+		entries, err = o.Summarize(ctx, f.Keys)
+	case f.Keys != nil:
+		entries, err = o.Find(ctx, f.Keys, f.Brief)
+	case f.EventID != "":
+		entries, err = o.FindID(ctx, f.EventID, f.Brief)
+	case f.Blocking:
+		return o.Each(ctx, BlockingDeadLetters, store.Position{}, f.Brief, each)
+	case f.Newest:
+		from := store.Position{At: store.Time(time.Now().Add(-f.OlderThan).UnixMicro()), Seq: math.MaxInt64}
+		if f.OlderThan == 0 {
+			from.At = store.Never
+		}
+
+		return o.Each(ctx, NewestDeadLetters, from, f.Brief, each)
+	case f.State == stateDead:
+		return o.Each(ctx, DeadLetters, store.Position{}, f.Brief, each)
+	case isUnprocessed(f.State):
+		return o.listUnfinished(ctx, f, each)
+	default:
+		return o.Each(ctx, All, store.Position{}, f.Brief, each)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	for _, e := range entries {
+		if !each(e) {
+			break
+		}
+	}
+
+	return nil
+}
+
+// listUnfinished reads the unprocessed events, and then the events whose outputs are not published yet.
+func (o *Operator) listUnfinished(ctx context.Context, f Filter, each func(Entry) bool) error {
+	more := true
+
+	err := o.Each(ctx, Unprocessed, store.Position{}, f.Brief, func(e Entry) bool {
+		more = each(e)
+
+		return more && (f.OlderThan == 0 || time.Since(e.ReceivedAt) > f.OlderThan) // the following events are younger
+	})
+	if err != nil || !more {
+		return err
+	}
+
+	return o.Each(ctx, Unpublished, store.Position{}, f.Brief, each)
+}
 
 // Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false. If brief,
 // it leaves out their messages. It merges the listings of all shards.
@@ -104,4 +214,26 @@ func (p *pager) fill(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+const cursorFormat = "%d.%d"
+
+// FormatCursor returns the text with which a search continues from a position, and "" for the zero position.
+func FormatCursor(p store.Position) string {
+	if p == (store.Position{}) {
+		return ""
+	}
+
+	return fmt.Sprintf(cursorFormat, p.At, p.Seq)
+}
+
+// ParseCursor accepts only texts from [FormatCursor]. "" is the position before the newest dead letter.
+func ParseCursor(cursor string) (p store.Position, ok bool) {
+	if cursor == "" {
+		return store.Position{At: store.Never}, true
+	}
+
+	_, err := fmt.Sscanf(cursor, cursorFormat, &p.At, &p.Seq)
+
+	return p, err == nil && p.At > 0 && p.At <= store.Never && cursor == FormatCursor(p)
 }

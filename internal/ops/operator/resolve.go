@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
@@ -109,4 +110,138 @@ func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []iden
 	entries, err := o.plainEntriesOf(ctx, c.Tx, keys, messages)
 
 	return entries, locked, err
+}
+
+// EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
+// returns how many of the given keys were on record, and the keys that it has left alone because their messages are in use.
+func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (n int64, busy []identity.Key, err error) {
+	return o.eraseWithLinks(ctx, keys, make(store.Keys), d)
+}
+
+// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again.
+func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, busy []identity.Key, err error) {
+	for _, key := range keys {
+		visited[key] = true
+	}
+
+	links := make(map[identity.Key][]identity.Key)
+
+	err = o.db.EachShard(ctx, func(shard *store.DB) error {
+		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
+		n, busy = n+erased, append(busy, left.busy...)
+		maps.Copy(links, left.links)
+
+		return err
+	})
+	if err != nil {
+		return n, busy, err
+	}
+
+	for key, linked := range links {
+		var erased int64
+
+		_, left, err := o.eraseWithLinks(ctx, linked, visited, d)
+		if err == nil && len(left) == 0 {
+			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
+		}
+
+		if n += erased; err != nil {
+			return n, busy, err
+		}
+
+		if len(left) > 0 {
+			busy = append(busy, key)
+		}
+	}
+
+	return n, busy, nil
+}
+
+// unerased has the keys that a transaction has left alone.
+type unerased struct {
+	busy  []identity.Key                  // their messages are in use
+	links map[identity.Key][]identity.Key // to keys that were not visited yet
+}
+
+func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, left unerased, err error) {
+	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
+		entries, locked, err := o.lockEntries(ctx, c, keys, false)
+		if err == nil {
+			err = o.AddResolutions(ctx, c.Tx, entries)
+		}
+
+		if err != nil {
+			return 0, err
+		}
+
+		var erased []Entry
+
+		links := make(map[identity.Key][]store.Link)
+		left = unerased{links: make(map[identity.Key][]identity.Key)}
+
+		for _, e := range entries {
+			links[e.Key], err = c.Tx.ReadLinks(ctx, e.Key)
+			linked := unvisited(links[e.Key], visited)
+
+			switch {
+			case err != nil:
+				return 0, err
+			case e.IsStored && !locked[e.Key]:
+				left.busy = append(left.busy, e.Key)
+			case len(linked) > 0:
+				left.links[e.Key] = linked
+			default:
+				erased = append(erased, e)
+			}
+		}
+
+		if err := c.Abandon(ctx, keysOfEntries(erased)); err != nil {
+			return 0, err
+		}
+
+		// An event whose attempts have all been rolled back has steps but no record.
+		idle := slices.DeleteFunc(slices.Clone(keys), func(key identity.Key) bool {
+			return slices.Contains(left.busy, key) || left.links[key] != nil
+		})
+
+		if err := c.DeleteResults(ctx, idle); err != nil {
+			return 0, err
+		}
+
+		if err := o.recordResolutions(ctx, c.Tx, erased, wire.Erased, d); err != nil {
+			return 0, err
+		}
+
+		return len(erased), restorePlaceholders(ctx, c.Tx, keysOfEntries(erased), links)
+	})
+
+	return n, left, err
+}
+
+func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
+	for _, l := range links {
+		if !visited[l.To] {
+			keys = append(keys, l.To)
+		}
+	}
+
+	return keys
+}
+
+// restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's, and make
+// the other events with that former identity duplicates.
+func restorePlaceholders(ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link) error {
+	for _, key := range erased {
+		for _, l := range links[key] {
+			if l.Relation != store.CurrentIdentity {
+				continue
+			}
+
+			if err := tx.KeepLink(ctx, key, l); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }
