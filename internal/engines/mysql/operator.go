@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"strings"
 	"time"
 
@@ -341,4 +342,104 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
+}
+
+// NewestUnfinished reads the beginning of the index of dead letters, which has the other messages in the order of the primary key.
+func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
+	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.seq, p.key FROM {payloads} AS p FORCE INDEX (dead)
+		WHERE p.dead_at IS NULL AND p.seq < ? ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, before, limit)
+}
+
+// ScanMessages reads the index of keys.
+func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+	test, args := `0, true`, []any{keyList(keys)}
+	if len(text) > 0 {
+		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text), args[0]}
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
+		FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, args...)
+}
+
+// ScanResults reads the primary key backwards.
+func (Engine) ScanResults(
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	table, data := "{outputs}", "t.messages"
+	if place == operator.InSteps {
+		table, data = "{steps}", "t.result"
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, t.key, '', LENGTH(`+data+`), INSTR(`+data+`, UNHEX(?)) > 0
+		FROM `+table+` AS t FORCE INDEX (PRIMARY) WHERE t.key < ? ORDER BY t.key DESC LIMIT ?`, hex.EncodeToString(text), before[:], limit)
+}
+
+// Heads reads the index of keys.
+func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
+	return store.Rows(ctx, tx, operator.ScanHead,
+		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, size, keyList(keys))
+}
+
+// CountBehind has a query for each ordering key, because a derived table with a limit cannot refer to an outer row.
+func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
+	blockages, err := store.Rows(ctx, tx, operator.ScanBlockage,
+		`SELECT p.key, COALESCE(p.ordering_key, 0), 0 FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, keyList(keys))
+	if err != nil || len(blockages) == 0 {
+		return nil, err
+	}
+
+	const count = `SELECT ?, COUNT(*) FROM (SELECT 1 FROM {payloads} AS p FORCE INDEX (key_order)
+		WHERE p.ordering_key = ? AND p.dead_at IS NULL LIMIT ?) AS behind`
+
+	var args []any
+	for i, b := range blockages {
+		args = append(args, i, int64(b.OrderingKey), limit)
+	}
+
+	return blockages, tx.Each(ctx, func(rows *sql.Rows) error {
+		var i, behind int64
+
+		err := rows.Scan(&i, &behind)
+		blockages[i].Behind = behind
+
+		return err
+	}, count+strings.Repeat(" UNION ALL "+count, len(blockages)-1), args...)
+}
+
+// CopyStatements returns what copies a part to another database, or from there.
+func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
+	c := copying[part]
+	c.OnConflict = ` ON DUPLICATE KEY UPDATE "key" = "key"`
+
+	return c
+}
+
+const (
+	writeEvents = `INSERT INTO {ledger} ("key", received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+	asEvent     = `(?, ` + moment + `, ` + moment + `, ?, ?, ?, ?)`
+)
+
+var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.processed_at") + `, l.consumer, l.source, l.event_id, l.event_type FROM {ledger} AS l `
+
+var copying = map[operator.Part]operator.CopyStatements{
+	operator.ProcessedEvents:  {Read: readEvents + `WHERE l.processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.UnfinishedEvents: {Read: readEvents + `WHERE l.processed_at IS NULL`, Write: writeEvents, Row: asEvent},
+	operator.Outputs: {
+		Read:  `SELECT o.key, o.messages FROM {outputs} AS o`,
+		Write: `INSERT INTO {outputs} ("key", messages) VALUES `,
+		Row:   `(?, ?)`,
+	},
+	operator.Steps: {
+		Read:  `SELECT s.key, s.step, s.result, ` + micros("s.made_at") + ` FROM {steps} AS s`,
+		Write: `INSERT INTO {steps} ("key", step, result, made_at) VALUES `,
+		Row:   `(?, ?, ?, ` + moment + `)`,
+	},
+	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	operator.StoredMessages: {
+		Read: `SELECT p.key, p.queue, p.ordering_key, ` + micros("p.due_at") + `, p.attempts, ` + micros("p.dead_at") + `, p.last_error,
+			` + micros("p.not_before") + `, p.rejected, p.message
+			FROM {payloads} AS p ORDER BY p.due_at IS NULL, NOT p.requeued, p.seq`,
+		Write: `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row:   `(?, ?, ?, ` + moment + `, ?, ` + moment + `, ?, ` + moment + `, ?, ?)`,
+	},
 }

@@ -33,3 +33,26 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 
 	return err
 }
+
+// LockConsumer creates or locks a consumer's row, and returns the connection's schema.
+func (Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (string, error) {
+	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('consumer ' || $1::text, '00000000-0000-0000-0000-000000000000')
+		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
+	if err != nil {
+		return "", err
+	}
+
+	return store.Get[string](ctx, tx, `SELECT COALESCE(current_schema()::text, '')`)
+}
+
+// UpdateConsumer replaces a consumer's settings.
+func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, row store.ConsumerRow) error {
+	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = $1 WHERE duty = 'consumer ' || $2::text`, row.Settings, row.Name)
+
+	return err
+}
+
+// ConsumerRows returns the settings of all consumers.
+func (Engine) ConsumerRows(ctx context.Context, tx *store.Tx) ([]store.ConsumerRow, error) {
+	return store.Rows(ctx, tx, store.ScanConsumerRow, `SELECT substr(duty, 10), COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE 'consumer %'`)
+}

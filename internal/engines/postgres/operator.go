@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"strconv"
 	"strings"
 
@@ -245,4 +246,94 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 			|| ARRAY(SELECT i.inhrelid FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = '{ledger}'::regclass))`)
 
 	return s, err
+}
+
+// NewestUnfinished sorts the messages of the two indexes that have no dead letters. The inner ORDER BY clauses select these indexes.
+func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
+	return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (
+			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq
+		), behind AS MATERIALIZED (
+			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND (p.due_at IS NULL) IS TRUE
+			ORDER BY p.ordering_key, p.seq
+		)
+		SELECT 0, m.seq, m.key FROM (TABLE due UNION ALL TABLE behind) AS m WHERE m.seq < $1::bigint ORDER BY m.seq DESC LIMIT $2`, before, limit)
+}
+
+// ScanMessages reads the primary key.
+func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
+			CASE WHEN $2::text = '' THEN 0 ELSE octet_length(message) END,
+			CASE WHEN $2::text = '' THEN true ELSE position(decode($2::text, 'hex') IN message) > 0 END
+		FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), hex.EncodeToString(text))
+}
+
+// ScanResults reads the primary key backwards.
+func (Engine) ScanResults(
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	table, data := "{outputs}", "messages"
+	if place == operator.InSteps {
+		table, data = "{steps}", "result"
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, '', octet_length(`+data+`), position(decode($3::text, 'hex') IN `+data+`) > 0
+		FROM `+table+` WHERE key < $1::uuid ORDER BY key DESC LIMIT $2`, before.String(), limit, hex.EncodeToString(text))
+}
+
+// Heads reads only the first chunks of a large value.
+func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
+	return store.Rows(ctx, tx, operator.ScanHead,
+		`SELECT key, substring(message FOR $2::int) FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), size)
+}
+
+// CountBehind reads the index of ordering keys.
+func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
+	return store.Rows(ctx, tx, operator.ScanBlockage, `SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
+			SELECT FROM {payloads} AS p WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL ORDER BY p.seq LIMIT $2) AS behind)
+		FROM {payloads} AS d WHERE d.key = ANY($1::uuid[])`, keyList(keys), limit)
+}
+
+// CopyStatements returns what copies a part to another database, or from there.
+func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
+	c := copying[part]
+	c.OnConflict = ` ON CONFLICT DO NOTHING`
+
+	return c
+}
+
+const (
+	readEvents = `SELECT uuid_send(key), (extract(epoch FROM received_at) * 1000000)::bigint, (extract(epoch FROM processed_at) * 1000000)::bigint,
+		consumer, source, event_id, event_type FROM {ledger} `
+	writeEvents = `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+
+	asKey = `encode(?::bytea, 'hex')::uuid` // drivers differ in what a uuid is
+)
+
+var (
+	asTime   = at("?")
+	asEvent  = `(` + asKey + `, ` + asTime + `, ` + asTime + `, ?::text, ?::text, ?::text, ?::text)`
+	asStored = `(` + asKey + `, ` + asKey + `, ?::bigint, ` + asTime + `, ?::bigint, ` + asTime + `, ?::text, ` + asTime + `, ?::bigint <> 0, ?::bytea)`
+)
+
+var copying = map[operator.Part]operator.CopyStatements{
+	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
+	operator.Outputs: {
+		Read:  `SELECT uuid_send(key), messages FROM {outputs}`,
+		Write: `INSERT INTO {outputs} (key, messages) VALUES `,
+		Row:   `(` + asKey + `, ?::bytea)`,
+	},
+	operator.Steps: {
+		Read:  `SELECT uuid_send(key), step, result, (extract(epoch FROM made_at) * 1000000)::bigint FROM {steps}`,
+		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
+		Row:   `(` + asKey + `, ?::text, ?::bytea, ` + asTime + `)`,
+	},
+	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	operator.StoredMessages: {
+		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key, (extract(epoch FROM due_at) * 1000000)::bigint, attempts,
+			(extract(epoch FROM dead_at) * 1000000)::bigint, last_error, (extract(epoch FROM not_before) * 1000000)::bigint, rejected::int, message
+			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,
+		Write: `INSERT INTO {payloads} (key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row:   asStored,
+	},
 }

@@ -30,3 +30,22 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 
 	return err
 }
+
+// LockConsumer creates or locks a consumer's row, and returns the connection's schema.
+func (e Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (string, error) {
+	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('consumer ' || ?1, zeroblob(16)) ON CONFLICT (duty) DO NOTHING`, name)
+
+	return e.DefaultSchema(), err
+}
+
+// UpdateConsumer replaces a consumer's settings.
+func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, row store.ConsumerRow) error {
+	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = ?1 WHERE duty = 'consumer ' || ?2`, row.Settings, row.Name)
+
+	return err
+}
+
+// ConsumerRows returns the settings of all consumers.
+func (Engine) ConsumerRows(ctx context.Context, tx *store.Tx) ([]store.ConsumerRow, error) {
+	return store.Rows(ctx, tx, store.ScanConsumerRow, `SELECT substr(duty, 10), COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE 'consumer %'`)
+}

@@ -3,6 +3,7 @@ package sqlite
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -259,4 +260,83 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
 		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`, int64(before), limit)
+}
+
+// NewestUnfinished sorts the messages of the two indexes that have no dead letters.
+func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
+	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, seq, key FROM {payloads} WHERE seq IN (
+			SELECT seq FROM {payloads} INDEXED BY {:due} WHERE due_at IS NOT NULL AND seq < ?1
+			UNION SELECT seq FROM {payloads} INDEXED BY {:ordering} WHERE ordering_key IS NOT NULL AND dead_at IS NULL AND seq < ?1
+			ORDER BY seq DESC LIMIT ?2)
+		ORDER BY seq DESC`, before, limit)
+}
+
+// ScanMessages reads the index of keys.
+func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
+			CASE WHEN ?2 = '' THEN 0 ELSE length(message) END, CASE WHEN ?2 = '' THEN true ELSE instr(message, unhex(?2)) > 0 END
+		FROM {payloads} WHERE key {in_list}`, keyList(keys), hex.EncodeToString(text))
+}
+
+// ScanResults reads the primary key backwards.
+func (Engine) ScanResults(
+	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	table, data := "{outputs}", "messages"
+	if place == operator.InSteps {
+		table, data = "{steps}", "result"
+	}
+
+	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, '', length(`+data+`), instr(`+data+`, unhex(?3)) > 0
+		FROM `+table+` WHERE key < ?1 ORDER BY key DESC LIMIT ?2`, before[:], limit, hex.EncodeToString(text))
+}
+
+// Heads reads the index of keys.
+func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
+	return store.Rows(ctx, tx, operator.ScanHead, `SELECT key, substr(message, 1, ?2) FROM {payloads} WHERE key {in_list}`, keyList(keys), size)
+}
+
+// CountBehind reads the index of ordering keys.
+func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
+	return store.Rows(ctx, tx, operator.ScanBlockage, `SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
+			SELECT 1 FROM {payloads} AS p INDEXED BY {:ordering} WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL LIMIT ?2))
+		FROM {payloads} AS d WHERE d.key {in_list}`, keyList(keys), limit)
+}
+
+// CopyStatements returns what copies a part to another database, or from there.
+func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
+	c := copying[part]
+	c.OnConflict = ` ON CONFLICT DO NOTHING`
+
+	return c
+}
+
+const (
+	readEvents  = `SELECT key, {ms:received_at} * 1000, {ms:processed_at} * 1000, consumer, source, event_id, event_type FROM {ledger} AS l `
+	writeEvents = `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
+
+	asStamp = `strftime('%Y-%m-%d %H:%M:%f', ? / 1000 / 1000.0, 'unixepoch')`
+	asEvent = `(?, ` + asStamp + `, ` + asStamp + `, ?, ?, ?, ?)`
+)
+
+var copying = map[operator.Part]operator.CopyStatements{
+	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
+	operator.Outputs: {
+		Read:  `SELECT key, messages FROM {outputs}`,
+		Write: `INSERT INTO {outputs} (key, messages) VALUES `,
+		Row:   `(?, ?)`,
+	},
+	operator.Steps: {
+		Read:  `SELECT key, step, result, made_at * 1000 FROM {steps}`,
+		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
+		Row:   `(?, ?, ?, ? / 1000)`,
+	},
+	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	operator.StoredMessages: {
+		Read: `SELECT key, queue, ordering_key, due_at * 1000, attempts, dead_at * 1000, last_error, not_before * 1000, rejected, message
+			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,
+		Write: `INSERT INTO {payloads} (key, queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,
+		Row:   `(?, ?, ?, ? / 1000, ?, ? / 1000, ?, ? / 1000, ?, ?)`,
+	},
 }
