@@ -186,7 +186,8 @@ func (c *config) copyTxOptions(o *sql.TxOptions) (*sql.TxOptions, error) {
 // On PostgreSQL, the server ends a transaction that is silent for a minute, or for d plus 15 s if that is longer. Without
 // this, the events of a process whose host has vanished would stay locked for hours. While a handler runs, the inbox pings
 // the server four times in that period, and logs a warning if the handler outlasts it. An idle_in_transaction_session_timeout
-// of the server, the role or the connection has precedence, and must be longer than the interval of the pings.
+// of the server, the role or the connection has precedence, and must be longer than the interval of the pings. With lib/pq,
+// no ping is possible after [TxFromContext]. If the server ends such a transaction, the handler runs again without the limit.
 func WithTxTimeout(d time.Duration) Option {
 	return optionFunc(checked(d > 0, func(c *config) { c.txTimeout = d }, "WithTxTimeout(%s) must be positive", d))
 }

@@ -21,6 +21,8 @@ const (
 type LockInspector interface {
 	// BackendID returns the server's id of a connection, or 0 if the server of tx has no such ids.
 	BackendID(ctx context.Context, tx *Tx, conn *sql.Conn) (int64, error)
+	// OwnBackendID is BackendID for the connection of a transaction.
+	OwnBackendID(ctx context.Context, conn IdleConn) (int64, error)
 	// FindBlocker returns what the running statement of a backend waits for.
 	FindBlocker(ctx context.Context, conn IdleConn, backend int64) (Blocker, error)
 	// CancelStatement ends the running statement of a backend. Closing its connection would not do: the server could

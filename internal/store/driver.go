@@ -17,6 +17,8 @@ type Driver struct {
 	Known bool
 	// WaitsForServer means that a statement does not return when its context ends, but only when the server answers.
 	WaitsForServer bool
+	// ReportsResults means that the driver tells whether a result is open; see [Tx.IfIdle].
+	ReportsResults bool
 	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has a
 	// weakness if the linked version lacks something that the engine finds by reflection.
 	Weakness string

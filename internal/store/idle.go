@@ -1,74 +1,156 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
 	"io"
-	"reflect"
+	"strconv"
 	"sync"
 )
 
-// IdleConn is the connection of a transaction between two statements of a handler. It calls the driver directly, because
-// database/sql would wait for the transaction's end after a driver.ErrBadConn.
+// The inbox uses a handler's connection between the handler's statements, to ping the server and to inspect locks. A
+// statement that is sent while a result is open corrupts that result. The inbox knows its own results and those of
+// ib.DB(). But once user code has the sql.Tx itself, the transaction is "exposed", and only the driver can know.
+//
+// pgx tells whether a result is open. lib/pq does not notice the results of prepared statements, and go-sql-driver/mysql
+// notices a result only while a part of it is buffered. So the inbox leaves their exposed connections alone.
+
+// IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for the
+// transaction's end after a driver.ErrBadConn.
 type IdleConn struct {
-	Tx *Tx // for its description only
+	Tx *Tx // the handler's transaction, for its description only
+
+	// TxBackend is the server's id of the connection of Tx if this is another connection, or -1 if that id is unknown.
+	// It is 0 on the connection of Tx.
+	TxBackend int64
 
 	driverConn any
 }
 
-// busyReporter is a dialect whose drivers can be in the middle of an exchange that database/sql does not know of.
-type busyReporter interface{ IsBusy(driverConn any) bool }
+// IdleLimiter is a dialect whose server can end a transaction for being idle.
+type IdleLimiter interface {
+	// Ping restarts the idle limit.
+	Ping(ctx context.Context, conn IdleConn) error
+	// LiftIdleLimit lets the transaction be idle for any time. It precedes the claim.
+	LiftIdleLimit(ctx context.Context, tx *Tx) error
+}
 
-// IfIdle calls fn with exclusive use of the connection, unless a result is open. exposed says whether user code has the
-// sql.Tx itself. IfIdle is safe for concurrent use with the handler.
-func (tx *Tx) IfIdle(exposed bool, fn func(conn IdleConn)) {
-	switch results := resultsLock(tx.SQL.Tx); {
-	case results != nil && results.TryLock():
-		defer results.Unlock()
-	case results != nil, exposed:
-		return
+// busyReporter is a dialect with a driver that tells whether a result is open. For its other drivers, known is false.
+type busyReporter interface {
+	IsBusy(driverConn any) (busy, known bool)
+}
+
+func (db *DB) isBusy(driverConn any) (busy, known bool) {
+	if reporter, ok := db.Engine.(busyReporter); ok {
+		return reporter.IsBusy(driverConn)
 	}
 
+	return false, false
+}
+
+// IfIdle calls fn with exclusive use of the connection, unless a result may be open. It reports whether it has called fn.
+// IfIdle is safe for concurrent use with the handler: isExposed is called while no statement can start.
+func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not idle
-		if dialect, ok := tx.db.Engine.(busyReporter); !ok || !dialect.IsBusy(driverConn) {
+		busy, known := tx.db.isBusy(driverConn)
+		if called = !busy && tx.openResults.Load() == 0 && (known || !isExposed()); called {
 			fn(IdleConn{Tx: tx, driverConn: driverConn})
 		}
 
 		return nil
 	})
+
+	return called
 }
 
-// resultsLock returns the lock that database/sql holds for reading while a statement runs or its rows are open, or nil
-// if this version of Go has none. No exported API tells whether rows are open, and a statement sent then would corrupt them.
-func resultsLock(tx *sql.Tx) *sync.RWMutex {
-	return FieldOf[sync.RWMutex](tx, "closemu")
+// backendIDs are the server's ids of the connections whose transactions were exposed, by the driver's connection.
+type backendIDs struct {
+	mu  sync.Mutex
+	ids map[any]int64
 }
 
-// FieldOf returns the address of a field in the struct that pointer points to, or nil if no such field has the type T.
-func FieldOf[T any](pointer any, name string) *T {
-	v := reflect.ValueOf(pointer)
-	if v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
-		return nil
+func (b *backendIDs) get(driverConn any) (id int64, ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	id, ok = b.ids[driverConn]
+
+	return id, ok
+}
+
+// put adds an id. The pool does not tell when it closes a connection, so put starts afresh when most ids are outdated.
+func (b *backendIDs) put(driverConn any, id int64, openConns int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if b.ids == nil || len(b.ids) > 2*openConns+16 {
+		b.ids = make(map[any]int64)
 	}
 
-	field := v.Elem().FieldByName(name)
-	if !field.IsValid() || field.Type() != reflect.TypeFor[T]() {
-		return nil
-	}
-
-	return (*T)(field.Addr().UnsafePointer())
+	b.ids[driverConn] = id
 }
 
-// Ping shows the server that the client is alive.
+// NeedsBackendID reports whether the locks of an exposed transaction can only be inspected from another connection.
+// Unknown drivers do without the id, because their connections may not be valid keys of a map.
+func (tx *Tx) NeedsBackendID() bool {
+	_, inspects := tx.db.Engine.(LockInspector)
+	d := tx.db.driver.Load()
+
+	return inspects && d.Known && !d.ReportsResults
+}
+
+// LearnBackendID prepares for [Tx.OnOtherConn], if [Tx.NeedsBackendID]. It costs one round trip in the life of a connection.
+func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
+	backends := StateOf[backendIDs](tx.db)
+
+	if id, ok := backends.get(conn.driverConn); ok {
+		tx.backendID.Store(id)
+	} else if id, err := tx.db.Engine.(LockInspector).OwnBackendID(ctx, conn); err == nil {
+		tx.backendID.Store(id)
+		backends.put(conn.driverConn, id, tx.db.Pool.Stats().OpenConnections)
+	}
+}
+
+// OnOtherConn calls fn with another connection of the pool, from which fn can inspect the transaction's locks. ctx limits
+// the wait for that connection.
+func (tx *Tx) OnOtherConn(ctx context.Context, fn func(conn IdleConn)) error {
+	conn, err := tx.db.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close() //nolint:errcheck // it only returns the connection to the pool
+
+	return tx.db.onDriverConn(conn, func(driverConn any) error {
+		fn(IdleConn{Tx: tx, TxBackend: cmp.Or(tx.backendID.Load(), -1), driverConn: driverConn})
+
+		return nil
+	})
+}
+
+// DriverPackage returns the import path of the connection's driver.
+func (c IdleConn) DriverPackage() string { return PackageOf(c.driverConn) }
+
+// Ping calls the driver's Ping.
 func (c IdleConn) Ping(ctx context.Context) error {
 	if pinger, ok := c.driverConn.(driver.Pinger); ok {
 		return pinger.Ping(ctx)
 	}
 
 	return errors.ErrUnsupported
+}
+
+// QueryInt runs a statement without arguments that returns one integer.
+func (c IdleConn) QueryInt(ctx context.Context, statement string) (int64, error) {
+	rows, err := c.Query(ctx, statement)
+	if len(rows) == 0 {
+		return 0, cmp.Or(err, sql.ErrNoRows)
+	}
+
+	return strconv.ParseInt(rows[0][0], 10, 64)
 }
 
 // Query runs a statement without arguments, and returns its values as text.

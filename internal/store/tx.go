@@ -56,6 +56,8 @@ type Tx struct {
 
 	db              *DB
 	sent            atomic.Int64 // statements
+	openResults     atomic.Int32 // of Each; see IfIdle
+	backendID       atomic.Int64 // see LearnBackendID; 0 if unknown
 	spare           spare
 	beforeExec      atomic.Pointer[string]
 	restore         atomic.Pointer[restoration]
@@ -108,6 +110,9 @@ func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 
 	tx.HasRead.Store(true)
 	tx.NoteStatement()
+
+	tx.openResults.Add(1)
+	defer tx.openResults.Add(-1)
 
 	if stmt := tx.prepared(statement); stmt != nil {
 		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction

@@ -22,12 +22,23 @@ const pingsPerIdleLimit = 4
 func (t *transaction) attend(ctx context.Context, fn func() error) error {
 	db, began := t.p.DB, time.Now()
 
-	stop := call.Every(db.Settings.Idle/pingsPerIdleLimit, func() bool {
-		if w := t.running.Load(); w != nil && time.Since(began) >= db.Settings.Idle { // otherwise the claim waits for a duplicate
-			t.p.Advice.WarnAt(advice.SlowHandler, w.Event.Event, fmt.Errorf("the transaction has been open for %s", db.Settings.Idle))
+	if limiter, ok := db.Engine.(store.IdleLimiter); ok && t.works[0].consumer.outlastsIdleLimit.Load() {
+		if err := limiter.LiftIdleLimit(ctx, t.tx); err != nil {
+			return t.works[0].Wrap(ctx, "lifting the idle limit for", err)
 		}
 
-		t.ping(ctx)
+		t.idleLimitLifted = true
+	}
+
+	stop := call.Every(db.Settings.Idle/pingsPerIdleLimit, func() bool {
+		warning := advice.SlowHandler
+		if prevented := t.session.KeepAlive(db.Settings.Idle); prevented {
+			warning, t.missedPing = advice.UnpingedHandler, true
+		}
+
+		if w := t.running.Load(); w != nil && time.Since(began) >= db.Settings.Idle { // otherwise the claim waits for a duplicate
+			t.p.Advice.WarnAt(warning, w.Event.Event, fmt.Errorf("the transaction has been open for %s", db.Settings.Idle))
+		}
 
 		return true
 	})
@@ -39,18 +50,15 @@ func (t *transaction) attend(ctx context.Context, fn func() error) error {
 	return handler.Run(fn)
 }
 
-// ping restarts the server's idle limit, which then only ends the transactions of vanished hosts.
-func (t *transaction) ping(ctx context.Context) {
-	if t.p.DB.Engine.OneWriter() { // an embedded database has no such limit
-		return
+// hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.
+func (t *transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.idleLimitLifted }
+
+// learnIdleLimit follows the end of a transaction. If that has hit the idle limit, the consumer's next transactions lift it.
+func (t *transaction) learnIdleLimit() {
+	if w := t.works[0]; t.hitIdleLimit() && !w.consumer.outlastsIdleLimit.Swap(true) {
+		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, and now runs "+
+			"the handler without the server's idle limit", w.LogFields())
 	}
-
-	t.session.IfIdle(func(conn store.IdleConn) {
-		ctx, cancel := context.WithTimeout(ctx, t.p.DB.Settings.Idle)
-		defer cancel()
-
-		_ = conn.Ping(ctx) // the next statement reports a broken connection
-	})
 }
 
 func (t *transaction) logFields() watermill.LogFields {

@@ -17,6 +17,7 @@ type consumer struct {
 	guarded   atomic.Bool                        // it continues after failed statements, so each statement gets a savepoint
 	isolation atomic.Pointer[sql.IsolationLevel] // nil until a snapshot was too old for it; then it also avoids batches
 
+	outlastsIdleLimit   atomic.Bool // see learnIdleLimit
 	beginsWithSavepoint atomic.Bool
 	cautiousCallsLeft   atomic.Int32
 }
@@ -39,6 +40,10 @@ func (p *Processor) adapt(w *Work, refused *[]sql.IsolationLevel) bool {
 	s := w.transaction.session
 	if s == nil {
 		return false
+	}
+
+	if w.transaction.hitIdleLimit() {
+		return true
 	}
 
 	if s.NeedsGuards() && !w.guarded {

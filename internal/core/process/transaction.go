@@ -33,6 +33,9 @@ type transaction struct {
 	ordered     bool        // it has several messages of one ordering key
 	holds       holds
 
+	idleLimitLifted bool // see learnIdleLimit
+	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
+
 	running atomic.Pointer[Work] // whose function was called last, or nil
 
 	ended     chan struct{} // closed after the commit or the rollback
@@ -203,6 +206,7 @@ func (t *transaction) end(ctx context.Context, err error) error {
 	}
 
 	t.stop(err)
+	t.learnIdleLimit()
 
 	if err != nil {
 		for _, w := range t.deleted {

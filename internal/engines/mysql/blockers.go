@@ -23,13 +23,22 @@ func (Engine) BackendID(ctx context.Context, tx *store.Tx, conn *sql.Conn) (id i
 	return id, err
 }
 
-// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, and whether the
-// blocker is the asking connection. They need SELECT on performance_schema and PROCESS respectively.
+// OwnBackendID returns the connection's id, except on Vitess.
+func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, error) {
+	if isVitess(conn.Tx) {
+		return 0, nil
+	}
+
+	return conn.QueryInt(ctx, `SELECT CONNECTION_ID()`)
+}
+
+// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, and the asking
+// connection. They need SELECT on performance_schema and PROCESS respectively.
 var lockWaits = []string{
-	`SELECT r.processlist_id, b.processlist_id, b.processlist_id = CONNECTION_ID() FROM performance_schema.data_lock_waits AS w
+	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID() FROM performance_schema.data_lock_waits AS w
 		JOIN performance_schema.threads AS r ON r.thread_id = w.requesting_thread_id
 		JOIN performance_schema.threads AS b ON b.thread_id = w.blocking_thread_id`,
-	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, b.trx_mysql_thread_id = CONNECTION_ID() FROM information_schema.innodb_lock_waits AS w
+	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, CONNECTION_ID() FROM information_schema.innodb_lock_waits AS w
 		JOIN information_schema.innodb_trx AS r ON r.trx_id = w.requesting_trx_id
 		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
 }
@@ -52,7 +61,7 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (s
 
 	for _, statement := range lockWaits {
 		if waits, err := conn.Query(ctx, statement); err == nil {
-			return followWaits(waits, strconv.FormatInt(id, 10)), nil
+			return followWaits(waits, strconv.FormatInt(id, 10), conn.TxBackend), nil
 		}
 	}
 
@@ -64,15 +73,20 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (s
 	return store.NoBlocker, err
 }
 
-// followWaits follows the rows of lockWaits from a connection to all that it waits for.
-func followWaits(waits [][]string, id string) store.Blocker {
+// followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see [store.IdleConn].
+func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	found, reached := store.NoBlocker, []string{id}
 
 	for i := 0; i < len(reached); i++ {
 		for _, wait := range waits {
-			switch waiter, blocker, isOwn := wait[0], wait[1], wait[2] == "1"; {
+			waiter, blocker, own := wait[0], wait[1], wait[2]
+			if txBackend != 0 {
+				own = strconv.FormatInt(txBackend, 10)
+			}
+
+			switch {
 			case waiter != reached[i] || slices.Contains(reached, blocker):
-			case isOwn:
+			case blocker == own:
 				return store.OwnBlocker
 			default:
 				found, reached = store.OtherBlocker, append(reached, blocker)

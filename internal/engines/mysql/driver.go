@@ -54,6 +54,26 @@ func (Engine) HangUp(_ context.Context, driverConn any) {
 	}
 }
 
+var _ store.IdleLimiter = Engine{}
+
+// Ping restarts wait_timeout and MariaDB's limits for idle transactions. The inbox sets none of these, but the user may.
+func (Engine) Ping(ctx context.Context, conn store.IdleConn) error { return conn.Ping(ctx) }
+
+// LiftIdleLimit changes the session, so the connection is closed afterwards. Only MariaDB runs the comment. The limits of
+// Vitess are not those of a session.
+func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
+	if isVitess(tx) {
+		return nil
+	}
+
+	tx.Leftovers.Add(1)
+
+	_, err := tx.Exec(ctx, `SET wait_timeout = 2147483 /*M! , idle_transaction_timeout = 0,
+		idle_write_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */`)
+
+	return err
+}
+
 // DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.
 func (Engine) DescribeDriver(driverConn any) store.Driver {
 	if store.PackageOf(driverConn) == goSQLDriver {

@@ -4,9 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"reflect"
 	"slices"
-	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -20,11 +18,16 @@ func (Engine) BackendID(ctx context.Context, _ *store.Tx, conn *sql.Conn) (pid i
 	return pid, err
 }
 
+// OwnBackendID returns the process id.
+func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, error) {
+	return conn.QueryInt(ctx, `SELECT pg_backend_pid()`)
+}
+
 // FindBlocker follows the chain of waits, because a statement queues behind others that wait for the same row.
 func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, pid int64) (store.Blocker, error) {
 	blockers, err := conn.Query(ctx, fmt.Sprintf(`WITH RECURSIVE blockers (pid) AS (
 			SELECT unnest(pg_blocking_pids(%d)) UNION SELECT unnest(pg_blocking_pids(pid)) FROM blockers
-		) SELECT (pid = pg_backend_pid())::text FROM blockers`, pid))
+		) SELECT (pid = COALESCE(NULLIF(%d, 0), pg_backend_pid()))::text FROM blockers`, pid, conn.TxBackend))
 
 	switch {
 	case len(blockers) == 0:
@@ -41,21 +44,4 @@ func (Engine) CancelStatement(ctx context.Context, conn store.IdleConn, pid int6
 	_, err := conn.Query(ctx, fmt.Sprintf(`SELECT pg_cancel_backend(%d)`, pid))
 
 	return err
-}
-
-// IsBusy reports whether lib/pq is in a COPY, or pgx has a result that database/sql does not know of.
-func (Engine) IsBusy(driverConn any) bool {
-	if store.PackageOf(driverConn) == libPQ { // the field depends on the version
-		inProgress, inCopy := store.FieldOf[atomic.Bool](driverConn, "inProgress"), store.FieldOf[bool](driverConn, "inCopy")
-
-		return inProgress != nil && inProgress.Load() || inCopy != nil && *inCopy
-	}
-
-	if v := pgConnOf(reflect.ValueOf(driverConn)); v.IsValid() {
-		conn, ok := v.Interface().(interface{ IsBusy() bool })
-
-		return ok && conn.IsBusy()
-	}
-
-	return false
 }

@@ -52,7 +52,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	case libPQ:
 		return store.Driver{Known: true, WaitsForServer: true}
 	case pgxStdlib:
-		return store.Driver{Known: true}
+		return store.Driver{Known: true, ReportsResults: true}
 	default:
 		return store.Driver{Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
 			"a failover, and each event costs an extra statement; supported drivers are lib/pq and jackc/pgx/v5"}
@@ -136,6 +136,40 @@ func pgConnOf(driverConn reflect.Value) reflect.Value {
 	}
 
 	return v
+}
+
+// IsBusy reports whether pgx has an open result. No other driver knows that in every case.
+func (Engine) IsBusy(driverConn any) (busy, known bool) {
+	if v := pgConnOf(reflect.ValueOf(driverConn)); v.IsValid() {
+		if conn, ok := v.Interface().(interface{ IsBusy() bool }); ok {
+			return conn.IsBusy(), true
+		}
+	}
+
+	return false, false
+}
+
+var _ store.IdleLimiter = Engine{}
+
+// Ping sends an empty statement. The Ping of lib/pq would break a running COPY, whereas its Query refuses to run then.
+func (Engine) Ping(ctx context.Context, conn store.IdleConn) error {
+	if conn.DriverPackage() != libPQ {
+		return conn.Ping(ctx)
+	}
+
+	_, err := conn.Query(ctx, ";")
+
+	return err
+}
+
+// LiftIdleLimit sets the longest limit, because the claim would replace 0 by the inbox's limit. TCP keepalives then find a
+// vanished host in about a minute, unless a proxy answers them.
+func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
+	_, err := tx.Exec(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
+		set_config('tcp_keepalives_idle', '30', true), set_config('tcp_keepalives_interval', '10', true),
+		set_config('tcp_keepalives_count', '3', true)`)
+
+	return err
 }
 
 // HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out again.

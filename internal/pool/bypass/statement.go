@@ -143,7 +143,7 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 
 	w := &lockWatch{db: s.DB, inspector: inspector, backend: backend}
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
-		s.Session.IfIdle(w.inspect)
+		w.check(s.Handler)
 
 		return w.problem == ""
 	})
@@ -153,7 +153,11 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 	err := send()
 
 	if stop(); w.problem != "" {
-		return s.fail(w.problem, lockAdvice)
+		err = s.fail(w.problem, lockAdvice)
+	}
+
+	if w.rolledBack { // the handler cannot ignore that
+		s.Session.Fail(err)
 	}
 
 	return err
@@ -167,7 +171,10 @@ type lockWatch struct {
 
 	blocker store.Blocker
 	seen    int    // how many checks in a row have found the blocker
-	problem string // why the statement was cancelled, or ""
+	problem string // why the statement or the transaction was ended, or ""
+
+	starvedSince time.Time // since when the checks have got no connection, or zero
+	rolledBack   bool
 }
 
 // Checks in a row after which a statement is cancelled. A chain of waits can dissolve, so one check is too few.
@@ -175,6 +182,24 @@ const (
 	ownChecks     = 2
 	unknownChecks = 6
 )
+
+// check inspects the statement once. Without a connection it can neither see nor cancel the statement, so it finally rolls
+// the transaction back, which frees any lock that the statement waits for.
+func (w *lockWatch) check(h *Handler) {
+	ctx, cancel := context.WithTimeout(context.Background(), w.db.Timing.Bypass)
+	defer cancel()
+
+	if err := h.Session.InspectLocks(ctx, w.inspect); err == nil {
+		w.starvedSince = time.Time{}
+	} else if w.starvedSince.IsZero() {
+		w.starvedSince = time.Now()
+	} else if time.Since(w.starvedSince) >= w.db.Timing.Idle {
+		w.problem = fmt.Sprintf("may have waited for %s for a lock that this transaction holds (the pool has no "+
+			"connection left to check that)", w.db.Timing.Idle)
+		w.rolledBack = true
+		_ = h.Tx.SQL.Rollback() // the attempt fails either way
+	}
+}
 
 func (w *lockWatch) inspect(conn store.IdleConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.db.Timing.Idle)

@@ -8,7 +8,7 @@ import (
 // Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
 // session fails.
 func (s *Session) Expose() error {
-	s.exposed.Store(true)
+	s.markExposed()
 
 	if s.tx.Guard == nil || s.tx.Guard.IsEngaged() {
 		return nil

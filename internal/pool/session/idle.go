@@ -1,6 +1,11 @@
 package session
 
-import "github.com/watermill-inbox/inbox/internal/store"
+import (
+	"context"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
 
 // readAheadRows is how many rows of an open result are buffered to free the connection. The server is not idle while it
 // sends a longer result.
@@ -12,16 +17,58 @@ type readAheader interface {
 	ReadAhead(limit int) (done bool, err error)
 }
 
-// IfIdle calls fn with exclusive use of the connection, unless the handler is using it. fn must not write.
-func (s *Session) IfIdle(fn func(conn store.IdleConn)) {
+// KeepAlive restarts the server's idle limit, which then only ends the transactions of vanished hosts. It reports whether
+// that was impossible because user code has the transaction itself.
+func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
+	limiter, ok := s.dialect.(store.IdleLimiter)
+	if !ok {
+		return false
+	}
+
+	pinged := s.ifIdle(func(conn store.IdleConn) {
+		ctx, cancel := context.WithTimeout(s.ctx, timeout)
+		defer cancel()
+
+		_ = limiter.Ping(ctx, conn) // the next statement reports a broken connection
+	})
+
+	return !pinged && s.exposed.Load()
+}
+
+// InspectLocks calls fn with the transaction's connection, unless the handler is using it. If user code has the transaction
+// itself, fn may get another connection instead. The error means that the pool had none before ctx ended. fn must not write.
+func (s *Session) InspectLocks(ctx context.Context, fn func(conn store.IdleConn)) error {
+	if s.ifIdle(fn) || !s.exposed.Load() {
+		return nil
+	}
+
+	return s.tx.OnOtherConn(ctx, fn)
+}
+
+// ifIdle calls fn with exclusive use of the connection, unless the handler may be using it, and reports whether it has.
+func (s *Session) ifIdle(fn func(conn store.IdleConn)) (called bool) {
 	if !s.mu.TryLock() {
-		return
+		return false
 	}
 	defer s.mu.Unlock()
 
-	if s.readAhead(); s.cursor == nil {
-		s.tx.IfIdle(s.exposed.Load(), fn)
+	s.readAhead()
+
+	return s.cursor == nil && s.tx.IfIdle(s.exposed.Load, fn)
+}
+
+// markExposed records that user code gets the transaction itself. That is the last chance to ask the server for the id of
+// the connection. The caller may be inside a statement, for example in a driver's hook, so markExposed never waits for one.
+func (s *Session) markExposed() {
+	if !s.exposed.Load() && s.tx.NeedsBackendID() && s.mu.TryLock() {
+		if s.cursor == nil {
+			s.tx.IfIdle(s.exposed.Load, func(conn store.IdleConn) { s.tx.LearnBackendID(s.ctx, conn) })
+		}
+
+		s.mu.Unlock()
 	}
+
+	s.exposed.Store(true)
 }
 
 func (s *Session) readAhead() {

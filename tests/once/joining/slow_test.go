@@ -3,6 +3,7 @@ package joining_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"testing"
 	"time"
@@ -32,6 +33,22 @@ func callSlowService() error {
 	time.Sleep(idleLimit * 3 / 2)
 
 	return nil
+}
+
+// withIdleLimit gives MySQL the limit that the inbox sets by itself on PostgreSQL.
+func withIdleLimit(t *testing.T, db *testdb.DB) *testdb.DB {
+	t.Helper()
+
+	if db.Engine != testdb.MySQL {
+		return db
+	}
+
+	limit := "&wait_timeout=1"
+	if db.Int(t, "SELECT version() LIKE '%MariaDB%'") == 1 {
+		limit = "&idle_transaction_timeout=1"
+	}
+
+	return testdb.Reopen(t, db.Engine, db.DSN+limit, db.Schema)
 }
 
 func TestSlowHandler(t *testing.T) {
@@ -111,6 +128,112 @@ func TestSlowHandler(t *testing.T) {
 			return rows.Err()
 		}))
 		require.Equal(t, "values", values, 3)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "runs once with ib.DB()", func(t *testing.T, db *testdb.DB) {
+		s, calls := newImpatientService(t, withIdleLimit(t, db)), 0
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			calls++
+
+			return cmp.Or(s.write(ctx, "before"), callSlowService(), s.write(ctx, "after"))
+		}))
+		require.Equal(t, "calls", calls, 1)
+		s.requireWarnings(t, "is keeping a transaction", 1)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "with TxFromContext is repeated at most once per consumer", func(t *testing.T, db *testdb.DB) {
+		s, calls := newImpatientService(t, withIdleLimit(t, db)), 0
+
+		for _, effect := range []string{"first", "second"} {
+			require.OK(t, s.handle(t, func(ctx context.Context) error {
+				calls++
+				tx, _ := inbox.TxFromContext(ctx)
+
+				return cmp.Or(s.writeWith(ctx, tx, effect), callSlowService())
+			}))
+		}
+
+		s.RequireOnce(t, "first", "second")
+		s.requireWarnings(t, "", 1)
+
+		if db.Engine == testdb.PGX {
+			require.Equal(t, "calls", calls, 2)
+			s.requireWarnings(t, "is keeping a transaction", 1)
+		} else {
+			require.Equal(t, "calls", calls, 3)
+			s.requireWarnings(t, "cannot ping", 1)
+		}
+	})
+
+	// lib/pq does not know that the rows of a prepared statement are open.
+	testdb.ForEach(t, testdb.Servers, "may wait between two rows of a prepared statement", func(t *testing.T, db *testdb.DB) {
+		s := newImpatientService(t, withIdleLimit(t, db))
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			tx, _ := inbox.TxFromContext(ctx)
+
+			stmt, err := tx.PrepareContext(ctx, abc)
+			if err != nil {
+				return err
+			}
+			defer stmt.Close()
+
+			rows, err := stmt.QueryContext(ctx)
+			if err != nil {
+				return err
+			}
+			defer rows.Close()
+
+			var all, value string
+
+			for rows.Next() {
+				if all == "a" {
+					err = callSlowService()
+				}
+
+				err = cmp.Or(err, rows.Scan(&value))
+				all += value
+			}
+
+			require.Equal(t, "values of each call", all, "abc")
+
+			return cmp.Or(err, rows.Err(), s.writeWith(ctx, tx, all))
+		}))
+		s.RequireOnce(t, "abc")
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "is not pinged during a COPY", func(t *testing.T, db *testdb.DB) {
+		s := newImpatientService(t, db)
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			return s.transact(ctx, func(tx *sql.Tx) error {
+				copying, err := tx.PrepareContext(ctx, "COPY "+s.Table("effects")+" (event) FROM STDIN")
+				if err != nil {
+					return err
+				}
+				defer copying.Close()
+
+				return cmp.Or(errorOf(copying.Exec("a")), callSlowService(), errorOf(copying.Exec("b")), errorOf(copying.Exec()))
+			})
+		}))
+		s.RequireOnce(t, "a", "b")
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "does not wait for its own lock for ever in a full pool", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
+
+		s := newImpatientService(t, db)
+		s.SetMaxOpenConns(2)
+
+		require.ErrorNames(t, s.handle(t, func(ctx context.Context) error {
+			const lock = "SELECT pg_advisory_xact_lock(hashtext($1))"
+
+			tx, _ := inbox.TxFromContext(ctx)
+
+			return cmp.Or(errorOf(tx.ExecContext(ctx, "SET LOCAL idle_in_transaction_session_timeout = 0")),
+				errorOf(tx.ExecContext(ctx, lock, s.Schema)), errorOf(s.joined.Exec(lock, s.Schema)))
+		}), "slow_test.go:", "the pool has no connection left")
 	})
 
 	testdb.ForEach(t, postgres, "loses its locks when its host vanishes", func(t *testing.T, db *testdb.DB) {

@@ -142,6 +142,15 @@ func TestRoundTripsPerEvent(t *testing.T) {
 			require.Equal(t, "with an isolation level", fewest(func() error { return s.handle(t, handler) }), 4)
 		}
 
+		withTx := fewest(func() error {
+			return s.handle(t, func(ctx context.Context) error {
+				tx, _ := inbox.TxFromContext(ctx)
+
+				return errorOf(tx.ExecContext(ctx, insert))
+			})
+		})
+		require.Equal(t, "with TxFromContext", withTx, map[inbox.Dialect]int{inbox.Postgres: 4, inbox.MySQL: 7}[db.Engine.Dialect])
+
 		require.Equal(t, "a duplicate", fewest(func() error { return s.deliverTo(t.Context(), "known", s.committed(insert)) }), 4)
 	})
 
