@@ -1,25 +1,39 @@
 package worker
 
 import (
+	"reflect"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-func TestSettings_with_inlined_copies_of_a_closure_are_the_same(t *testing.T) {
+func TestSettings_with_any_two_ordering_keys_are_the_same(t *testing.T) {
 	t.Parallel()
 
-	first := Settings{OrderingKey: byHeader("customer")}
+	first := Settings{OrderingKey: func(msg *message.Message) string { return msg.UUID }}
 
-	if !first.same(Settings{OrderingKey: byHeader("customer")}) {
-		t.Error("equal ordering keys differ")
-	}
-
-	if first.same(Settings{}) || first.same(Settings{OrderingKey: func(*message.Message) string { return "" }}) {
-		t.Error("different ordering keys are the same")
+	if !first.same(Settings{OrderingKey: func(*message.Message) string { return "" }}) {
+		t.Error("settings with an ordering key differ")
 	}
 }
 
-func byHeader(name string) func(*message.Message) string {
-	return func(msg *message.Message) string { return msg.Metadata.Get(name) }
+func TestSettings_differ_by_each_field(t *testing.T) {
+	t.Parallel()
+
+	for i := range reflect.TypeFor[Settings]().NumField() {
+		var changed Settings
+
+		switch field := reflect.ValueOf(&changed).Elem().Field(i); field.Kind() {
+		case reflect.Bool:
+			field.SetBool(true)
+		case reflect.Func:
+			field.Set(reflect.MakeFunc(field.Type(), nil))
+		default:
+			field.SetInt(1)
+		}
+
+		if changed.same(Settings{}) {
+			t.Errorf("%s is not compared", reflect.TypeFor[Settings]().Field(i).Name)
+		}
+	}
 }

@@ -129,11 +129,14 @@ func TestSettings(t *testing.T) {
 			{inbox.WithConcurrency(3)},
 			{inbox.WithConcurrency(4), byLetters},
 			{inbox.WithConcurrency(3), byLetters, inbox.WithMaxAttempts(2)},
-			{inbox.WithConcurrency(3), inbox.WithOrderingKey(func(*message.Message) string { return "" })},
 		} {
 			_, err = open(opts...)
 			require.ErrorNames(t, err, billing, "other settings")
 		}
+
+		otherFunction, err := open(inbox.WithConcurrency(3), inbox.WithOrderingKey(func(*message.Message) string { return "" }))
+		require.OK(t, err)
+		require.OK(t, otherFunction.Close())
 
 		elsewhere, err := ib.Subscriber("shipping", newBroker())
 		require.OK(t, err)
