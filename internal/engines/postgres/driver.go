@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -181,6 +182,33 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 			_ = conn.Close(ctx)
 		}
 	}
+}
+
+// sendWithSpare calls the public API of pgx v5 by reflection, so that this package depends on no driver:
+//
+//	batch := new(pgx.Batch)
+//	batch.Queue(statement, args...)
+//	batch.Queue(setSpare)
+//	results := driverConn.Conn().SendBatch(ctx, batch)
+//	tag, err := results.Exec()
+//	return tag.RowsAffected(), cmp.Or(err, results.Close())
+func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
+	send := call(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
+	batch := reflect.New(send.Type().In(1).Elem())
+
+	queue := batch.MethodByName("Queue")
+	queue.CallSlice([]reflect.Value{reflect.ValueOf(statement), reflect.ValueOf(args)})
+	queue.Call([]reflect.Value{reflect.ValueOf(setSpare)})
+
+	results := send.Call([]reflect.Value{reflect.ValueOf(ctx), batch})[0]
+	answer := results.MethodByName("Exec").Call(nil)
+
+	err, _ = answer[1].Interface().(error)
+	if err = cmp.Or(err, results.Interface().(io.Closer).Close()); err != nil {
+		return 0, err
+	}
+
+	return answer[0].Interface().(interface{ RowsAffected() int64 }).RowsAffected(), nil
 }
 
 // call returns the result of a method without parameters, or the zero Value if the method has another signature.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"io"
-	"reflect"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -80,31 +78,4 @@ func hasPipeline(tx *store.Tx) (has bool) {
 	})
 
 	return has
-}
-
-// sendWithSpare calls the public API of pgx v5 by reflection, so that this package depends on no driver:
-//
-//	batch := new(pgx.Batch)
-//	batch.Queue(statement, args...)
-//	batch.Queue(setSpare)
-//	results := driverConn.Conn().SendBatch(ctx, batch)
-//	tag, err := results.Exec()
-//	return tag.RowsAffected(), cmp.Or(err, results.Close())
-func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
-	send := call(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
-	batch := reflect.New(send.Type().In(1).Elem())
-
-	queue := batch.MethodByName("Queue")
-	queue.CallSlice([]reflect.Value{reflect.ValueOf(statement), reflect.ValueOf(args)})
-	queue.Call([]reflect.Value{reflect.ValueOf(setSpare)})
-
-	results := send.Call([]reflect.Value{reflect.ValueOf(ctx), batch})[0]
-	answer := results.MethodByName("Exec").Call(nil)
-
-	err, _ = answer[1].Interface().(error)
-	if err = cmp.Or(err, results.Interface().(io.Closer).Close()); err != nil {
-		return 0, err
-	}
-
-	return answer[0].Interface().(interface{ RowsAffected() int64 }).RowsAffected(), nil
 }

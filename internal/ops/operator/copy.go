@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 
 	"github.com/google/uuid"
@@ -77,12 +76,15 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 	}
 
 	for _, value := range row {
-		if b, ok := value.(*[]byte); ok {
-			r.bytes += len(*b)
-			*b = append([]byte{}, *b...) // some drivers read an empty value as nil, which would be written as NULL
+		switch v := value.(type) {
+		case *[]byte:
+			r.bytes += len(*v)
+			r.values = append(r.values, append([]byte{}, *v...)) // some drivers read an empty value as nil, which would be written as NULL
+		case *sql.NullInt64:
+			r.values = append(r.values, *v)
+		case *sql.NullString:
+			r.values = append(r.values, *v)
 		}
-
-		r.values = append(r.values, reflect.ValueOf(value).Elem().Interface())
 	}
 
 	r.n++
