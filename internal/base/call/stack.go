@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 )
 
 // panicError describes a recovered panic.
@@ -52,9 +53,24 @@ func panicStack() string {
 	return string(stack)
 }
 
-// Goroutine identifies the calling goroutine by the header of its stack trace, "goroutine 7 [running]". It costs
-// microseconds, so use it only where contexts cannot tell callers apart.
-func Goroutine() string {
+// Goroutine identifies the calling goroutine. It costs microseconds, so use it only where contexts cannot tell callers apart.
+//
+// Unless [IdentifiesGoroutines], each call returns another id. Work then counts as another goroutine's, so a rollback
+// that would undo it fails the attempt instead of losing the work.
+func Goroutine() string { return goroutineOrUnique(IdentifiesGoroutines()) }
+
+var uniqueIDs atomic.Uint64
+
+func goroutineOrUnique(identifies bool) string {
+	if !identifies {
+		return fmt.Sprint("unknown ", uniqueIDs.Add(1))
+	}
+
+	return traceID()
+}
+
+// traceID reads the header of the calling goroutine's stack trace, "goroutine 7 [running]".
+func traceID() string {
 	var trace [40]byte
 
 	id, _, _ := bytes.Cut(bytes.TrimPrefix(trace[:runtime.Stack(trace[:], false)], []byte("goroutine ")), []byte(" "))
@@ -66,9 +82,9 @@ func Goroutine() string {
 var IdentifiesGoroutines = sync.OnceValue(func() bool {
 	other := make(chan string)
 
-	go func() { other <- Goroutine() }()
+	go func() { other <- traceID() }()
 
-	own := Goroutine()
+	own := traceID()
 
-	return own != <-other && own == Goroutine()
+	return own != <-other && own == traceID()
 })

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"reflect"
+	"sync"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -184,6 +185,52 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 	}
 }
 
+// batchAPIs caches hasBatchAPI by the type of the driver's connection.
+var batchAPIs sync.Map
+
+// hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does not,
+// the savepoint costs a round trip of its own.
+func hasBatchAPI(driverConn any) bool {
+	t := reflect.TypeOf(driverConn)
+
+	has, ok := batchAPIs.Load(t)
+	if !ok {
+		has = checkBatchAPI(t)
+		batchAPIs.Store(t, has)
+	}
+
+	return has.(bool)
+}
+
+func checkBatchAPI(driverConn reflect.Type) bool {
+	// The first parameter is the receiver, except for the methods of an interface.
+	conn, ok := driverConn.MethodByName("Conn")
+	if !ok || conn.Type.NumIn() != 1 || conn.Type.NumOut() != 1 {
+		return false
+	}
+
+	send, ok := conn.Type.Out(0).MethodByName("SendBatch")
+	if !ok || send.Type.NumIn() != 3 || send.Type.NumOut() != 1 ||
+		send.Type.In(1) != reflect.TypeFor[context.Context]() || send.Type.In(2).Kind() != reflect.Pointer {
+		return false
+	}
+
+	queue, ok := send.Type.In(2).MethodByName("Queue")
+	if !ok || !queue.Type.IsVariadic() || queue.Type.NumIn() != 3 ||
+		queue.Type.In(1) != reflect.TypeFor[string]() || queue.Type.In(2) != reflect.TypeFor[[]any]() {
+		return false
+	}
+
+	results := send.Type.Out(0)
+	exec, ok := results.MethodByName("Exec")
+
+	return ok && results.Kind() == reflect.Interface && results.Implements(reflect.TypeFor[io.Closer]()) &&
+		exec.Type.NumIn() == 0 && exec.Type.NumOut() == 2 && exec.Type.Out(1) == reflect.TypeFor[error]() &&
+		exec.Type.Out(0).Implements(reflect.TypeFor[commandTag]())
+}
+
+type commandTag interface{ RowsAffected() int64 }
+
 // sendWithSpare calls the public API of pgx v5 by reflection, so that this package depends on no driver:
 //
 //	batch := new(pgx.Batch)
@@ -208,7 +255,7 @@ func sendWithSpare(ctx context.Context, driverConn any, statement string, args [
 		return 0, err
 	}
 
-	return answer[0].Interface().(interface{ RowsAffected() int64 }).RowsAffected(), nil
+	return answer[0].Interface().(commandTag).RowsAffected(), nil
 }
 
 // call returns the result of a method without parameters, or the zero Value if the method has another signature.

@@ -72,7 +72,7 @@ func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (i
 
 func hasPipeline(tx *store.Tx) (has bool) {
 	_ = tx.Raw(func(driverConn any) error { // if the connection is closed, the next statement says so
-		has = store.PackageOf(driverConn) == pgxStdlib && statusOf(driverConn) != nil
+		has = store.PackageOf(driverConn) == pgxStdlib && hasBatchAPI(driverConn) && statusOf(driverConn) != nil
 
 		return nil
 	})

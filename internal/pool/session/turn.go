@@ -42,7 +42,7 @@ func (s *Session) goroutine() string {
 }
 
 func (s *Session) lock() error {
-	if id := s.callback.Load(); id != nil && *id == call.Goroutine() {
+	if id := s.callback.Load(); id != nil && (*id == call.Goroutine() || !call.IdentifiesGoroutines()) {
 		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
 	}
 
