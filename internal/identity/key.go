@@ -32,7 +32,7 @@ func KeyOf(ev Event) Key {
 		t = ev.Time
 	}
 
-	if !isTime(t.UnixMilli()) {
+	if !isPlausible(t.UnixMilli()) {
 		copy(key[:], hashed[:])
 		key[0] |= 0x80
 
@@ -46,8 +46,8 @@ func KeyOf(ev Event) Key {
 }
 
 func hash(ev Event) [sha256.Size]byte {
-	var room [256]byte // keeps ids of the usual length off the heap
-	b := AppendPrefixed(room[:0], ev.Consumer)
+	var buffer [256]byte // large enough that ids of the usual length need no allocation
+	b := AppendPrefixed(buffer[:0], ev.Consumer)
 	b = AppendPrefixed(b, ev.Source)
 	b = AppendPrefixed(b, ev.ID)
 
@@ -67,8 +67,8 @@ func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }
 // String returns the key in the form of a UUID, as PostgreSQL prints it.
 func (k Key) String() string { return uuid.UUID(k).String() }
 
-// KeyRange returns the lowest and the highest key that an event with this id can have, whatever its consumer and source.
-// They are close together if the id contains its time.
+// KeyRange returns the lowest and the highest key that an event with this id can have, whatever its consumer and
+// source. The range is narrow if the id contains a time.
 func KeyRange(id string) (lowest, highest Key) {
 	highest = LastKey
 
@@ -89,7 +89,7 @@ func FirstKeyAt(t time.Time) (key Key) {
 	return key
 }
 
-// FirstUntimed is the lowest key of events without a time. It is above all keys with one.
+// FirstUntimed is the lowest key of events without a time. It is above the keys of all events with a time.
 var FirstUntimed = Key{0x80}
 
 // LastKey is the highest key.
@@ -146,29 +146,31 @@ func TimeOf(id string) (time.Time, bool) {
 			return time.Time{}, false
 		}
 
-		return plausible(u[0:6])
+		return plausibleTime(u[0:6])
 	case ulid.EncodedSize:
 		u, err := ulid.ParseStrict(id)
 		if err != nil || strings.Trim(id, "0123456789") == "" { // a number, such as a date followed by a counter
 			return time.Time{}, false
 		}
 
-		return plausible(u[0:6])
+		return plausibleTime(u[0:6])
 	default:
 		return time.Time{}, false
 	}
 }
 
-// Times count from 2^40 to 2^42 milliseconds, November 2004 to May 2109. Others are those of ids that only look like a UUIDv7 or ULID.
+// A time is plausible from 2^40 to 2^42 milliseconds, November 2004 to May 2109. An id with any other time only looks like
+// a UUIDv7 or ULID.
 const (
 	firstMillisecond = 1 << 40
-	afterLast        = 1 << 42
+	endMillisecond   = 1 << 42
 )
 
-func isTime(ms int64) bool { return ms >= firstMillisecond && ms < afterLast }
+func isPlausible(ms int64) bool { return ms >= firstMillisecond && ms < endMillisecond }
 
-func plausible(b []byte) (time.Time, bool) {
-	if t := timeOfBits48(b); isTime(t.UnixMilli()) {
+// plausibleTime decodes a 48-bit timestamp, and reports whether it is in the plausible range.
+func plausibleTime(b []byte) (time.Time, bool) {
+	if t := timeOfBits48(b); isPlausible(t.UnixMilli()) {
 		return t, true
 	}
 

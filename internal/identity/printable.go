@@ -20,8 +20,8 @@ const (
 // UTF-8, with unprintable characters escaped as in a Go string. Use it for display only, never to compare ids.
 func Printable(s string) string { return printableUpTo(s, MaxPrintable) }
 
-// Usable returns err, or another error if its methods panic, as those of a nil pointer do that a handler has returned. On goroutines of
-// the inbox, that would end the process.
+// Usable returns err, or a replacement if the methods of err panic. That happens when a handler returns a nil pointer
+// as an error, and on a goroutine of the inbox the panic would end the process.
 func Usable(err error) (usable error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -29,7 +29,7 @@ func Usable(err error) (usable error) {
 		}
 	}()
 
-	if err != nil && !errors.Is(err, errNone) { // which calls the methods Is and Unwrap of all errors in it
+	if err != nil && !errors.Is(err, errNone) { // errors.Is calls the Is and Unwrap methods of every wrapped error
 		_ = err.Error()
 	}
 
@@ -64,21 +64,22 @@ var unescapeQuotes = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
 
 const ellipsis = "…"
 
-func printableUpTo(s string, most int) string {
-	if len(s) <= most && isPlain(s) {
+func printableUpTo(s string, limit int) string {
+	if len(s) <= limit && isPlain(s) {
 		return s
 	}
 
-	quoted := strconv.Quote(s[:min(len(s), most)])
+	quoted := strconv.Quote(s[:min(len(s), limit)])
 	quoted = quoted[1 : len(quoted)-1]
 
-	if len(s) <= most && len(quoted) <= most {
+	if len(s) <= limit && len(quoted) <= limit {
 		return quoted
 	}
 
-	return strings.ToValidUTF8(quoted[:min(len(quoted), most-len(ellipsis))], "") + ellipsis
+	return strings.ToValidUTF8(quoted[:min(len(quoted), limit-len(ellipsis))], "") + ellipsis
 }
 
+// isPlain reports whether s is valid UTF-8 without unprintable characters.
 func isPlain(s string) bool {
 	for _, r := range s {
 		if (r < ' ' || r > '~') && (r == utf8.RuneError || !strconv.IsPrint(r)) {
@@ -89,7 +90,7 @@ func isPlain(s string) bool {
 	return true
 }
 
-// ASCII returns s with question marks for all other characters.
+// ASCII returns s with a question mark in place of each character above '~'.
 func ASCII(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r > '~' {

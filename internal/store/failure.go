@@ -18,7 +18,7 @@ type Origin uint8
 // The origins of a failure.
 const (
 	FromInbox   Origin = iota // no user code has run
-	FromHandler               // user code has run, or has had its time
+	FromHandler               // user code has run, or the handler's deadline has passed
 )
 
 // health is the result of the inbox's write probe.
@@ -30,44 +30,44 @@ const (
 	unavailable        // a probe has failed since the work began
 )
 
-// evidence is everything that decides who is responsible for a failure.
+// evidence has the facts that decide whether the message or the database is responsible for a failure.
 type evidence struct {
 	origin  Origin
-	meaning Meaning // of the error's code
+	meaning Meaning // the class of the error's code
 	probe   health
-	reruns  int // how often outages have already repeated the handler
+	reruns  int // how often the handler was already repeated after its connection broke
 
-	ownStatement  bool // the error is from a statement or commit of the inbox
+	ownStatement  bool // the error comes from the inbox's own statement or commit
 	broken        bool // the inbox's own connection broke
 	noTransaction bool // the inbox could not begin a transaction
-	network       bool // the error is from some network connection
+	network       bool // the error comes from a network connection, not necessarily the inbox's
 	timedOut      bool
 	breakerOpen   bool // a circuit breaker refused a call
-	noDeadLetters bool // a failed message goes back to the broker, which may drop it
+	noDeadLetters bool // a failed message is not stored but nacked, and the broker may drop it
 }
 
 // verdict is the response to a failure.
 type verdict uint8
 
 const (
-	countAttempt  verdict = iota // return the error; the message is responsible
-	excuseAttempt                // return the error; the attempt does not count
+	countAttempt  verdict = iota // return the error, and count the attempt: the message is responsible
+	excuseAttempt                // return the error, but do not count the attempt
 	probeFirst                   // probe the database, then classify again
 	holdMessage                  // repeat the work without an ack or nack
 )
 
-// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes the
-// server would do so for ever.
+// maxReruns limits how often a handler is repeated after its connection broke. Without a limit, a handler that crashes
+// the server would crash it again and again.
 const maxReruns = 3
 
-// classify is the failure policy. Only the inbox's own connection, statements and probe establish an outage. A handler's error
-// may come from a foreign table or another database, so its code is only a reason to probe.
+// classify decides how to respond to a failure. Only the inbox's own connection, statements and probe can establish an
+// outage. A handler's error may come from a foreign table or another database, so its code is only a reason to probe.
 func classify(e evidence) verdict {
 	var (
-		refused   = e.meaning == Outage || e.meaning == DiskFull
-		contended = e.meaning == Conflict || e.meaning == Locked
-		suspect   = refused || e.broken || e.network || e.timedOut || e.noTransaction
-		own       = e.origin == FromInbox
+		serverFailed = e.meaning == Outage || e.meaning == DiskFull
+		contended    = e.meaning == Conflict || e.meaning == Locked
+		mayBeOutage  = serverFailed || e.broken || e.network || e.timedOut || e.noTransaction
+		fromInbox    = e.origin == FromInbox
 	)
 
 	switch {
@@ -75,29 +75,29 @@ func classify(e evidence) verdict {
 		return excuseAttempt
 	case e.ownStatement && e.meaning == Missing: // a deployment mistake, reported as ErrNotMigrated
 		return countAttempt
-	case !own && e.broken && e.reruns >= maxReruns:
+	case !fromInbox && e.broken && e.reruns >= maxReruns:
 		return countAttempt
-	case e.probe == notProbed && (suspect || e.ownStatement && e.meaning != Conflict):
+	case e.probe == notProbed && (mayBeOutage || e.ownStatement && e.meaning != Conflict):
 		return probeFirst
-	case e.probe == unavailable, own && (suspect || e.meaning == Forbidden):
+	case e.probe == unavailable, fromInbox && (mayBeOutage || e.meaning == Forbidden):
 		return holdMessage
-	case e.broken && refused: // the server ended the connection, as it does in a restart
+	case e.broken && serverFailed: // the server ended the connection, as it does in a restart
 		return holdMessage
-	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters): // the probe may fit into free pages of a full disk
+	case e.meaning == DiskFull && (e.ownStatement || e.noDeadLetters): // a probe can succeed on a full disk
 		return holdMessage
-	case own && contended, e.meaning == Locked, e.noTransaction:
+	case fromInbox && contended, e.meaning == Locked, e.noTransaction:
 		return excuseAttempt
 	default:
 		return countAttempt
 	}
 }
 
-// Failure is the error of a transaction, with the facts that the error itself cannot tell.
+// Failure wraps the error of a transaction with facts that the error does not contain.
 type Failure struct {
 	Err           error
 	Origin        Origin
 	Broken        bool // the transaction's connection broke
-	NoDeadLetters bool // no subscriber of the inbox would store the failed message
+	NoDeadLetters bool // the failed message would be nacked, not stored
 }
 
 func (f *Failure) Error() string { return f.Err.Error() }
@@ -122,7 +122,7 @@ func IsBreakerOpen(err error) bool {
 	return errors.Is(err, gobreaker.ErrOpenState) || errors.Is(err, gobreaker.ErrTooManyRequests)
 }
 
-// gatherEvidence reads the evidence in a failure, without probing.
+// gatherEvidence returns the evidence that is available without a probe.
 func (db *DB) gatherEvidence(f Failure) evidence {
 	isAny := func(targets ...error) bool {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.Err, target) })

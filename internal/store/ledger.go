@@ -10,43 +10,51 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Ledger has what handlers' transactions need. If several events share a transaction ([Tx].Batch), lists are ordered by
-// key, and rows are written and locked in that order, so that two such transactions never deadlock.
+// Ledger has the statements that record events. An event is "on record" if the ledger has its row, which is either
+// processed or unprocessed.
+//
+// If several events share a transaction ([Tx].Batch), callers sort them by key, and the engine writes and locks their
+// rows in that order, so that two such transactions never deadlock.
 type Ledger interface {
-	HoldStatements
+	HeldKeyStatements
 	DeprecatedStatements
 
-	// Claim records events as processed, unless they are on record, and returns the keys of those that were not. It waits for
-	// other transactions that have claimed one of them; in a batch, not for long, since all others wait too.
+	// Claim records new events as processed, and returns their keys. It leaves out the events that are already on
+	// record. If another open transaction has claimed an event, Claim waits for that transaction. A batch waits only
+	// briefly, because its other events wait too.
 	Claim(ctx context.Context, tx *Tx, events []Event) (Keys, error)
-	// ClaimLeased does so for events whose messages are stored, and locks the messages. It returns the keys of those that were
-	// leased with this token and not processed.
+	// ClaimLeased claims events whose messages are stored, and locks the messages. It returns the keys of the events
+	// that were unprocessed and whose tokens are still valid.
 	ClaimLeased(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
-	// ClaimOrphan records an unprocessed event as processed if its message is gone: no worker would handle it.
+	// ClaimOrphan claims an unprocessed event that has no stored message, and that no worker would therefore handle.
 	ClaimOrphan(ctx context.Context, tx *Tx, key identity.Key) (bool, error)
-	// IsOpen reports whether the transaction that has claimed an event is still open: a handler may have ended it with a
-	// statement, which database/sql does not notice. If thorough, it also detects another transaction in its place.
+	// IsOpen reports whether the transaction that has claimed an event is still open. A handler may have ended it with
+	// a statement such as COMMIT, which database/sql does not notice. If thorough is set, IsOpen also detects that a
+	// new transaction has begun since.
 	IsOpen(ctx context.Context, tx *Tx, claimed identity.Key, thorough bool) (bool, error)
-	// Unclaim makes events unprocessed that the batch with this stamp has claimed. They can be claimed again, see ClaimOrphan.
+	// Unclaim marks events as unprocessed if the batch with this stamp has claimed them. ClaimOrphan can then claim
+	// them again.
 	Unclaim(ctx context.Context, tx *Tx, stamp string, keys []identity.Key) error
-	// StoreEvents writes events that are not on record, as unprocessed, and returns their keys. It does not wait for long for
-	// another transaction that is processing one of them.
+	// StoreEvents records new events as unprocessed, and returns their keys. It waits only briefly for another
+	// transaction that is processing one of the events.
 	StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error)
 
-	// Owned returns the keys of messages that are still leased with this token, even if the lease has expired.
+	// Owned returns the keys of the stored messages whose tokens are still valid, even if their leases have expired.
 	Owned(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)
-	// Processed looks events up, and tests whether they are processed.
+	// Processed looks events up. Matches is true for the processed events.
 	Processed(ctx context.Context, tx *Tx, keys []identity.Key) (Sightings, error)
 	// Duplicates returns the records of the processed events among keys, with their outputs, in one statement.
 	Duplicates(ctx context.Context, tx *Tx, keys []identity.Key) (Records, error)
-	// Record returns what is on record about an event, with its outputs if wanted.
+	// Record returns an event's record. It includes the outputs if outputs is set.
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
 	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
 	StoreOutputs(ctx context.Context, tx *Tx, key identity.Key, messages []byte) (bool, error)
-	// Steps returns the results that are kept of an event's steps, the oldest first. KeepStep keeps one, unless there is one.
+	// Steps returns the saved results of an event's steps, oldest first.
 	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
+	// KeepStep saves the result of a step, unless the step already has a result.
 	KeepStep(ctx context.Context, tx *Tx, key identity.Key, step string, result []byte) error
-	// HasMessage reports whether an event's message is stored. With lock, it waits for the message's lock and takes it.
+	// HasMessage reports whether an event's message is stored. If lock is set, it also locks the message, waiting if
+	// necessary.
 	HasMessage(ctx context.Context, tx *Tx, key identity.Key, lock bool) (bool, error)
 	// StoreProbeMessage stores a message for the write probe, which rolls it back.
 	StoreProbeMessage(ctx context.Context, tx *Tx, key identity.Key, data []byte) error
@@ -54,8 +62,8 @@ type Ledger interface {
 	DeleteMessages(ctx context.Context, tx *Tx, keys []identity.Key) error
 }
 
-// Token is the fencing token of a leased message, which is needed to write about it. It is valid as long as the message's
-// row has this owner and number.
+// Token is the fencing token of a leased message. Every write to the message needs a valid token. A token is valid as
+// long as the message's row has this owner and lease number.
 type Token struct {
 	Key, Owner identity.Key
 	Number     int64
@@ -64,26 +72,26 @@ type Token struct {
 // Keys is a set of keys.
 type Keys map[identity.Key]bool
 
-// Event is an event with its key.
+// Event is an event with the values that the ledger needs.
 type Event struct {
 	identity.Event
 	Key    identity.Key
-	Former *Event // its identity before a change, see inbox.WithFormerIdentity; or nil
+	Former *Event // the event's identity under inbox.WithFormerIdentity, or nil
 
 	Fingerprint Fingerprint // of the delivered payload
 	ShardKey    ShardKey
-	UnlessHeld  OrderingKey // Claim leaves the event out while this key is held; set only as [DB.PrepareClaim] allows
+	UnlessHeld  OrderingKey // Claim skips the event while this ordering key is held, see [DB.PrepareClaim]
 }
 
 // HasOrderingKey reports whether Claim has to test the event's ordering key.
 func (e Event) HasOrderingKey() bool { return e.UnlessHeld != 0 }
 
-// Record is what the ledger has on an event. It is zero if the event is not on record.
+// Record is an event's row in the ledger. It is zero if the event is not on record.
 type Record struct {
-	Known       bool
+	Known       bool // the event is on record
 	Processed   bool
 	Fingerprint Fingerprint
-	Outputs     []byte // encoded; empty if there are none, or if they were not wanted
+	Outputs     []byte // encoded; empty if the event has no outputs or the caller did not ask for them
 }
 
 // Records has the records of several events.
@@ -124,7 +132,7 @@ func (db *DB) ReadOutputs(ctx context.Context, event Event) (wire.Outputs, error
 	return wire.DecodeOutputs(record.Outputs)
 }
 
-// Step is what an external call has returned, see inbox.Once.
+// Step is the saved result of an external call, see inbox.Once.
 type Step struct {
 	Name   string
 	Result []byte
@@ -140,14 +148,14 @@ func (e *Event) SetShardKey(key ShardKey) {
 	}
 }
 
-// Fingerprint is a checksum of an event's payload, which tells a different event with the same id from a duplicate. 0 means
-// unknown. Fingerprints are stored data: do not change how they are computed.
+// Fingerprint is a checksum of an event's payload. It distinguishes a duplicate from a different event with the same
+// id. 0 means unknown. Fingerprints are stored data: do not change how they are computed.
 type Fingerprint int32
 
 // castagnoli selects CRC-32C, which processors compute at many gigabytes per second. Deduplication does not depend on it.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// FingerprintOf never returns 0.
+// FingerprintOf returns the fingerprint of a payload, which is never 0.
 func FingerprintOf(payload []byte) Fingerprint {
 	return Fingerprint(cmp.Or(crc32.Checksum(payload, castagnoli), 1))
 }
@@ -155,10 +163,10 @@ func FingerprintOf(payload []byte) Fingerprint {
 // Differs reports whether both fingerprints are known and not equal.
 func (f Fingerprint) Differs(other Fingerprint) bool { return f != 0 && other != 0 && f != other }
 
-// Sighting describes an event that a statement has found on record.
+// Sighting is the result of looking up an event that is on record.
 type Sighting struct {
 	Fingerprint Fingerprint
-	Matches     bool // the condition that the statement tests
+	Matches     bool // the event meets the lookup's condition, such as being processed
 }
 
 // Sightings has an entry for each requested key that is on record.

@@ -10,15 +10,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// OrderingKey identifies the messages of a queue that have the same ordering key; 0 is none.
+// OrderingKey is the hash of a queue and a user's ordering key. 0 means that a message has no ordering key.
 //
-// Of the messages with an ordering key that are not dead letters, only one is due or leased: the first by seq, but requeued
-// ones go before the others. The rest wait, and all wait while a dead letter blocks the key.
-// Changing this requires the lock of the ordering key.
+// At most one stored message of an ordering key is due or leased: the oldest message that is not a dead letter, except
+// that requeued messages go first. The other messages wait, and all messages wait while a dead letter blocks the key.
+// Only a transaction that holds the ordering key's lock may change which message is due.
 type OrderingKey int64
 
-// OrderingKeyOf hashes an ordering key. Two different keys have the same hash once in 2^63 cases, which only costs some
-// concurrency.
+// OrderingKeyOf hashes an ordering key. A collision of two keys is very unlikely, and only costs some concurrency.
 func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
 	if key == "" {
 		return 0
@@ -29,31 +28,35 @@ func OrderingKeyOf(queue identity.Key, key string) OrderingKey {
 	return OrderingKey(binary.BigEndian.Uint64(hash[:])>>1) | 1
 }
 
-// An ordering key is held while it has a stored message that is not a dead letter, or a dead letter that blocks it. A message
-// that comes straight from the broker may only be handled while its key is not held; otherwise it is stored behind the others.
+// An ordering key is held while it has a stored message that is not a dead letter, or has a dead letter that blocks it.
+// A message that comes straight from the broker may be handled only while its ordering key is not held. Otherwise it is
+// stored behind the earlier messages.
 //
-// The test takes no lock. It only has to begin after the previous message of the key was committed or stored, and a stored message
-// leaves the table only after its effects are committed. An outdated "held" stores a message needlessly, and Store makes it due.
+// The test for a held key needs no lock. It only has to begin after the previous message of the key was committed or
+// stored, because a stored message leaves the table only after its effects are committed. If the key is released just
+// after the test, the message is stored needlessly, and the queue makes it due at once.
 
 // HeldKeys is a set of ordering keys that are held.
 type HeldKeys map[OrderingKey]bool
 
-// HoldStatements tell whether ordering keys are held.
-type HoldStatements interface {
-	// HeldQuery returns a statement without arguments, so that it takes one round trip. Its rows are the held keys among
-	// order. A shard key routes the statement, and comes with a single ordering key.
+// HeldKeyStatements find out whether ordering keys are held.
+type HeldKeyStatements interface {
+	// HeldQuery returns a query for the held keys among order. The query has no arguments, so that it takes one round
+	// trip. If shardKey is set, it routes the query, and order has a single key.
 	HeldQuery(order []OrderingKey, shardKey ShardKey) (string, error)
 }
 
-// LockingClaimer is an engine whose ordinary claim cannot test [Event].UnlessHeld, because it would lock the rows that it reads.
+// LockingClaimer is implemented by engines whose ordinary claim cannot test [Event].UnlessHeld, because the test would
+// lock the rows that it reads.
 type LockingClaimer interface {
-	// ClaimUnlessHeld returns the statement with which Claim tests the key of a transaction's first and only event, or "" if the
-	// server has no such statement.
+	// ClaimUnlessHeld returns a statement that claims an event and tests its ordering key, or "" if the server has no
+	// such statement. The statement works only for a transaction's first and only event.
 	ClaimUnlessHeld(s Session) string
 }
 
-// PrepareClaim is called before a transaction that claims events of these ordering keys. alone says that the claim is the
-// transaction's first statement, and has one event. PrepareClaim returns the held keys, or inClaim if Claim will test them.
+// PrepareClaim decides how the ordering keys of the next transaction's events are tested. If Claim can test them, it
+// returns inClaim. Otherwise it tests them now, and returns the held keys. alone says that the claim has one event and
+// is the transaction's first statement.
 func (db *DB) PrepareClaim(ctx context.Context, order []OrderingKey, shardKey ShardKey, alone bool) (held HeldKeys, inClaim bool, err error) {
 	engine, locks := db.Engine.(LockingClaimer)
 	if !locks {
@@ -71,7 +74,7 @@ func (db *DB) PrepareClaim(ctx context.Context, order []OrderingKey, shardKey Sh
 	return held, false, err
 }
 
-// FindHeld returns the held keys among order. It uses no transaction, which would take further round trips.
+// FindHeld returns the held keys among order. It runs outside a transaction, which saves round trips.
 func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardKey) (held HeldKeys, err error) {
 	defer func() {
 		if err != nil {
@@ -120,7 +123,7 @@ func (h HeldKeys) scan(rows *sql.Rows) error {
 	return err
 }
 
-// JoinOrderingKeys returns the keys as SQL literals with commas between them.
+// JoinOrderingKeys returns the keys as comma-separated SQL literals.
 func JoinOrderingKeys(order []OrderingKey) string {
 	var list []byte
 

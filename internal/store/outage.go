@@ -16,29 +16,31 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Outages holds work while the database is unavailable. One waiting goroutine probes the database with backoff, and the other
-// goroutines share its result. It is safe for concurrent use.
+// Outages tracks whether the database is available, and makes work wait while it is not. A probe is a write that is
+// rolled back. One waiting goroutine probes with backoff, and the other goroutines share its result. Outages is safe
+// for concurrent use.
 //
-// Messages are held rather than nacked, because a broker would redeliver them at once and drop them at its delivery limit.
+// During an outage, messages are held rather than nacked, because a broker would redeliver them at once and drop them
+// at its delivery limit.
 type Outages struct {
 	db *DB
 
-	needsProbe  atomic.Bool  // a probe must succeed before the next transaction begins
-	needsSpace  atomic.Bool  // the disk may be full
-	unavailable atomic.Bool  // the last probe failed
-	ended       atomic.Int64 // recovered, in milliseconds since 1970, for readers without the token
+	needsProbe     atomic.Bool  // a probe must succeed before the next transaction begins
+	needsSpace     atomic.Bool  // the disk may be full, so the next probe is a spaceProbe
+	unavailable    atomic.Bool  // the last probe failed
+	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 
-	probing   chan struct{} // holds a token while a goroutine probes; guards the fields below
-	succeeded time.Time     // when the last successful probe began
-	began     time.Time     // of the current outage, or zero
-	recovered time.Time     // when the last outage ended
-	logged    time.Time
-	backoff   time.Duration
+	probing     chan struct{} // a lock that the probing goroutine holds; it guards the fields below
+	lastSuccess time.Time     // when the last successful probe began
+	outageStart time.Time     // when the current outage began, or zero
+	recovered   time.Time     // when the last outage ended
+	lastLogged  time.Time     // when the current problem was last logged
+	backoff     time.Duration // the pause before the next probe
 }
 
 const (
 	firstProbeBackoff = 100 * time.Millisecond
-	logEvery          = time.Minute
+	outageLogInterval = time.Minute
 )
 
 func newOutages(db *DB) *Outages {
@@ -47,23 +49,27 @@ func newOutages(db *DB) *Outages {
 
 // IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
 func (o *Outages) IsUnavailable() bool {
-	return o.unavailable.Load() || slices.ContainsFunc(o.db.KnownShards(), func(shard *DB) bool { return shard.Outages.unavailable.Load() })
+	isDown := func(db *DB) bool { return db.Outages.unavailable.Load() }
+
+	return isDown(o.db) || slices.ContainsFunc(o.db.KnownShards(), isDown)
 }
 
-// NeedsProbe reports whether work waits for a successful probe.
+// NeedsProbe reports whether new work has to wait for a successful probe.
 func (o *Outages) NeedsProbe() bool { return o.needsProbe.Load() }
 
-// SinceOutage returns how long ago every process noticed the end of the last outage. Without an outage, that is many years.
+// SinceOutage returns the time since the last outage ended, minus the time that other processes may need to notice the
+// end. If there was no outage, the result is many years.
 func (o *Outages) SinceOutage() time.Duration {
-	return time.Since(time.UnixMilli(o.ended.Load())) - o.db.Timing.ProbeTimeout - o.db.Timing.MaxProbeBackoff
+	return time.Since(time.UnixMilli(o.recoveredMilli.Load())) - o.db.Timing.ProbeTimeout - o.db.Timing.MaxProbeBackoff
 }
 
-// awaitRecovery waits until a probe that began after the call has succeeded. It returns when the last outage ended.
+// awaitRecovery waits for the success of a probe that begins after this call. It returns the time at which the last
+// outage ended.
 func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
 	called := time.Now()
 
-	if o.takeToken(ctx) {
-		defer o.returnToken()
+	if o.lockProbing(ctx) {
+		defer o.unlockProbing()
 
 		for ctx.Err() == nil && !o.probeSince(ctx, called) {
 			Sleep(ctx, o.backoff)
@@ -76,7 +82,7 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 	}
 
 	err = fmt.Errorf("inbox: waiting for the database: %w", context.Cause(ctx))
-	if o.unavailable.Load() { // otherwise the handler may have used up its own deadline
+	if o.unavailable.Load() { // without an outage, the handler may have used up its own deadline
 		err = excusedError{err}
 	}
 
@@ -90,8 +96,8 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	if !o.unavailable.Load() && o.takeToken(waiting) {
-		defer o.returnToken()
+	if !o.unavailable.Load() && o.lockProbing(waiting) {
+		defer o.unlockProbing()
 
 		if o.recovered.After(called) {
 			return unavailable
@@ -109,7 +115,8 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	return healthy
 }
 
-func (o *Outages) takeToken(ctx context.Context) bool {
+// lockProbing takes the probing lock, and returns false if ctx ends first.
+func (o *Outages) lockProbing(ctx context.Context) bool {
 	select {
 	case o.probing <- struct{}{}:
 		return true
@@ -118,11 +125,12 @@ func (o *Outages) takeToken(ctx context.Context) bool {
 	}
 }
 
-func (o *Outages) returnToken() { <-o.probing }
+func (o *Outages) unlockProbing() { <-o.probing }
 
-// probeSince probes unless a probe has succeeded since t, and reports whether the database is available. It needs the token.
+// probeSince probes unless a probe has succeeded since t, and reports whether the database is available. The caller
+// holds the probing lock.
 func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
-	if !o.succeeded.Before(t) {
+	if !o.lastSuccess.Before(t) {
 		return true
 	}
 
@@ -146,22 +154,22 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 }
 
 func (o *Outages) markAvailable(probed time.Time) {
-	if !o.began.IsZero() {
-		o.recovered, o.logged = time.Now(), time.Time{}
-		o.ended.Store(o.recovered.UnixMilli())
+	if !o.outageStart.IsZero() {
+		o.recovered, o.lastLogged = time.Now(), time.Time{}
+		o.recoveredMilli.Store(o.recovered.UnixMilli())
 		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", o.db.logFields().Add(watermill.LogFields{
-			"away": o.recovered.Sub(o.began).Round(time.Millisecond).String(),
+			"away": o.recovered.Sub(o.outageStart).Round(time.Millisecond).String(),
 		}))
 	}
 
-	o.succeeded, o.began, o.backoff = probed, time.Time{}, firstProbeBackoff
+	o.lastSuccess, o.outageStart, o.backoff = probed, time.Time{}, firstProbeBackoff
 	o.needsProbe.Store(false)
 	o.unavailable.Store(false)
 }
 
 func (o *Outages) markUnavailable(err error) {
-	if o.began.IsZero() {
-		o.began, o.logged = time.Now(), time.Time{}
+	if o.outageStart.IsZero() {
+		o.outageStart, o.lastLogged = time.Now(), time.Time{}
 	}
 
 	o.needsProbe.Store(true)
@@ -170,29 +178,33 @@ func (o *Outages) markUnavailable(err error) {
 	switch {
 	case !o.mayLog():
 	case o.db.shard != "":
-		o.db.Settings.Logger.Error("Inbox cannot write to a shard, and is holding that shard's messages; check its primary tablet", err, o.db.logFields())
+		o.db.Settings.Logger.Error("Inbox cannot write to a shard, and is holding that shard's messages; "+
+			"check its primary tablet", err, o.db.logFields())
 	default:
-		o.db.Settings.Logger.Error("Inbox cannot reach or write to its database, and is holding all messages; check the database and the connection string", err, o.db.logFields())
+		o.db.Settings.Logger.Error("Inbox cannot reach or write to its database, and is holding all messages; "+
+			"check the database and the connection string", err, o.db.logFields())
 	}
 }
 
-func (o *Outages) logRefusal(err error) {
+// logRejectedStatements logs that the server keeps rejecting work although probes succeed.
+func (o *Outages) logRejectedStatements(err error) {
 	select {
 	case o.probing <- struct{}{}:
-		defer o.returnToken()
+		defer o.unlockProbing()
 
 		if o.mayLog() {
-			o.db.Settings.Logger.Error("Inbox is holding messages, because the database rejects its statements; check the disk, the server's limits and the role's privileges", err, o.db.logFields())
+			o.db.Settings.Logger.Error("Inbox is holding messages, because the database rejects its statements; "+
+				"check the disk, the server's limits and the role's privileges", err, o.db.logFields())
 		}
-	default: // the next refusal is logged
+	default: // a probe is running; a later call logs the problem
 	}
 }
 
-// mayLog returns true at most once per logEvery. It needs the token.
+// mayLog returns true at most once per outageLogInterval. The caller holds the probing lock.
 func (o *Outages) mayLog() bool {
-	due := time.Since(o.logged) >= logEvery
+	due := time.Since(o.lastLogged) >= outageLogInterval
 	if due {
-		o.logged = time.Now()
+		o.lastLogged = time.Now()
 	}
 
 	return due
@@ -205,9 +217,9 @@ const spaceProbeBytes = 256 << 10
 type probeKind uint8
 
 const (
-	quickProbe probeKind = iota // does not wait for SQLite's other writer, and then proves nothing
-	writeProbe
-	spaceProbe // writes spaceProbeBytes
+	quickProbe probeKind = iota // like writeProbe, but gives up at once if SQLite has another writer
+	writeProbe                  // writes a small event
+	spaceProbe                  // writes spaceProbeBytes
 )
 
 // probe returns why the inbox cannot write, or nil if there is no evidence of an outage.
@@ -217,7 +229,9 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
 		err := o.probeOnce(ctx, kind)
-		if errors.Is(err, ErrUnsafeSetup) || errors.Is(err, errPoolClosed) || errors.Is(err, ErrPoolInUse) && ctx.Err() != nil { // the server was never asked
+		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil
+
+		if poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup) { // the server was never asked
 			return nil
 		}
 
@@ -229,7 +243,8 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 	}
 }
 
-// probeOnce counts a sharded inbox as available if it can list its shards. The outage of a shard ends when the shard is replaced.
+// probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
+// has replaced counts as available, so that its outage ends.
 func (o *Outages) probeOnce(ctx context.Context, kind probeKind) error {
 	if o.db.IsSharded() {
 		if _, err := o.db.cluster.readTopology(ctx, 0); err != nil || o.db.HasShards() || o.db.IsRetired() {

@@ -10,29 +10,33 @@ import (
 	"time"
 )
 
-// Transactions that collided pause for a random time before they are repeated, so that they do not collide again. The
+// Work is repeated at two levels. [DB.Retry] repeats a transaction that has conflicted with another transaction.
+// Around it, [Outages.Hold] repeats work that has failed because the database was unavailable.
+
+// After a conflict, a transaction pauses for a random time, so that it does not meet the other transaction again. The
 // longest pause grows from RetryPause to maxRetryPause ("full jitter",
 // https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
 const (
 	RetryPause    = 2 * time.Millisecond
 	maxRetryPause = 100 * time.Millisecond
 
-	// maxRetries is how often a transaction is repeated. Two that always collide end up in order long before.
+	// maxRetries is the default for Settings.MaxRetries. Two conflicting transactions need far fewer retries.
 	maxRetries = 10
 )
 
-// Retry repeats a transaction after conflicts with others, up to maxRetries times. It calls beforeRetry, if not nil, with
-// the error. No transaction is open during the pauses.
+// Retry runs a transaction, and repeats it after conflicts up to Settings.MaxRetries times. Before each retry it passes
+// the error to beforeRetry, which may be nil. No transaction is open during the pauses.
 func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 	pause := RetryPause
 
 	for retry := 0; ; retry++ {
 		err := transaction()
-		if err != nil { // it may come from a statement of the handler
+		if err != nil { // explain has not seen the error if it comes from a handler's statement
 			db.checkErrorCode(err)
 		}
 
-		transient := errors.Is(err, errRerouted) || err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
+		conflict := err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
+		transient := conflict || errors.Is(err, errRerouted)
 
 		if !transient || retry == cmp.Or(db.Settings.MaxRetries, maxRetries) {
 			return err
@@ -59,19 +63,21 @@ func Sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// LongestHold limits how long a message is held. RabbitMQ closes the channel of a consumer that keeps a message for longer than
-// its consumer_timeout, 30 minutes by default, and takes back all messages of the channel.
+// LongestHold limits how long a message is held, which means kept without an ack or nack. RabbitMQ closes the channel
+// of a consumer that keeps a message for longer than its consumer_timeout, 30 minutes by default, and then redelivers
+// all messages of the channel.
 const LongestHold = 25 * time.Minute
 
-var errHeld = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s", LongestHold)
+var errHeldTooLong = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s", LongestHold)
 
-// Hold runs work that needs the database, and repeats it after an outage, until ctx ends or LongestHold has passed. Work that
-// runs user code returns a [Failure], which Hold unwraps.
+// Hold runs work that needs the database. If the work fails because of an outage, Hold waits for the database and
+// repeats the work, until ctx ends or LongestHold has passed. Work that runs user code must wrap its error in a
+// [Failure], which Hold removes again.
 func (o *Outages) Hold(ctx context.Context, work func() error) error {
 	return o.For(nil).Hold(ctx, work)
 }
 
-// KeyOutages are the outages that affect one shard key. Its shard is looked up only when something fails.
+// KeyOutages are the outages that affect one shard key. The key's shard is looked up only after a failure.
 type KeyOutages struct {
 	inbox *Outages
 	key   ShardKey
@@ -80,7 +86,8 @@ type KeyOutages struct {
 // For returns the outages of a key's shard. For a nil key, they are the outages of o's database.
 func (o *Outages) For(key ShardKey) KeyOutages { return KeyOutages{o, key} }
 
-// locate returns the outages of the key's current shard or, if the database does not name that shard, of the whole inbox.
+// locate returns the outages of the key's current shard. If the shard cannot be found, it returns the outages of the
+// whole inbox.
 func (k KeyOutages) locate(ctx context.Context) *Outages {
 	if k.key == nil {
 		return k.inbox
@@ -97,12 +104,12 @@ func (k KeyOutages) locate(ctx context.Context) *Outages {
 	return shard.Outages
 }
 
-// Hold is [Outages.Hold].
+// Hold is like [Outages.Hold], and waits only for the key's shard.
 func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
-	h := hold{scope: k, outages: k.inbox, until: time.Now().Add(LongestHold), backoff: RetryPause}
+	h := holdState{keyOutages: k, outages: k.inbox, deadline: time.Now().Add(LongestHold), backoff: RetryPause}
 
 	for {
-		if k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), func(shard *DB) bool { return shard.Outages.NeedsProbe() }) {
+		if k.key != nil && slices.ContainsFunc(k.inbox.db.KnownShards(), needsProbe) {
 			h.outages = k.locate(ctx)
 		}
 
@@ -125,10 +132,13 @@ func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
 	}
 }
 
-// Excuses reports whether an attempt that has failed with a handler's error is free. It probes the database at most once.
+func needsProbe(shard *DB) bool { return shard.Outages.NeedsProbe() }
+
+// Excuses reports whether the message is not responsible for a handler's error, so that the attempt does not count. It
+// probes the database at most once.
 func (o *Outages) Excuses(ctx context.Context, err error) bool { return o.For(nil).Excuses(ctx, err) }
 
-// Excuses is [Outages.Excuses].
+// Excuses is like [Outages.Excuses], and probes only the key's shard.
 func (k KeyOutages) Excuses(ctx context.Context, err error) bool {
 	if IsExcused(err) {
 		return true
@@ -137,35 +147,37 @@ func (k KeyOutages) Excuses(ctx context.Context, err error) bool {
 	e := k.inbox.db.gatherEvidence(Failure{Err: err, Origin: FromHandler})
 	if classify(e) == probeFirst {
 		o := k.locate(ctx)
-		o.planProbe(e)
+		o.prepareProbe(e)
 		e.probe = o.checkHealth(ctx)
 	}
 
 	return classify(e) != countAttempt
 }
 
-// planProbe makes the next probe test for free space if a failure suggests a full disk.
-func (o *Outages) planProbe(e evidence) {
+// prepareProbe is called before the probe that follows a failure. If the disk may be full, the probe tests for free
+// space. On a shard, new work waits for the probe.
+func (o *Outages) prepareProbe(e evidence) {
 	if e.meaning == DiskFull {
 		o.needsSpace.Store(true)
 	}
 
-	if o.db.shard != "" { // the proxy keeps statements for an unavailable shard waiting, which would use up the pool
+	if o.db.shard != "" { // statements for an unavailable shard would wait in the proxy, and use up the pool
 		o.needsProbe.Store(true)
 	}
 }
 
-// hold is the state of one call of Hold.
-type hold struct {
-	scope   KeyOutages
-	outages *Outages // as scope has last located them
-	until   time.Time
-	reruns  int           // of user code
-	backoff time.Duration // while the probe succeeds and the server still refuses the work
+// holdState is the state of one call of Hold.
+type holdState struct {
+	keyOutages KeyOutages
+	outages    *Outages // of the shard on which the key was last found
+	deadline   time.Time
+	reruns     int           // how often the handler was repeated after its connection broke
+	backoff    time.Duration // the next pause, while probes succeed but the server rejects the work
 }
 
-// handleFailure carries out the verdict on a failure. It returns nil when the work is to be repeated.
-func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) error {
+// handleFailure classifies a failure of work that started at began, and waits if the verdict requires it. It returns
+// nil if the work should be repeated.
+func (h *holdState) handleFailure(ctx context.Context, began time.Time, err error) error {
 	db, f := h.outages.db, &Failure{Err: err}
 	errors.As(err, &f)
 
@@ -173,26 +185,27 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 	e.reruns = h.reruns
 
 	switch {
-	case e.noTransaction && errors.Is(err, errPoolClosed): // the pool never comes back
+	case e.noTransaction && errors.Is(err, errPoolClosed): // a closed pool never recovers
 		return excusedError{f.Err}
-	case e.origin == FromHandler && e.timedOut: // the caller's time is up, so the next transaction waits for the probe
-		h.scope.locate(ctx).needsProbe.Store(true)
+	case e.origin == FromHandler && e.timedOut: // no time is left to probe, so the next transaction does it
+		h.keyOutages.locate(ctx).needsProbe.Store(true)
 
 		return f.Err
 	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Settings.CheckTables(ctx, db) != nil:
-		e.origin = FromInbox // the handler has not changed the role: the inbox's own role lacks the privilege
+		e.origin = FromInbox // the inbox's own role lacks the privilege, so the handler is not responsible
 	}
 
 	if classify(e) == probeFirst {
-		h.outages = h.scope.locate(ctx)
-		h.outages.planProbe(e)
+		h.outages = h.keyOutages.locate(ctx)
+		h.outages.prepareProbe(e)
 
 		recovered, err := h.awaitRecovery(ctx)
 		if err != nil {
 			return errors.Join(err, f.Err)
 		}
 
-		if e.probe = healthy; recovered.After(began) {
+		e.probe = healthy
+		if recovered.After(began) {
 			e.probe = unavailable
 		}
 	}
@@ -207,15 +220,16 @@ func (h *hold) handleFailure(ctx context.Context, began time.Time, err error) er
 	}
 }
 
-func (h *hold) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
-	ctx, cancel := context.WithDeadlineCause(ctx, h.until, errHeld)
+// awaitRecovery waits for the database until the deadline of the hold.
+func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
+	ctx, cancel := context.WithDeadlineCause(ctx, h.deadline, errHeldTooLong)
 	defer cancel()
 
 	return h.outages.awaitRecovery(ctx)
 }
 
 // backOff waits before the work is repeated. It returns an error if the message cannot be held any longer.
-func (h *hold) backOff(ctx context.Context, e evidence, cause error) error {
+func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error {
 	if e.origin == FromHandler && e.broken {
 		h.reruns++
 	}
@@ -227,15 +241,15 @@ func (h *hold) backOff(ctx context.Context, e evidence, cause error) error {
 	}
 
 	if h.backoff == h.outages.db.Timing.MaxProbeBackoff {
-		h.outages.logRefusal(cause)
+		h.outages.logRejectedStatements(cause)
 	}
 
 	Sleep(ctx, h.backoff)
 	h.backoff = min(2*h.backoff, h.outages.db.Timing.MaxProbeBackoff)
 
 	switch {
-	case time.Now().After(h.until):
-		return excusedError{fmt.Errorf("%w: %w", errHeld, cause)}
+	case time.Now().After(h.deadline):
+		return excusedError{fmt.Errorf("%w: %w", errHeldTooLong, cause)}
 	case ctx.Err() != nil:
 		return excusedError{cause}
 	default:

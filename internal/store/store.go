@@ -1,6 +1,19 @@
-// Package store is what the inbox asks of a database: operations with Go types, which each database implements in a
-// folder of its own, with its SQL beside the arguments and the scanning. What they have in common is here: transactions,
-// prepared statements, repeating after conflicts, and waiting while the database is away.
+// Package store connects the inbox to its database. It has the connections and transactions, repeats work after
+// conflicts and outages, and declares the interface that each database engine implements. It contains no SQL for the
+// inbox's tables: that is in internal/engines. Stored messages are in package queue.
+//
+// The ledger is the table with one row per event. To claim an event is to insert its row in the handler's transaction,
+// so that the row and the handler's writes are committed together.
+//
+// A message that is handled straight from the broker passes these files:
+//
+//	retry.go     repeat the work after an outage or a conflict
+//	gate.go      wait for a connection
+//	tx.go        begin the transaction, and run statements
+//	ledger.go    claim the event
+//	commit.go    commit
+//	failure.go   after an error, decide whether the message or the database is responsible
+//	outage.go    probe the database until it is available again
 package store
 
 import (
@@ -15,9 +28,28 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Engine is a database. An implementation has no state. Its statements name the tables of an inbox as {ledger}, {outputs},
-// {payloads} and so on, see [Tables.Fill]. Unless said otherwise, operations work in a transaction that the caller ends.
-// All times are on the database's clock. The packages queue, operator and schema declare the rest of an engine.
+// Engine implements the inbox's operations for one kind of database, and has no state. Its statements name the inbox's
+// tables by placeholders such as {ledger}, see [Tables.Fill]. Unless stated otherwise, a method runs in a transaction
+// that the caller ends. All times are on the database's clock.
+//
+// Every engine also implements queue.Statements, operator.Statements and schema.Migrator. These further interfaces are
+// optional, and are found by type assertion:
+//
+//   - [CommitDetector]: a handler's statement can commit the transaction.
+//   - [LegacyRecords] and schema.Converter: the engine had the legacy format.
+//   - [LockInspector]: the server reports which connection waits for which.
+//   - [LockingClaimer]: the ordinary claim cannot test an ordering key.
+//   - [OutboxDiagnostics]: an outbox can stall after a restore.
+//   - [Partitioner]: the ledger can be partitioned.
+//   - [Proxied]: the server may be a proxy.
+//   - [Replicator]: commits may wait for a synchronous standby.
+//   - [Sharder]: rows have shard keys.
+//   - [SpareKeeper]: a savepoint can be set in advance.
+//   - [WaitLimiter]: the wait for the only write lock can be limited.
+//   - schema.AccessControl: the server has row-level security.
+//   - schema.StatementAdapter: some servers need migrations to be rewritten.
+//
+// Package session declares further optional interfaces, which describe how the server's transactions behave.
 type Engine interface {
 	Dialect
 	Ledger
@@ -28,65 +60,67 @@ type Engine interface {
 
 // Dialect is the part of an [Engine] that deals with connections, transactions and errors.
 type Dialect interface {
-	// Name returns the engine's name in lower case, and DefaultSchema the schema of tables that are named without one.
+	// Name returns the engine's name in lower case.
 	Name() string
+	// DefaultSchema returns the schema of tables whose names are not qualified.
 	DefaultSchema() string
-	// Fill replaces the names of tables, and the engine's own shorthands, in a statement.
+	// Fill replaces the placeholders for tables, and the engine's own placeholders, in a statement.
 	Fill(t Tables, statement string) string
-	// Prepared returns the statements that run often.
+	// Prepared returns the statements that run often enough to be prepared.
 	Prepared() []string
-	// ClassifyError tells what an error means, by its code and never by its text.
+	// ClassifyError returns the meaning of an error. It reads the error's code, never its text.
 	ClassifyError(err error) Meaning
 
 	// Supports reports whether the engine's drivers accept an isolation level for handlers' transactions.
 	Supports(level sql.IsolationLevel) bool
-	// OneWriter reports whether the database has one writer at a time, so that writing transactions should queue up before
-	// they begin.
+	// OneWriter reports whether the database allows only one writer at a time. Writing transactions then wait for their
+	// turn before they begin.
 	OneWriter() bool
 	// DescribeDriver describes the driver that a connection belongs to.
 	DescribeDriver(driverConn any) Driver
-	// CheckDriver looks for everything that the engine finds by reflection in a known driver's connection. It returns which
-	// guarantees are weaker with the linked version, or "".
+	// CheckDriver verifies that a known driver's connection has everything that the engine reads by reflection. It
+	// returns which guarantees are weaker with the linked version of the driver, or "".
 	CheckDriver(driverConn any) (weakness string)
-	// LacksCode reports whether err, without unwrapping, is a known driver's error from the server whose code cannot be read.
+	// LacksCode reports whether err is a known driver's server error whose code cannot be read. It does not unwrap err.
 	LacksCode(err error) bool
-	// Interrupter returns what ends a running statement when another goroutine closes it, or nil if the driver has nothing like that.
+	// Interrupter returns a Closer with which another goroutine can end a running statement, or nil if the driver
+	// offers no such way.
 	Interrupter(driverConn any) io.Closer
-	// SetUpTx prepares a transaction that has just begun. limits is nil for one of handlers.
+	// SetUpTx configures a transaction that has just begun. limits is nil for a handler's transaction.
 	SetUpTx(ctx context.Context, tx *Tx, limits *Limits) error
-	// Unlimit lifts the role's limits for how long a statement or a transaction may take, until the transaction ends.
+	// Unlimit lifts the role's statement and transaction timeouts until the transaction ends.
 	Unlimit(ctx context.Context, tx *Tx) error
 }
 
-// Limits are those of the inbox's own transactions.
+// Limits configure one of the inbox's own transactions, as opposed to a handler's transaction.
 type Limits struct {
-	Writes   bool     // it will write, which some engines must know from the beginning
-	ShardKey ShardKey // makes it a routed transaction
+	Writes   bool     // the transaction will write, which some engines must know when it begins
+	ShardKey ShardKey // routes the transaction to this key's shard
 
-	// These are for the upkeep. If both are zero, the role's settings apply; otherwise zero is no limit.
-	Lock      time.Duration // for waiting for a lock
-	Statement time.Duration
+	// Timeouts for the upkeep. If both are zero, the role's settings apply; otherwise zero means no limit.
+	Lock      time.Duration // how long a statement may wait for a lock
+	Statement time.Duration // how long a statement may run
 }
 
-// Meaning is what an error of the database means for the inbox.
+// Meaning is the class of a database error, which decides how the inbox responds.
 type Meaning uint8
 
 // The meanings of errors.
 const (
 	Other         Meaning = iota
-	Conflict              // a serialization failure, a deadlock or a busy database: the transaction may succeed when it is repeated
+	Conflict              // a serialization failure, a deadlock or a busy database: a retry may succeed
 	Locked                // the statement gave up waiting for a lock
 	Canceled              // the statement took too long
-	Outage                // the server failed for reasons that have nothing to do with the statement
+	Outage                // the server failed for a reason that is unrelated to the statement
 	Missing               // a table or a column does not exist
 	Forbidden             // the role lacks a privilege
-	Rerouted              // the row belongs to a partition that was made while the statement was waiting
+	Rerouted              // the row belongs to a partition that was created while the statement waited
 	DiskFull              // the server has no space left
-	Unprepared            // the connection has other prepared statements than the driver believes
+	Unprepared            // the server lacks a statement that the driver has prepared, or has a different statement
 	Misconfigured         // a setting that [Diagnostics] reports makes the server refuse the statement
 )
 
-// IsStandard reports whether a level is one of the SQL standard, or the database's default.
+// IsStandard reports whether an isolation level is in the SQL standard, or is the database's default.
 func IsStandard(level sql.IsolationLevel) bool {
 	switch level {
 	case sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
@@ -147,21 +181,25 @@ func ParseIsolation(name string) (sql.IsolationLevel, error) {
 	return sql.LevelDefault, fmt.Errorf("unknown isolation level %q", name)
 }
 
-// CommitDetector is a dialect whose server lets a handler commit the event's transaction, and with it the claim.
+// CommitDetector is implemented by engines on which a handler's statement can commit the transaction, including the
+// claim.
 type CommitDetector interface {
-	// EnsureStamp sets the Stamp of a transaction whose handler is about to send a statement that may commit.
+	// EnsureStamp sets tx.Stamp, which identifies the transaction, before a handler sends a statement that may commit.
 	EnsureStamp(ctx context.Context, tx *Tx) error
-	// MayHaveEnded reports, without a round trip, whether statements that the inbox has not seen may have ended a transaction.
+	// MayHaveEnded reports, without a round trip, whether a statement that the inbox has not seen may have ended tx.
 	MayHaveEnded(tx *Tx) bool
-	// IsClaimedBy reports whether the transaction with a stamp has committed an event's claim. Any transaction matches "".
+	// IsClaimedBy reports whether the transaction with this stamp has committed an event's claim. The empty stamp
+	// matches any transaction.
 	IsClaimedBy(ctx context.Context, tx *Tx, stamp string, key identity.Key) (bool, error)
 }
 
-// Diagnostics are the queries of the doctor. They change nothing.
+// Diagnostics are the read-only queries of package doctor.
 type Diagnostics interface {
-	// DurabilityRisks returns the settings with which a crash or a rollback breaks a guarantee. A risk is named after its setting.
+	// DurabilityRisks returns the settings under which a crash or a rollback breaks a guarantee. Each risk is named
+	// after its setting.
 	DurabilityRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
-	// OverdueMessages returns the first message of each queue in which no lease is running, if it has been due for longer than age.
+	// OverdueMessages returns the first message of each queue without a running lease, if that message has been due for
+	// longer than age.
 	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
 }
 
@@ -171,11 +209,11 @@ type OutboxDiagnostics interface {
 	OutboxRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
 }
 
-// RiskQuery detects a risk.
+// RiskQuery is a query that detects a risk, with the texts that describe the risk.
 type RiskQuery struct {
 	Name    string
 	Query   string // returns a text for each offending value or table
-	Problem string // its %s stands for these texts
+	Problem string // a format whose %s is replaced by the query's results
 	Fix     string
 }
 

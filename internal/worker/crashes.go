@@ -18,7 +18,7 @@ import (
 )
 
 // A crash ends the attempts of all running messages, and nothing tells which message caused it. So a message becomes a
-// suspect when its lease expires repeatedly, and suspects run alone (see isolation.go). Only a message whose lease expired
+// suspect when its lease expires repeatedly, and suspects run alone. Only a message whose lease expired
 // while it ran alone becomes a dead letter for that. All processes read this state from the message's last error.
 
 // suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes, and

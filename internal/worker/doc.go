@@ -1,25 +1,40 @@
-// Package worker implements store-then-process: it receives messages from a broker, stores them, and dispatches stored
-// messages to a router, with leases, retries and dead letters. The inbox presents it as a [message.Subscriber].
+// Package worker retries messages from the database instead of from the broker. It receives messages from a broker, stores
+// them, and dispatches them to a router, with leases, retries and dead letters. The inbox presents it as a
+// [message.Subscriber]. With WithStoreOnFailure, as under Inbox.AddHandler, a message is dispatched first, and is stored
+// only if it fails.
 //
-// In one Subscribe, a message takes this way:
+// In one Subscribe, a message takes this path:
 //
 //	broker -> receive -> store -> table -> fetch -> dispatch -> handler -> complete -> table
 //	                          \____________________/
-//	                        if there are free slots, already leased
+//	                 stored already leased, if a slot is free
 //
-// The parts, their goroutines, and what guards their state:
+// The files on that path, with their goroutines and locks:
 //
-//	receiver (receive.go, store.go)   one goroutine per subscription to the broker, and two that store
-//	backlog (backlog.go, fetch.go)    one per shard that fetches; only it uses the cursor; backlogs.mu, backlog.mu
-//	lanes (lanes.go)                  with shard keys, one per shard that stores, renews or completes; lanes.mu
-//	dispatch.go                       one that sends messages to the reader, and one per message that a handler has
-//	leases (lease.go)                 one that looks for leases that end, and one that renews them; leases.mu
-//	complete.go                       one that records outcomes; postponing.mu
-//	slots (slots.go)                  the number of messages to lease; slots.mu
-//	delivery (delivery.go)            one message; atomics, and its attempt.Attempt
-//	breaker.go, values.go             what is known about the handler; atomics, streak.mu
-//	unstorable (unstorable.go)        deliveries of messages that could not be stored; unstorable.mu
-//	isolation (isolation.go)          suspects of a crash run alone, led by the goroutine that fetches; atomics
-//	lifetime (lifetime.go)            the end of a Subscribe; only channels and contexts
-//	Workers (workers.go)              the subscribers of one inbox; Workers.mu
+//	receive.go       reads from the broker; one goroutine per broker subscription
+//	store.go         identifies and stores batches of messages; two goroutines
+//	unstored.go      dispatches a message without storing it, and stores it after a failure
+//	fetch.go         leases due messages; one goroutine per shard, which owns the cursor; backlogs.mu, backlog.mu
+//	dispatch.go      sends messages to the router; one goroutine, and one per running handler
+//	delivery.go      the state of one dispatched message; atomics, and its attempt.Attempt
+//	lease.go         limits and renews leases; one goroutine finds ending leases, one renews them; leases.mu, slots.mu
+//	complete.go      records outcomes; one goroutine; postponing.mu
+//
+// The files that set it up:
+//
+//	host.go          the settings and services that the inbox supplies
+//	workers.go       the subscribers of one inbox; Workers.mu
+//	subscriber.go    one message.Subscriber; subscriber.mu
+//	subscription.go  one Subscribe, from its start to its shutdown
+//	watch.go         polls the database for due messages and paused consumers; one goroutine per shard
+//
+// The files for special cases:
+//
+//	order.go         keeps the messages of an ordering key in order on their way into the table
+//	lanes.go         with shard keys, one goroutine per shard stores, renews or completes; lanes.mu
+//	crashes.go       runs a message alone if it may have crashed the process; atomics
+//	breaker.go       recognises an open circuit breaker; atomics
+//	ids.go           two events with one id, and dead letters whose id is found later
+//	unstorable.go    messages that the database cannot store; unstorable.mu
+//	mistakes.go      wiring mistakes of the service, most of which are passed to package advice
 package worker

@@ -177,7 +177,9 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 // completeUnhandled completes a message that no handler gets.
 func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err error) {
 	d.cancel(errCompleted)
-	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err}) // as if processed, so that no hook tells of a handler
+
+	// No handler ran; this stage suppresses the Processed and Failed hooks.
+	s.complete(completion{Completion: end, delivery: d, stage: attempt.Processed, err: err})
 }
 
 // backlog is what a subscription knows about the messages in the table of one shard.

@@ -1,4 +1,6 @@
-// Package operator has the queries and actions of the command line, the console and the operator API.
+// Package operator lets people inspect and repair an inbox: it lists, searches and counts events, requeues, discards
+// and erases them, pauses consumers, and copies an inbox to another database. The command line, the console and the
+// operator methods of Inbox use it.
 package operator
 
 import (

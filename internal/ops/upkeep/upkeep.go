@@ -1,6 +1,6 @@
 // Package upkeep maintains the tables: it deletes old rows and dead letters, manages partitions and reports stale
-// events. Only one process at a time does this, under a lease in the database; the others stand by. Each kind of work
-// is a duty, with a file of its own.
+// events. Each kind of work is called a duty. Only the process that holds a lease in the database does the duties,
+// while the other processes stand by.
 package upkeep
 
 import (

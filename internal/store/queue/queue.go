@@ -1,6 +1,8 @@
-// Package queue keeps stored messages: it stores them, leases them to workers, ends the leases, and keeps the messages of an
-// ordering key in order. Each engine implements [Statements] for it. A message that is handled straight from the broker
-// does not pass this package.
+// Package queue keeps stored messages: it stores them, leases them to workers, completes the leases, and keeps the
+// messages of an ordering key in order. Each engine implements [Statements] for it. A message that is handled straight
+// from the broker does not pass this package.
+//
+// A stored message is due when a worker may lease it. Its seq is its position in the order of storing.
 package queue
 
 import (
@@ -28,7 +30,7 @@ func For(db *store.DB) *Queue {
 	return &Queue{LeaseStatements: engine, statements: engine, db: db, bounds: store.StateOf[bounds](db)}
 }
 
-// NameOf returns the name of the queue of a consumer's topic, which is a hash.
+// NameOf returns the name of the queue that has a consumer's messages from a topic. The name is a hash.
 func NameOf(consumer, topic string) (name identity.Key) {
 	hash := sha256.Sum256(identity.AppendPrefixed(identity.AppendPrefixed(nil, consumer), topic))
 	copy(name[:], hash[:])
@@ -36,15 +38,15 @@ func NameOf(consumer, topic string) (name identity.Key) {
 	return name
 }
 
-// Lease is a lease on messages that begins. Its owner numbers its leases, and never uses a number twice, not even for the
+// Lease describes a new lease on messages. An owner numbers its leases, and never uses a number twice, not even for the
 // same message.
 type Lease struct {
 	Owner    identity.Key
 	Number   int64
 	Duration time.Duration
-	Outage   time.Duration // how long ago the last one has ended, see [store.Outages.SinceOutage]
+	Outage   time.Duration // the time since the last outage, see [store.Outages.SinceOutage]
 
-	tried bool // by a Store, which may have been committed without an answer
+	tried bool // Store has been called with this lease, and may have committed despite an error
 }
 
 // Cursor is a position in the order in which a queue's messages are fetched. The zero value is the beginning.
@@ -56,7 +58,7 @@ type Cursor struct {
 // Fetched is the result of one Fetch.
 type Fetched struct {
 	Messages []Leased
-	Last     Cursor     // of the last message
+	Last     Cursor     // the position of the last message
 	Now      store.Time // 0 if the engine needs no cursors
 }
 
@@ -88,13 +90,14 @@ type Statements interface {
 type LeaseStatements interface {
 	// MaxMessageSize returns how many bytes a message may have, and the setting of the server that says so. 0: any size.
 	MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error)
-	// Fetch leases up to limit messages of a queue that are due, the oldest first, from a cursor on. This counts as an attempt, unless
-	// it takes over a lease that had ended before the end of the last outage: its owner could not renew it.
+	// Fetch leases up to limit due messages of a queue, oldest first, starting at a cursor. A fetch counts as an
+	// attempt, unless it takes over a lease that expired before the last outage ended, when its owner could not renew
+	// it.
 	Fetch(ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, from Cursor, limit int) (Fetched, error)
-	// Due returns those of the queues that have a message which is due.
+	// Due returns the queues that have a due message.
 	Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error)
-	// Renew extends leases, and returns the keys of those that the owner still has. It does not wait for messages that a
-	// transaction has locked: nobody else can lease them.
+	// Renew extends leases, and returns the keys of the messages whose tokens are still valid. It does not wait for
+	// locked messages, because no other worker can lease them.
 	Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error)
 }
 
@@ -107,21 +110,23 @@ type OrderedStatements interface {
 	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one piece, because
 	// drivers and servers are slow with lists of long values.
 	StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)
-	// RepairNumbering has new messages follow those that are there, after the numbering has started again.
+	// RepairNumbering advances the sequence past the seq of every stored message, after the sequence was reset.
 	RepairNumbering(ctx context.Context, tx *store.Tx) error
-	// Lock is [store.Ledger.Owned], and locks the messages. It waits for the transaction of a handler that is still committing, so that the next
-	// statement sees what that has done.
+	// Lock is like [store.Ledger.Owned], and also locks the messages. It waits for a handler's transaction that is
+	// still committing, so that the next statement sees that transaction's writes.
 	Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error)
-	// Finish deletes messages, records their events as processed, and returns their keys. It also deletes the outputs of those
-	// that are published.
+	// Finish deletes messages, records their events as processed, and returns their keys. It also deletes the outputs
+	// of the events in published.
 	Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key) (store.Keys, error)
 	// Release ends leases with an outcome other than [Done], and returns the keys of the messages.
 	Release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error)
-	// WriteHistories changes the ends of locked messages. It skips a message that would become too large for the server.
+	// WriteHistories updates the histories at the ends of locked messages. It skips a message that would become too
+	// large for the server.
 	WriteHistories(ctx context.Context, tx *store.Tx, writes []HistoryWrite) error
 	// OrderingKeys returns the ordering keys of stored messages.
 	OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]store.OrderingKey, error)
-	// Requeue makes dead letters due with all their attempts, and messages that wait for their next one due now.
+	// Requeue makes dead letters due with all their attempts. It also makes messages due that wait for their next
+	// attempt.
 	Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error)
 	// LockUnleased locks the messages that have no running lease, and skips messages that another transaction has locked.
 	LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error)
@@ -134,15 +139,16 @@ type OrderedStatements interface {
 	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
 	Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error)
 
-	// LockOrder keeps others from changing which message of an ordering key is due. There are fewer locks than keys. It
-	// returns which server this is and since when it runs, or "" if the engine needs neither locks nor bounds.
+	// LockOrder takes numbered locks, which keep other transactions from changing which message of an ordering key is
+	// due. Several ordering keys share a lock. LockOrder returns a text that identifies the server and its start time,
+	// or "" if the engine needs neither locks nor bounds.
 	LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server string, err error)
 	// Block makes dead letters block their ordering keys, by setting their not_before to [store.Never]. Requeue clears that.
 	Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error
-	// MakeDue makes the first message of each unblocked ordering key due, unless one is, and returns the seq of those that are due, or 0
-	// for requeued ones. bounds has a seq for each ordering key: its messages before that are dead letters
-	// or requeued.
+	// MakeDue makes the oldest message due for each unblocked ordering key without a due message. It returns the seq of
+	// each key's due message, or 0 if that message was requeued. bounds has one seq per ordering key, before which the
+	// key has only dead letters and requeued messages.
 	MakeDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error)
-	// MakeNotDue makes the messages of ordering keys that are due wait again, unless they are leased.
+	// MakeNotDue makes the due message of each ordering key wait again, unless the message is leased.
 	MakeNotDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64) error
 }

@@ -30,14 +30,14 @@
 // A second, smaller model (direct.go) has messages that are handled without being stored, by two processes and across rebalances.
 // Their effects must be committed once and in the broker's order, whichever of them fail or are stored during a pause.
 //
-// This is where the rules are in the code, below internal. Their statements are in store/<engine>/messages.go and ledger.go.
+// This is where the rules are in the code, below internal. Their statements are in engines/<engine>/messages.go and ledger.go.
 //
-//	store.go     storing, and the ack afterwards           worker/store.go; store/queue.go, Store
+//	store.go     storing, and the ack afterwards           worker/store.go; store/queue/store.go
 //	dispatch.go  fetching, returning, renewing             worker/fetch.go, dispatch.go, lease.go
-//	finish.go    ack, nack, dead letters, InTx, middleware worker/delivery.go, complete.go; store/queue.go, Complete
-//	order.go     ordering keys, operators' actions         store/order.go, operator.go, resolve.go
+//	finish.go    ack, nack, dead letters, InTx, middleware worker/delivery.go, complete.go; store/queue/complete.go
+//	order.go     ordering keys, operators' actions         store/queue/order.go, change.go
 //	sametx.go    taking over in same-transaction mode      process/claim.go
-//	direct.go    a stored message holds its key            worker/turns.go; process/held.go; store/held.go
+//	direct.go    a stored message holds its key            worker/order.go; process/held.go; store/ordering.go
 //
 // If you change a rule there, change it here first.
 package leasemodel
