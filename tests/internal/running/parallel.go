@@ -1,8 +1,10 @@
 package running
 
 import (
+	"errors"
 	"flag"
 	"strconv"
+	"sync"
 )
 
 // SetParallel sets how many tests run at a time, unless the flag -parallel is given or this was called before. Call it in
@@ -18,4 +20,18 @@ func SetParallel(n int) {
 			panic(err)
 		}
 	}
+}
+
+// Concurrently calls fn with the numbers from 0 to n-1, each in its own goroutine, and returns the joined errors.
+func Concurrently(n int, fn func(i int) error) error {
+	var all sync.WaitGroup
+
+	errs := make([]error, n)
+	for i := range n {
+		all.Go(func() { errs[i] = fn(i) })
+	}
+
+	all.Wait()
+
+	return errors.Join(errs...)
 }

@@ -6,25 +6,65 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// Run starts the router, waits until it is running, and closes it after the test.
-func Run(t testing.TB, router *message.Router) {
+// NewRouter returns a router without a log, which gives its handlers [require.Patience] to finish when it closes.
+func NewRouter(t testing.TB) *message.Router {
+	t.Helper()
+
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
+	require.OK(t, err)
+
+	return router
+}
+
+// Run starts the router and waits until it is running. The router is closed when stop is called or the test ends.
+func Run(t testing.TB, router *message.Router) (stop func()) {
 	t.Helper()
 
 	stopped := make(chan error, 1)
 
 	go func() { stopped <- router.Run(context.Background()) }()
 
-	require.Await(t, "the router to run", router.Running())
-	t.Cleanup(func() {
-		require.OK(t, router.Close())
-		require.OK(t, require.Await(t, "the router to stop", stopped))
-	})
+	select {
+	case <-router.Running():
+	case err := <-stopped:
+		require.OK(t, err) // without an error, the router has already run and closed
+
+		stopped <- nil
+	case <-time.After(require.Patience):
+		t.Fatalf("waited %s for the router to run", require.Patience)
+	}
+
+	var once sync.Once // after a t.Fatal in a sync.OnceFunc, the second call would panic
+
+	stop = func() {
+		once.Do(func() {
+			require.OK(t, router.Close())
+			require.OK(t, require.Await(t, "the router to stop", stopped))
+		})
+	}
+	t.Cleanup(stop)
+
+	return stop
+}
+
+// NewPubSub returns an in-memory Pub/Sub, and closes it after the test. Its Publish returns when all subscribers have
+// acked, and it redelivers nacked messages at once.
+func NewPubSub(t testing.TB) *gochannel.GoChannel {
+	t.Helper()
+
+	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
+	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
+
+	return pubsub
 }
 
 // Publish publishes a message and waits for Publish to return. If the Pub/Sub waits for acks, this is when all

@@ -64,9 +64,7 @@ func ForEach(t *testing.T, engines []Engine, sentence string, fn func(t *testing
 			t.Run(engine.Name, func(t *testing.T) {
 				t.Parallel()
 
-				db := Open(t, engine)
-				db.EffectsTable(t)
-				fn(t, db)
+				fn(t, OpenWithEffects(t, engine))
 			})
 		}
 	})

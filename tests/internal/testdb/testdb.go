@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"iter"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,8 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/lib/pq"
@@ -205,6 +202,13 @@ func (db *DB) Int(t testing.TB, query string, args ...any) (n int) {
 	return n
 }
 
+// Count returns the number of rows in a table of the test's schema.
+func (db *DB) Count(t testing.TB, table string) int {
+	t.Helper()
+
+	return db.Int(t, "SELECT count(*) FROM "+db.Table(table))
+}
+
 // AwaitLock returns when a statement like this one waits for a lock; on MySQL, any statement on a table of the schema.
 func (db *DB) AwaitLock(t testing.TB, like string) {
 	t.Helper()
@@ -249,148 +253,4 @@ func (db *DB) New(t testing.TB, opts ...inbox.Option) *inbox.Inbox {
 	}
 
 	return ib
-}
-
-// EffectsTable creates a table (event text, note text) that handlers write their effects to, and returns its name for
-// use in statements. It has no unique constraint, so an effect that happens twice is two rows.
-func (db *DB) EffectsTable(t testing.TB) string {
-	t.Helper()
-
-	name, text := db.Table("effects"), "text"
-	if db.Engine.Dialect == inbox.MySQL { // where a text has up to 64 kB, and ignores case
-		text = "longtext COLLATE utf8mb4_bin"
-	}
-
-	db.Exec(t, fmt.Sprintf("CREATE TABLE %s (event %[2]s NOT NULL, note %[2]s DEFAULT (''))", name, text))
-
-	return name
-}
-
-// Effects returns the number of rows in the effects table for each event.
-func (db *DB) Effects(t testing.TB) map[string]int {
-	t.Helper()
-
-	rows, err := db.QueryContext(context.Background(), "SELECT event, count(*) FROM "+db.Table("effects")+" GROUP BY event")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer rows.Close()
-
-	counts := make(map[string]int)
-
-	for rows.Next() {
-		var (
-			event string
-			n     int
-		)
-		if err := rows.Scan(&event, &n); err != nil {
-			t.Fatal(err)
-		}
-
-		counts[event] = n
-	}
-
-	if err := rows.Err(); err != nil {
-		t.Fatal(err)
-	}
-
-	return counts
-}
-
-// RequireOnce fails the test unless each of these events has exactly one effect, and no other event has any.
-func (db *DB) RequireOnce(t testing.TB, events ...string) {
-	t.Helper()
-
-	counts := db.Effects(t)
-
-	var wrong []string
-	for _, event := range events {
-		if counts[event] != 1 {
-			wrong = append(wrong, fmt.Sprintf("%s: %d", event, counts[event]))
-		}
-
-		delete(counts, event)
-	}
-
-	for event, n := range counts {
-		wrong = append(wrong, fmt.Sprintf("unexpected %s: %d", event, n))
-	}
-
-	if len(wrong) > 0 {
-		t.Fatalf("effects that are not exactly one: %s", strings.Join(wrong, ", "))
-	}
-}
-
-// Bury makes dead letters of messages. Their last error is cause.
-func Bury(t testing.TB, ib *inbox.Inbox, consumer, topic string, cause error, messages ...*message.Message) {
-	t.Helper()
-
-	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	sub, err := ib.Subscriber(consumer, broker, inbox.WithMaxAttempts(1), inbox.WithStoreOnFailure())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	delivered, err := sub.Subscribe(context.Background(), topic)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	fail := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, cause })
-
-	for _, msg := range messages {
-		published := make(chan error, 1)
-		go func() { published <- broker.Publish(topic, msg) }()
-
-		failing := require.Await(t, "the message to bury", delivered)
-		require.Equal(t, "the message to bury", failing.UUID, msg.UUID)
-
-		if _, err := fail(failing); err == nil {
-			t.Errorf("%s did not fail", msg.UUID)
-		}
-
-		failing.Nack()
-
-		if err := require.Await(t, "the ack", published); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	if err := sub.Close(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// lister is an inbox, or a test's service that has one.
-type lister interface {
-	Entries(ctx context.Context, f inbox.Filter) iter.Seq2[inbox.Entry, error]
-}
-
-// Entries returns the events that match a filter.
-func Entries(t testing.TB, ib lister, f inbox.Filter) (found []inbox.Entry) {
-	t.Helper()
-
-	for e, err := range ib.Entries(context.Background(), f) {
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		found = append(found, e)
-	}
-
-	return found
-}
-
-// Dead returns the dead letters.
-func Dead(t testing.TB, ib lister) []inbox.Entry {
-	t.Helper()
-
-	return Entries(t, ib, inbox.Filter{State: inbox.StateDead})
-}
-
-// Unfinished returns the events that are neither processed nor dead, the oldest first.
-func Unfinished(t testing.TB, ib lister) []inbox.Entry {
-	t.Helper()
-
-	return Entries(t, ib, inbox.Filter{State: inbox.StateUnprocessed})
 }
