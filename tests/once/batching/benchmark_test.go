@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -22,7 +23,7 @@ func benchmarkMiddleware(b *testing.B, batchSize int, nextID func() string) {
 	for _, engine := range testdb.Included(b, testdb.All...) {
 		b.Run(engine.Name, func(b *testing.B) {
 			db := testdb.Open(b, engine)
-			ib := db.New(b, inbox.WithBatching(batchSize), inbox.WithConsumer(func(*message.Message) string { return billing }))
+			ib := db.New(b, inbox.WithBatching(batchSize), fixture.Consumer(billing))
 			handler := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 
 			db.SetMaxOpenConns(1)

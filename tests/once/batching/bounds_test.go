@@ -264,7 +264,7 @@ func TestWithOutboxInABatch(t *testing.T) {
 		requireOK(t, deliver("e4", "e5", "e1"))
 		s.requireShared(t, "e4", "e5")
 		db.RequireOnce(t, "e1", "e3", "e4", "e5")
-		require.Equal(t, "published", db.Int(t, "SELECT count(*) FROM "+db.Table("outbox")), 4)
-		require.Equal(t, "stored", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+		require.Equal(t, "published", db.Count(t, "outbox"), 4)
+		require.Equal(t, "stored", db.Count(t, "inbox_outputs"), 0)
 	})
 }

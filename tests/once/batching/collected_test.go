@@ -56,7 +56,7 @@ func (c *collector) handle(ctx context.Context, tx *sql.Tx, msgs []*message.Mess
 		}
 
 		ids[i] = ev.ID
-		if _, err := tx.ExecContext(ctx, c.db.Bind("INSERT INTO "+c.db.Table("effects")+" (event) VALUES ($1)"), ev.ID); err != nil {
+		if err := c.db.WriteEffect(ctx, tx, ev.ID); err != nil {
 			return err
 		}
 	}

@@ -238,7 +238,7 @@ func TestOutputsOfABatch(t *testing.T) {
 		s.then = answer
 		first := s.together(t, deliveries("e1", "e2", "e3")...)
 		requireOK(t, first)
-		require.Equal(t, "stored outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 3)
+		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 3)
 
 		for i, id := range []string{"e1", "e2", "e3"} {
 			r := s.deliver(delivery(id))
@@ -260,7 +260,7 @@ func TestOutputsOfABatch(t *testing.T) {
 		requireOK(t, []result{results[0], results[2]})
 		require.ErrorNames(t, results[1].err, "nil")
 		db.RequireOnce(t, "e1", "e3")
-		require.Equal(t, "stored outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 2)
+		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 2)
 	})
 }
 

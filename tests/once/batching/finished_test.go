@@ -24,7 +24,7 @@ func TestMessagesOfABatchAreFinishedAtItsCommit(t *testing.T) {
 
 		late := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return w.messages[id].Context().Err() == nil }) // on a busy machine
 
-		require.Equal(t, "stored messages", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")), len(w.gates))
+		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), len(w.gates))
 
 		// These messages are still with their handlers, so their leases are renewed. This shows that the time for a
 		// renewal of the others has passed.

@@ -174,8 +174,7 @@ func TestMessagesOfOneOrderingKey(t *testing.T) {
 	t.Run("follow each other, unless they have outputs or are collected", func(t *testing.T) {
 		t.Parallel()
 
-		db := testdb.Open(t, testdb.SQLite)
-		db.EffectsTable(t)
+		db := testdb.OpenWithEffects(t, testdb.SQLite)
 
 		s, c := newStation(t, db), newCollector(t, db)
 		with, without := routerValues(t), consumerValues(t)

@@ -2,7 +2,6 @@ package batching_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -10,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // routerValues returns a context as a router makes it for a handler with a publish topic.
@@ -35,8 +35,7 @@ func consumerValues(t *testing.T) context.Context {
 func valuesOf(t *testing.T, add func(*message.Router, *gochannel.GoChannel, message.NoPublishHandlerFunc)) context.Context {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	pubSub := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	require.OK(t, pubSub.Publish("orders", message.NewMessage(watermill.NewUUID(), nil)))
@@ -49,11 +48,8 @@ func valuesOf(t *testing.T, add func(*message.Router, *gochannel.GoChannel, mess
 		return nil
 	})
 
-	done := make(chan error, 1)
-	go func() { done <- router.Run(context.Background()) }()
+	stop := running.Run(t, router)
+	defer stop()
 
-	ctx := require.Await(t, "a message", values)
-	require.OK(t, errors.Join(router.Close(), <-done))
-
-	return ctx
+	return require.Await(t, "a message", values)
 }

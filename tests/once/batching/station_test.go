@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -39,7 +40,7 @@ func newStation(t testing.TB, db *testdb.DB, opts ...inbox.Option) *station {
 	s := &station{db: db, pool: another(t, db), runs: make(map[string]int), txs: make(map[string]*sql.Tx)}
 	s.pool.SetMaxOpenConns(1)
 	s.ib = s.pool.New(t, append([]inbox.Option{
-		inbox.WithBatching(100), inbox.WithConsumer(func(*message.Message) string { return billing }),
+		inbox.WithBatching(100), fixture.Consumer(billing),
 	}, opts...)...)
 	s.mw = s.ib.Middleware(s.handle)
 
@@ -93,9 +94,7 @@ func effect(db *testdb.DB, msg *message.Message) error {
 		return errors.New("the handler has no transaction")
 	}
 
-	_, err := tx.ExecContext(context.WithoutCancel(msg.Context()), db.Bind("INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)"), ev.ID)
-
-	return err
+	return db.WriteEffect(context.WithoutCancel(msg.Context()), tx, ev.ID)
 }
 
 func (s *station) requireRuns(t testing.TB, want map[string]int) {
@@ -122,7 +121,7 @@ func (s *station) requireShared(t testing.TB, ids ...string) {
 
 func (s *station) requireRecorded(t testing.TB, want int) {
 	t.Helper()
-	require.Equal(t, "recorded events", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("inbox")), want)
+	require.Equal(t, "recorded events", s.db.Count(t, "inbox"), want)
 }
 
 func (s *station) requireIdle(t testing.TB) {

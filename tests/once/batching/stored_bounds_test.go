@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -38,7 +39,7 @@ func storeOrdered(t testing.TB, db *testdb.DB, ids ...string) {
 
 	for i, id := range ids {
 		require.OK(t, broker.Publish("orders", delivery(id)))
-		require.Eventually(t, id+" is stored", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == i+1 })
+		require.Eventually(t, id+" is stored", func() bool { return db.Count(t, "inbox_payloads") == i+1 })
 	}
 
 	require.OK(t, sub.Close())
@@ -207,7 +208,7 @@ func TestStoredMessagesUnderTheMiddlewareInABatch(t *testing.T) {
 		s.then = answer
 		requireOK(t, s.together(t, stored["e1"], stored["e2"]))
 		s.requireShared(t, "e1", "e2")
-		require.Equal(t, "stored outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 2)
+		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 2)
 
 		s.then = only("e4", func(int, *message.Message) ([]*message.Message, error) { return nil, errBroken })
 		results := s.together(t, stored["e3"], stored["e4"], delivery("e5"))
@@ -219,7 +220,7 @@ func TestStoredMessagesUnderTheMiddlewareInABatch(t *testing.T) {
 	})
 
 	forEachEngine(t, "have one effect, even if the broker delivers the same events to same-transaction mode", func(t *testing.T, db *testdb.DB) {
-		s := newStation(t, db, inbox.WithSource(func(*message.Message) string { return "shop" })) // a stored one has the topic's otherwise
+		s := newStation(t, db, fixture.Source("shop")) // a stored one has the topic's otherwise
 		stored, stop := dispatch(t, s.ib, nil, "e1", "e2")
 		requireOK(t, s.together(t, stored["e1"], delivery("e2"), delivery("e1"), delivery("e3"), stored["e2"]))
 		db.RequireOnce(t, "e1", "e2", "e3")

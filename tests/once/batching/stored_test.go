@@ -161,7 +161,7 @@ func (w *worker) inTx(id string, then func(id string, tx *sql.Tx) error) (err er
 			return fmt.Errorf("the context of %s has another transaction", id)
 		}
 
-		if _, err := tx.ExecContext(context.Background(), w.db.Bind("INSERT INTO "+w.db.Table("effects")+" (event) VALUES ($1)"), id); err != nil {
+		if err := w.db.WriteEffect(context.Background(), tx, id); err != nil {
 			return err
 		}
 

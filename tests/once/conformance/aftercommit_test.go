@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -160,7 +161,7 @@ func TestAfterCommit(t *testing.T) {
 		outputs, err := deliver(newInbox(t, db), registering, delivery("e1"))
 		require.OK(t, err)
 		require.Equal(t, "functions that ran", ran, 2)
-		require.Equal(t, "outputs", uuids(outputs), []string{"o1"})
+		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")
 	})
 }

@@ -197,7 +197,7 @@ func TestInTxThatIsStillRunningIsNotCommitted(t *testing.T) {
 				defer close(returned)
 
 				_ = inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-					_, err := tx.ExecContext(context.Background(), insertEffect(db), "half")
+					err := db.WriteEffect(context.Background(), tx, "half")
 
 					close(written)
 					<-t.Context().Done()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -46,7 +47,7 @@ func TestClaimCost(t *testing.T) {
 		forEachEngine(t, "a duplicate for a "+name+" costs two statements at most, and writes nothing", func(t *testing.T, db *testdb.DB) {
 			db, spy := spied(t, db)
 			ib, s, w := db.New(t), newStation(t), newWorker(db)
-			add(s, asConsumer(w.handle)).AddMiddleware(ib.Middleware)
+			add(s, fixture.WithoutOutputs(w.handle)).AddMiddleware(ib.Middleware)
 			s.start(t)
 			s.publish(t, "orders", delivery("e1"))
 

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -96,7 +97,7 @@ func TestClaim(t *testing.T) {
 	})
 
 	forEachEngine(t, "two topics that carry the same id make two events", func(t *testing.T, db *testdb.DB) {
-		ib, s := db.New(t, consumer(billing)), newStation(t)
+		ib, s := db.New(t, fixture.Consumer(billing)), newStation(t)
 		s.AddMiddleware(ib.Middleware)
 
 		for _, topic := range []string{"orders", "refunds"} {
@@ -177,7 +178,7 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 	_, err := deliver(ib, newWorker(db).handle, delivery("prepares"))
 	require.OK(t, err)
 
-	handling := []string{"BEGIN", "INSERT INTO " + db.Table("inbox") + " ", insertEffect(db)}
+	handling := []string{"BEGIN", "INSERT INTO " + db.Table("inbox") + " ", db.InsertEffect()}
 	if db.Engine.Dialect == inbox.SQLite { // it keeps fingerprints in a separate table
 		handling = slices.Insert(handling, 2, "REPLACE INTO "+db.Table("inbox_fingerprints")+" ")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -115,7 +116,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
 		require.Await(t, "the first handler", first.entered)
 
-		other, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), consumer(billing))
+		other, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), fixture.Consumer(billing))
 		require.OK(t, err)
 
 		secondDone := deliverAsync(other, second.handle, delivery("e1"))

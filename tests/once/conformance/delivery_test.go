@@ -9,21 +9,18 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 const billing = "billing"
 
-func consumer(name string) inbox.Option {
-	return inbox.WithConsumer(func(*message.Message) string { return name })
-}
-
 // newInbox returns an inbox with a consumer's name, because tests call its middleware without a router.
 func newInbox(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	return db.New(t, append([]inbox.Option{consumer(billing)}, opts...)...)
+	return db.New(t, append([]inbox.Option{fixture.Consumer(billing)}, opts...)...)
 }
 
 // delivery returns a new message for an event, as a broker does for each delivery.
@@ -70,13 +67,7 @@ func effectNamed(db *testdb.DB, ctx context.Context, name string) error {
 		return errors.New("the handler has no transaction")
 	}
 
-	_, err := tx.ExecContext(context.WithoutCancel(ctx), insertEffect(db), name)
-
-	return err
-}
-
-func insertEffect(db *testdb.DB) string {
-	return db.Bind("INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)")
+	return db.WriteEffect(context.WithoutCancel(ctx), tx, name)
 }
 
 // worker is a handler that counts its runs, writes its effect, and then returns what the test has set for that run.
@@ -121,12 +112,12 @@ func (w *worker) requireRuns(t testing.TB, want int) {
 // requireRecorded fails unless the ledger has this many rows.
 func requireRecorded(t testing.TB, db *testdb.DB, want int) {
 	t.Helper()
-	require.Equal(t, "recorded events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), want)
+	require.Equal(t, "recorded events", db.Count(t, "inbox"), want)
 }
 
 func requireStoredOutputs(t testing.TB, db *testdb.DB, want int) {
 	t.Helper()
-	require.Equal(t, "events with stored outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), want)
+	require.Equal(t, "events with stored outputs", db.Count(t, "inbox_outputs"), want)
 }
 
 // requireIdle fails if a connection is still in use, for example by a transaction that was not ended.

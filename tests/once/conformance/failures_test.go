@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -177,7 +178,7 @@ func TestFailure(t *testing.T) {
 
 		outputs, err := deliver(newInbox(t, db), w.handle, msg)
 		require.OK(t, err)
-		require.Equal(t, "outputs", uuids(outputs), []string{"o1"})
+		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")
 	})
 
@@ -286,7 +287,7 @@ func TestSkip(t *testing.T) {
 
 			outputs, err = deliver(ib, w.handle, delivery("e1"))
 			require.OK(t, err)
-			require.Equal(t, "outputs", uuids(outputs), []string{"kept"})
+			require.Equal(t, "outputs", running.UUIDs(outputs), []string{"kept"})
 			db.RequireOnce(t, "e1")
 		})
 	}

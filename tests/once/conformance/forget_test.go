@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -25,7 +26,7 @@ func TestForget(t *testing.T) {
 			for range 2 {
 				outputs, err := deliver(ib, w.handle, delivery("e1"))
 				require.OK(t, err)
-				require.Equal(t, "outputs", uuids(outputs), []string{want})
+				require.Equal(t, "outputs", running.UUIDs(outputs), []string{want})
 			}
 
 			known, err := ib.Forget(context.Background(), inbox.Event{Consumer: billing, ID: "e1"})

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -124,7 +125,7 @@ func TestIdentity(t *testing.T) {
 	})
 
 	forEachEngine(t, "a message without consumer is neither handled nor recorded", func(t *testing.T, db *testdb.DB) {
-		for _, ib := range []*inbox.Inbox{db.New(t), db.New(t, consumer(""))} {
+		for _, ib := range []*inbox.Inbox{db.New(t), db.New(t, fixture.Consumer(""))} {
 			w := newWorker(db)
 
 			_, err := deliver(ib, w.handle, delivery("e1"))

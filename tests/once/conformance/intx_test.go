@@ -32,7 +32,7 @@ func TestInTx(t *testing.T) {
 	// writing returns a function for InTx that writes an effect and returns err.
 	writing := func(db *testdb.DB, name string, err error) func(tx *sql.Tx) error {
 		return func(tx *sql.Tx) error {
-			if _, err := tx.ExecContext(context.Background(), insertEffect(db), name); err != nil {
+			if _, err := tx.ExecContext(context.Background(), db.InsertEffect(), name); err != nil {
 				return err
 			}
 

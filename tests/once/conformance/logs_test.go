@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -84,7 +85,7 @@ func TestSecrets(t *testing.T) {
 			return message.Messages{confidential("o1")}, nil
 		}, confidential("e9"))
 
-		failing := db.New(t, consumer(billing), inbox.WithLogger(logger), inbox.WithTable(db.Schema+".other"),
+		failing := db.New(t, fixture.Consumer(billing), inbox.WithLogger(logger), inbox.WithTable(db.Schema+".other"),
 			inbox.WithOutbox(func(*sql.Tx) (message.Publisher, error) { return nil, errors.New("no publisher") }))
 
 		_, err := deliver(failing, func(*message.Message) ([]*message.Message, error) {

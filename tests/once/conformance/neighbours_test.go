@@ -68,7 +68,7 @@ func TestPartsOfAHandlerThatFail(t *testing.T) {
 			return nil, part(nil)
 		}, delivery("e1"))
 		require.OK(t, err)
-		require.Equal(t, "effects", db.Int(t, "SELECT count(*) FROM "+db.Table("effects")), 1)
+		require.Equal(t, "effects", db.Count(t, "effects"), 1)
 	})
 }
 

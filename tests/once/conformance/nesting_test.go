@@ -47,8 +47,7 @@ func TestNesting(t *testing.T) {
 	// The inboxes are in two databases. The inner one has its own records and transactions, whatever the outer one
 	// does.
 	forEachEngine(t, "two different inboxes each keep their own record", func(t *testing.T, db *testdb.DB) {
-		inner := testdb.Open(t, db.Engine)
-		inner.EffectsTable(t)
+		inner := testdb.OpenWithEffects(t, db.Engine)
 
 		innerWorker := newWorker(inner)
 		outerInbox, innerInbox := newInbox(t, db), newInbox(t, inner)

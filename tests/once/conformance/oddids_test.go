@@ -10,7 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -92,7 +94,7 @@ func TestOddIDs(t *testing.T) {
 
 		for _, parts := range [][3]string{{"a", "b", "c"}, {"ab", "", "c"}, {"a", "bc", "d"}, {"a", "", "bc"}, {"abc", "", "d"}, {"a", "b\x00", "c"}, {"a", "b", "\x00c"}} {
 			for range 2 {
-				_, err := deliver(newInbox(t, db, consumer(parts[0])), func(*message.Message) ([]*message.Message, error) {
+				_, err := deliver(newInbox(t, db, fixture.Consumer(parts[0])), func(*message.Message) ([]*message.Message, error) {
 					w.runs.Add(1)
 
 					return nil, nil
@@ -113,7 +115,7 @@ func TestOddIDs(t *testing.T) {
 					return message.Messages{delivery(fmt.Sprint(i))}, nil
 				}, delivery(odd))
 				require.OK(t, err)
-				require.Equal(t, "outputs", uuids(outputs), []string{fmt.Sprint(i)})
+				require.Equal(t, "outputs", running.UUIDs(outputs), []string{fmt.Sprint(i)})
 			}
 		}
 	})

@@ -13,7 +13,9 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -71,7 +73,7 @@ func TestOptions(t *testing.T) {
 	forEachEngine(t, "given twice have the last value, which the caller cannot change later", func(t *testing.T, db *testdb.DB) {
 		fns := []func(*message.Message) string{text}
 		txOptions := &sql.TxOptions{}
-		ib := newInbox(t, db, consumer("first"), inbox.WithEventID(fns...), inbox.WithTxOptions(txOptions), consumer("last"))
+		ib := newInbox(t, db, fixture.Consumer("first"), inbox.WithEventID(fns...), inbox.WithTxOptions(txOptions), fixture.Consumer("last"))
 		fns[0] = func(*message.Message) string { return "changed" }
 		txOptions.ReadOnly = true
 
@@ -138,7 +140,7 @@ func TestConnections(t *testing.T) {
 					done := deliverAsync(ib, w.handle, delivery(id))
 					r := require.Await(t, "a delivery on one connection", done)
 					require.OK(t, r.err)
-					require.Equal(t, "outputs", uuids(r.outputs), []string{"o1"})
+					require.Equal(t, "outputs", running.UUIDs(r.outputs), []string{"o1"})
 				}
 			}
 

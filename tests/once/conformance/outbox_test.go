@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -156,7 +157,7 @@ func TestOutbox(t *testing.T) {
 
 		outputs, err := deliver(newInbox(t, db, inbox.WithOutbox(publisher)), w.handle, delivery("e1"))
 		require.OK(t, err)
-		require.Equal(t, "outputs", uuids(outputs), []string{"o1"})
+		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		w.requireRuns(t, 1)
 	})
 

@@ -12,7 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -26,7 +28,7 @@ func returning(db *testdb.DB, outputs ...*message.Message) *worker {
 
 func requireSameMessages(t testing.TB, got, want []*message.Message) {
 	t.Helper()
-	require.Equal(t, "uuids", uuids(got), uuids(want))
+	require.Equal(t, "uuids", running.UUIDs(got), running.UUIDs(want))
 
 	for i := range want {
 		require.Equal(t, "payload of "+want[i].UUID, string(got[i].Payload), string(want[i].Payload))
@@ -73,7 +75,7 @@ func TestOutputs(t *testing.T) {
 				for _, done := range []<-chan result{deliverTo(handle, delivery("e1")), deliverTo(handle, delivery("e2"))} {
 					r := <-done
 					require.OK(t, r.err)
-					require.Equal(t, "outputs", uuids(r.outputs), []string{"output"})
+					require.Equal(t, "outputs", running.UUIDs(r.outputs), []string{"output"})
 				}
 			}
 
@@ -110,9 +112,9 @@ func TestOutputs(t *testing.T) {
 		for range 3 {
 			for _, name := range []string{"a", "b"} {
 				for _, id := range []string{"1", "2"} {
-					outputs, err := deliver(newInbox(t, db, consumer(name)), of(name), delivery(id))
+					outputs, err := deliver(newInbox(t, db, fixture.Consumer(name)), of(name), delivery(id))
 					require.OK(t, err)
-					require.Equal(t, "outputs", uuids(outputs), []string{name + id})
+					require.Equal(t, "outputs", running.UUIDs(outputs), []string{name + id})
 				}
 			}
 		}
@@ -162,7 +164,7 @@ func TestOutputs(t *testing.T) {
 		for _, done := range []<-chan result{firstDone, secondDone} {
 			r := require.Await(t, "a delivery", done)
 			require.OK(t, r.err)
-			require.Equal(t, "outputs", uuids(r.outputs), []string{"o1"})
+			require.Equal(t, "outputs", running.UUIDs(r.outputs), []string{"o1"})
 		}
 
 		first.requireRuns(t, 1)
@@ -185,7 +187,7 @@ func TestOutputs(t *testing.T) {
 
 		outputs, err := deliver(ib, w.handle, delivery("e1"))
 		require.OK(t, err)
-		require.Equal(t, "outputs", uuids(outputs), []string{"o1"})
+		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"o1"})
 		db.RequireOnce(t, "e1")
 	})
 
@@ -215,7 +217,7 @@ func TestOutputs(t *testing.T) {
 				s.publish(t, "in", msg)
 			}
 
-			require.Equal(t, "published", uuids(out()), []string{"e1", "e1"})
+			require.Equal(t, "published", running.UUIDs(out()), []string{"e1", "e1"})
 			require.Equal(t, "metadata", out()[1].Metadata, message.Metadata{"k": "v"})
 			require.Equal(t, "payload", string(out()[1].Payload), "payload of e1")
 		})

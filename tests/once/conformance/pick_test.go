@@ -38,7 +38,7 @@ func TestPick(t *testing.T) {
 		w.requireRuns(t, 2)
 
 		for _, table := range []string{"inbox", "other"} {
-			require.Equal(t, "rows of "+table, db.Int(t, "SELECT count(*) FROM "+db.Table(table)), 1)
+			require.Equal(t, "rows of "+table, db.Count(t, table), 1)
 		}
 	})
 

@@ -23,7 +23,7 @@ func TestReady(t *testing.T) {
 		require.ErrorIs(t, ib.Ready(ctx), inbox.ErrNotMigrated)
 		require.OK(t, ib.Migrate(ctx))
 		require.OK(t, ib.Ready(ctx))
-		require.Equal(t, "rows", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 0)
+		require.Equal(t, "rows", db.Count(t, "inbox"), 0)
 		db.Exec(t, "DROP TABLE "+db.Table("inbox_payloads"))
 		require.ErrorIs(t, ib.Ready(ctx), inbox.ErrNotMigrated)
 	})

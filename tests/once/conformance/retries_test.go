@@ -12,7 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -226,7 +228,7 @@ func TestRetries(t *testing.T) {
 		for range 2 {
 			outputs, err := deliver(ib, w.handle, delivery("e1"))
 			require.OK(t, err)
-			require.Equal(t, "outputs", uuids(outputs), []string{"kept"})
+			require.Equal(t, "outputs", running.UUIDs(outputs), []string{"kept"})
 		}
 
 		require.Equal(t, "runs whose AfterCommit ran", ran, []int{3})
@@ -244,12 +246,12 @@ func TestRetries(t *testing.T) {
 
 		newInbox(t, db)
 
-		ib, err := inbox.New(impatient, inbox.SQLite, inbox.WithTable(db.Inbox()), consumer(billing), inbox.WithHooks(inbox.Hooks{
+		ib, err := inbox.New(impatient, inbox.SQLite, inbox.WithTable(db.Inbox()), fixture.Consumer(billing), inbox.WithHooks(inbox.Hooks{
 			Retried: func(context.Context, inbox.Event, error) { release.Do(func() { require.OK(t, other.Commit()) }) },
 		}))
 		require.OK(t, err)
 
-		_, err = other.ExecContext(context.Background(), insertEffect(db), "other")
+		_, err = other.ExecContext(context.Background(), db.InsertEffect(), "other")
 		require.OK(t, err)
 
 		_, err = deliver(ib, newWorker(db).handle, delivery("e1"))

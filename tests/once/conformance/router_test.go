@@ -28,8 +28,7 @@ func newStation(t testing.TB) *station {
 func newStationWith(t testing.TB, config gochannel.Config) *station {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 
 	config.BlockPublishUntilSubscriberAck = true
 
@@ -76,22 +75,4 @@ func (f *flaky) Publish(topic string, messages ...*message.Message) error {
 	}
 
 	return f.Publisher.Publish(topic, messages...)
-}
-
-// asConsumer adapts a handler for a route without a publish topic.
-func asConsumer(h message.HandlerFunc) message.NoPublishHandlerFunc {
-	return func(msg *message.Message) error {
-		_, err := h(msg)
-
-		return err
-	}
-}
-
-func uuids(messages []*message.Message) []string {
-	var all []string
-	for _, msg := range messages {
-		all = append(all, msg.UUID)
-	}
-
-	return all
 }

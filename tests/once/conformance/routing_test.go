@@ -10,7 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -31,7 +33,7 @@ func TestRouter(t *testing.T) {
 		}
 
 		s.AddMiddleware(ib.Middleware)
-		s.AddConsumerHandler("billing", "orders", s.pubsub, asConsumer(w.handle))
+		s.AddConsumerHandler("billing", "orders", s.pubsub, fixture.WithoutOutputs(w.handle))
 		s.start(t)
 
 		for range 2 {
@@ -54,7 +56,7 @@ func TestRouter(t *testing.T) {
 		}
 
 		s.AddMiddleware(middleware.Retry{MaxRetries: 5}.Middleware, middleware.Recoverer, ib.Middleware)
-		s.AddConsumerHandler("billing", "orders", s.pubsub, asConsumer(w.handle))
+		s.AddConsumerHandler("billing", "orders", s.pubsub, fixture.WithoutOutputs(w.handle))
 		s.start(t)
 		s.publish(t, "orders", delivery("e1"))
 		w.requireRuns(t, 3)
@@ -74,7 +76,7 @@ func TestRouter(t *testing.T) {
 		}
 
 		s.AddMiddleware(ib.Middleware)
-		s.AddConsumerHandler("billing", "orders", s.pubsub, asConsumer(w.handle))
+		s.AddConsumerHandler("billing", "orders", s.pubsub, fixture.WithoutOutputs(w.handle))
 		s.start(t)
 
 		var published sync.WaitGroup
@@ -115,7 +117,7 @@ func TestRouter(t *testing.T) {
 			}
 
 			require.Equal(t, "hooks", calls.calls, []string{"processed billing e1", "duplicate billing e1"})
-			require.Equal(t, "published", uuids(invoices()), []string{"o1", "o1"})
+			require.Equal(t, "published", running.UUIDs(invoices()), []string{"o1", "o1"})
 			db.RequireOnce(t, "e1")
 			requireRecorded(t, db, 1)
 		})

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -20,7 +22,7 @@ import (
 func newBare(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox()), consumer(billing)}, opts...)...)
+	ib, err := inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox()), fixture.Consumer(billing)}, opts...)...)
 	require.OK(t, err)
 
 	return ib
@@ -35,7 +37,7 @@ func requireWorks(t testing.TB, db *testdb.DB, ib *inbox.Inbox, id string) {
 	for range 3 {
 		outputs, err := deliver(ib, w.handle, delivery(id))
 		require.OK(t, err)
-		require.Equal(t, "outputs", uuids(outputs), []string{"output of " + id})
+		require.Equal(t, "outputs", running.UUIDs(outputs), []string{"output of " + id})
 	}
 
 	w.requireRuns(t, 1)

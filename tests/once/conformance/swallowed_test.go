@@ -8,6 +8,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -35,7 +36,7 @@ func TestSwallowedSQLError(t *testing.T) {
 
 			got, err := deliver(ib, w.handle, delivery("e1"))
 			require.OK(t, err)
-			require.Equal(t, "outputs", uuids(got), uuids(outputs))
+			require.Equal(t, "outputs", running.UUIDs(got), running.UUIDs(outputs))
 			db.RequireOnce(t, "e1")
 		})
 	}
@@ -63,6 +64,6 @@ func TestSwallowedSQLError(t *testing.T) {
 		}
 
 		db.RequireOnce(t, "e1")
-		require.Equal(t, "customers", db.Int(t, "SELECT count(*) FROM "+db.Table("customers")), 1)
+		require.Equal(t, "customers", db.Count(t, "customers"), 1)
 	})
 }

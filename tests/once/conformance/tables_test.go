@@ -7,6 +7,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -58,7 +59,7 @@ func TestTableNames(t *testing.T) {
 
 			ib := newInbox(t, db, inbox.WithTable(db.Schema+"."+name))
 			requireWorks(t, db, ib, name)
-			require.Equal(t, "events in "+name, db.Int(t, "SELECT count(*) FROM "+db.Table(name)), 1)
+			require.Equal(t, "events in "+name, db.Count(t, name), 1)
 		}
 	})
 
@@ -77,7 +78,7 @@ func TestTableNames(t *testing.T) {
 			for range 2 {
 				outputs, err := deliver(ib, w.handle, delivery("e1"))
 				require.OK(t, err)
-				require.Equal(t, "outputs", uuids(outputs), []string{"output of " + names[i]})
+				require.Equal(t, "outputs", running.UUIDs(outputs), []string{"output of " + names[i]})
 			}
 
 			w.requireRuns(t, 1)
@@ -89,8 +90,8 @@ func TestTableNames(t *testing.T) {
 
 		for i, name := range names {
 			want := min(i, 1)
-			require.Equal(t, "events in "+name, db.Int(t, "SELECT count(*) FROM "+db.Table(name)), want)
-			require.Equal(t, "outputs of "+name, db.Int(t, "SELECT count(*) FROM "+db.Table(name+"_outputs")), want)
+			require.Equal(t, "events in "+name, db.Count(t, name), want)
+			require.Equal(t, "outputs of "+name, db.Count(t, name+"_outputs"), want)
 		}
 	})
 

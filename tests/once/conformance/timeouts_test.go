@@ -10,6 +10,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -54,7 +55,7 @@ func TestTxTimeout(t *testing.T) {
 
 				got, err := deliver(long, returning(db, outputs...).handle, delivery("e1"))
 				require.OK(t, err)
-				require.Equal(t, "outputs", uuids(got), uuids(outputs))
+				require.Equal(t, "outputs", running.UUIDs(got), running.UUIDs(outputs))
 				db.RequireOnce(t, "e1")
 			})
 	}

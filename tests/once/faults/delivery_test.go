@@ -18,6 +18,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -25,10 +26,7 @@ import (
 func routerValues(t *testing.T) context.Context {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	pubSub := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, watermill.NopLogger{})
 	if err := pubSub.Publish("orders", message.NewMessage(watermill.NewUUID(), nil)); err != nil {
@@ -43,16 +41,10 @@ func routerValues(t *testing.T) context.Context {
 		return nil, nil
 	})
 
-	done := make(chan error)
-	go func() { done <- router.Run(context.Background()) }()
+	stop := running.Run(t, router)
+	defer stop()
 
-	ctx := <-values
-
-	if err := errors.Join(router.Close(), <-done); err != nil {
-		t.Fatal(err)
-	}
-
-	return ctx
+	return require.Await(t, "a message", values)
 }
 
 // process simulates a process: it has its own connections and inbox.

@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -26,7 +27,7 @@ func TestTransactionEndedByAStatementThroughAWrappedDriver(t *testing.T) {
 			t.Cleanup(func() { wrapped.Close() })
 
 			ib, err := inbox.New(wrapped, engine.Dialect, inbox.WithTable(db.Inbox()),
-				inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+				fixture.Consumer("billing"))
 			if err != nil {
 				t.Fatal(err)
 			}

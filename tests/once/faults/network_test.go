@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -88,7 +89,7 @@ func cutEachTransfer(t *testing.T, db *testdb.DB, write writeTwice, reconnect bo
 	t.Helper()
 
 	pool, line := db.ThroughWire(t)
-	ib := pool.New(t, inbox.WithLogger(watermill.NopLogger{}), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	ib := pool.New(t, inbox.WithLogger(watermill.NopLogger{}), fixture.Consumer("billing"))
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
 	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {

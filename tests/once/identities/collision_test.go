@@ -35,8 +35,7 @@ func startColliding(t *testing.T, db *testdb.DB, mode string, opts ...inbox.Subs
 		Collision: func(context.Context, inbox.Event) { s.collisions.Add(1) },
 	}))
 
-	router, err := message.NewRouter(message.RouterConfig{}, running.Log(t))
-	require.OK(t, err)
+	router := message.NewDefaultRouter(running.Log(t))
 
 	handler := func(*message.Message) error { return nil }
 
@@ -47,7 +46,7 @@ func startColliding(t *testing.T, db *testdb.DB, mode string, opts ...inbox.Subs
 	if mode == "middleware" {
 		router.AddConsumerHandler("billing", "orders", s.broker, handler).AddMiddleware(s.Middleware)
 	} else {
-		_, err = s.AddConsumerHandler(router, "billing", "orders", s.broker, handler, opts...)
+		_, err := s.AddConsumerHandler(router, "billing", "orders", s.broker, handler, opts...)
 		require.OK(t, err)
 	}
 

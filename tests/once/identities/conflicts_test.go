@@ -22,7 +22,7 @@ func deploy(t *testing.T, db *testdb.DB, name, topic string, opts ...inbox.Optio
 	s := newService(t, db, opts...)
 	recorded := func() (settings string) {
 		query := db.Bind("SELECT COALESCE(max(last_error), '') FROM " + db.Table("inbox_upkeep") + " WHERE duty = $1")
-		require.OK(t, s.ib.DB().QueryRowContext(t.Context(), query, "consumer "+name).Scan(&settings))
+		require.OK(t, s.Inbox.DB().QueryRowContext(t.Context(), query, "consumer "+name).Scan(&settings))
 
 		return settings
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -47,7 +48,7 @@ func TestFormerIdentity_old_and_new_side_by_side(t *testing.T) {
 					require.Await(t, "the ack", racing.Acked())
 				}
 
-				renamed.awaitOnce(t, ids...)
+				renamed.AwaitOnce(t, ids...)
 			})
 		}
 	}
@@ -56,10 +57,10 @@ func TestFormerIdentity_old_and_new_side_by_side(t *testing.T) {
 func TestFormerIdentity(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, engines, "both versions repeat each other's outputs", func(t *testing.T, db *testdb.DB) {
-		old, renamed := newService(t, db, named("billing")), newService(t, db, named("invoicing"), wasBilling)
+		old, renamed := newService(t, db, fixture.Consumer("billing")), newService(t, db, fixture.Consumer("invoicing"), wasBilling)
 		event := func(id string) *message.Message { return newMessage(id, "", "event_source", "shop") }
 
-		_, err := renamed.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, io.EOF })(event("e1"))
+		_, err := renamed.Inbox.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, io.EOF })(event("e1"))
 		require.ErrorIs(t, err, io.EOF) // and both claims are rolled back
 
 		first := old.deliver(t, event("e1"))[0].UUID
@@ -70,13 +71,13 @@ func TestFormerIdentity(t *testing.T) {
 
 		broker, router, out := running.NewBroker(), message.NewDefaultRouter(nil), gochannel.NewGoChannel(gochannel.Config{}, nil)
 		published := running.Collect(t, out, "invoices")
-		_, err = renamed.ib.AddHandler(router, "invoicing", "orders", broker, "invoices", out, message.PassthroughHandler, storeFirst)
+		_, err = renamed.Inbox.AddHandler(router, "invoicing", "orders", broker, "invoices", out, message.PassthroughHandler, storeFirst)
 		require.OK(t, err)
 		running.Run(t, router)
 		broker.Deliver(t, event("e1"))
 		require.Eventually(t, "an output", func() bool { return len(published()) > 0 })
 		require.Equal(t, "output of a stored message", published()[0].UUID, first)
-		renamed.awaitOnce(t, "e1", "e2")
+		renamed.AwaitOnce(t, "e1", "e2")
 	})
 
 	testdb.ForEach(t, engines, "a dead letter stays with its consumer", func(t *testing.T, db *testdb.DB) {
@@ -85,8 +86,8 @@ func TestFormerIdentity(t *testing.T) {
 		for _, options := range modes {
 			s := newService(t, db, wasBilling)
 			s.start(t, "invoicing", "orders", s.write, options...).DeliverIDs(t, "e1")
-			require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
-			require.Equal(t, "records", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 1)
+			require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 1)
+			require.Equal(t, "records", db.Count(t, "inbox"), 1)
 		}
 	})
 }
@@ -94,13 +95,13 @@ func TestFormerIdentity(t *testing.T) {
 func TestFormerIdentity_with_a_new_id_function(t *testing.T) {
 	t.Parallel()
 
-	db := openDB(t)
+	db := testdb.OpenWithEffects(t, testdb.Default())
 	wasUUID := inbox.WithFormerIdentity(func(msg *message.Message, ev inbox.Event) (inbox.Event, bool) {
 		ev.ID = msg.UUID
 
 		return ev, true
 	})
-	old, changed := newService(t, db, named("billing")), newService(t, db, named("billing"), inbox.WithKnownProducers(), wasUUID)
+	old, changed := newService(t, db, fixture.Consumer("billing")), newService(t, db, fixture.Consumer("billing"), inbox.WithKnownProducers(), wasUUID)
 	timed := watermill.NewULID()
 
 	old.deliver(t, newMessage("u1", "", "MessageId", timed))

@@ -38,7 +38,7 @@ func numbers(n int) (ids []string) {
 func (s *service) requireImport(t *testing.T, want int64, ids ...string) {
 	t.Helper()
 
-	n, err := s.ib.Import(t.Context(), eventsOf(ids...))
+	n, err := s.Inbox.Import(t.Context(), eventsOf(ids...))
 	require.OK(t, err)
 	require.Equal(t, "imported", n, want)
 }
@@ -47,20 +47,20 @@ func TestImport(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, engines, "is repeatable, keeps dead letters, and stops at bad input", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db)
-		testdb.Bury(t, s.ib, "billing", "orders", io.EOF, newMessage("dead", ""))
+		testdb.Bury(t, s.Inbox, "billing", "orders", io.EOF, newMessage("dead", ""))
 		s.requireImport(t, 1002, append(numbers(1002), "1001", "dead")...)
 		s.requireImport(t, 0, "0", "1001")
 		s.requireImport(t, 0)
-		require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
+		require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 1)
 
 		s.start(t, "billing", "orders", s.write).DeliverIDs(t, "0", "1001", "new")
 		db.RequireOnce(t, "new")
 
-		_, err := s.ib.Import(t.Context(), eventsOf("a", "null"))
+		_, err := s.Inbox.Import(t.Context(), eventsOf("a", "null"))
 		require.ErrorIs(t, err, inbox.ErrNoEventID)
 		require.ErrorNames(t, err, "number 2")
 
-		_, err = s.ib.Import(t.Context(), func(yield func(inbox.Event, error) bool) { yield(inbox.Event{}, io.EOF) })
+		_, err = s.Inbox.Import(t.Context(), func(yield func(inbox.Event, error) bool) { yield(inbox.Event{}, io.EOF) })
 		require.ErrorIs(t, err, io.EOF)
 	})
 }
@@ -72,19 +72,19 @@ func TestImport_compares_with_the_service(t *testing.T) {
 
 		service, tool := deploy(t, db, "billing", "orders", inbox.WithKnownProducers()), newService(t, db)
 
-		check, err := tool.ib.CheckImport(t.Context(), eventsOf(id, "'a'"))
+		check, err := tool.Inbox.CheckImport(t.Context(), eventsOf(id, "'a'"))
 		require.OK(t, err)
 		require.Equal(t, "events, mismatches, doubts", []int{int(check.Events), len(check.Mismatches), len(check.Doubts)}, []int{2, 1, 0})
 		require.Equal(t, "the first id", check.First[0].ID, strings.ToLower(id))
 
 		tool.requireImport(t, 1, id)
-		require.Equal(t, "warnings", len(tool.warnings()), 0)
+		require.Equal(t, "warnings", len(tool.Log.Errors()), 0)
 		service.start(t, "billing", "orders", service.write).DeliverIDs(t, id)
 		db.RequireOnce(t, "e1")
 
 		tool.requireImport(t, 2, "'a'", "'b'")
 		tool.awaitWarning(t, "may handle again")
-		require.ErrorNames(t, tool.warnings()[0].Err, "quotes")
+		require.ErrorNames(t, tool.Log.Errors()[0].Err, "quotes")
 	})
 }
 
@@ -96,14 +96,14 @@ func TestImport_cut_over_without_downtime(t *testing.T) {
 		return
 	}
 
-	db := openDB(t)
+	db := testdb.OpenWithEffects(t, testdb.Default())
 	s, processed, ids := newService(t, db), db.Table("processed"), numbers(20)
 	db.Exec(t, "CREATE TABLE "+processed+" (id text PRIMARY KEY)")
 
 	handWritten := "WITH new AS (INSERT INTO " + processed + " VALUES ($1) ON CONFLICT DO NOTHING RETURNING id) " +
 		"INSERT INTO " + db.Table("effects") + " (event) SELECT id FROM new"
 	withBoth := s.start(t, "billing", "orders", func(msg *message.Message) error {
-		_, err := s.ib.DB().ExecContext(msg.Context(), handWritten, msg.UUID)
+		_, err := s.Inbox.DB().ExecContext(msg.Context(), handWritten, msg.UUID)
 
 		return err
 	})
@@ -121,5 +121,5 @@ func TestImport_cut_over_without_downtime(t *testing.T) {
 	final := newService(t, db)
 	final.start(t, "billing", "orders", final.write).DeliverIDs(t, ids...)
 	withBoth.DeliverIDs(t, ids...)
-	s.awaitOnce(t, ids...)
+	s.AwaitOnce(t, ids...)
 }

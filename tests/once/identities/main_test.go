@@ -2,7 +2,6 @@
 package identities_test
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -21,33 +21,12 @@ func TestMain(m *testing.M) { leaks.Verify(m) }
 var engines = []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}
 
 // service is an inbox whose handler writes the metadata "effect", or else the event's id.
-type service struct {
-	db  *testdb.DB
-	ib  *inbox.Inbox
-	log *watermill.CaptureLoggerAdapter
-}
+type service struct{ *fixture.Service }
 
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{db: db, log: watermill.NewCaptureLogger()}
-	s.ib = db.New(t, append([]inbox.Option{inbox.WithLogger(s.log)}, opts...)...)
-	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
-
-	return s
-}
-
-func openDB(t *testing.T) *testdb.DB {
-	t.Helper()
-
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	return db
-}
-
-func named(consumer string) inbox.Option {
-	return inbox.WithConsumer(func(*message.Message) string { return consumer })
+	return &service{fixture.New(t, db, opts...)}
 }
 
 var withTime = inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.Unix(1_700_000_000, 0), true })
@@ -59,14 +38,12 @@ func (s *service) write(msg *message.Message) error {
 		effect = ev.ID
 	}
 
-	_, err := s.ib.DB().ExecContext(msg.Context(), s.db.Bind("INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)"), effect)
-
-	return err
+	return s.Write(msg.Context(), effect)
 }
 
 // handle delivers a message without a router. The handler returns one new message.
 func (s *service) handle(msg *message.Message) ([]*message.Message, error) {
-	return s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	return s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return []*message.Message{message.NewMessage(watermill.NewUUID(), nil)}, s.write(msg)
 	})(msg)
 }
@@ -85,29 +62,18 @@ func (s *service) start(t *testing.T, name, topic string, h message.NoPublishHan
 	t.Helper()
 
 	broker, router := running.NewBroker(), message.NewDefaultRouter(nil)
-	_, err := s.ib.AddConsumerHandler(router, name, topic, broker, h, opts...)
+	_, err := s.Inbox.AddConsumerHandler(router, name, topic, broker, h, opts...)
 	require.OK(t, err)
 	running.Run(t, router)
 
 	return broker
 }
 
-func (s *service) awaitOnce(t *testing.T, effects ...string) {
-	t.Helper()
-	require.Eventually(t, "no stored messages", func() bool { return s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("inbox_payloads")) == 0 })
-	s.db.RequireOnce(t, effects...)
-}
-
 // awaitWarning waits for a warning with these words, which must be the only warning.
 func (s *service) awaitWarning(t *testing.T, words ...string) {
 	t.Helper()
-	require.Eventually(t, "a warning", func() bool { return len(s.warnings()) > 0 })
-	require.ErrorNames(t, errors.New(s.warnings()[0].Msg), words...)
-	require.Equal(t, "warnings", len(s.warnings()), 1)
-}
-
-func (s *service) warnings() []watermill.CapturedMessage {
-	return s.log.Captured()[watermill.ErrorLogLevel]
+	require.Eventually(t, "a warning", func() bool { return len(s.Log.Errors()) > 0 })
+	s.Log.RequireOneWarning(t, words...)
 }
 
 func newMessage(uuid, body string, headers ...string) *message.Message {

@@ -19,8 +19,10 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 const cloudEvent = `{"specversion":"1.0","id":"e1","source":"/shop","type":"paid"}`
@@ -47,7 +49,7 @@ func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
 		"inner":       {`{"Type":"Notification","MessageId":"m","TopicArn":"arn","Message":"{\"specversion\":\"1.0\",\"id\":\"inner\",\"source\":\"s\"}"}`},
 		"eventbridge": {`{"version":"0","id":"eventbridge","detail-type":"paid","source":"shop","detail":{}}`},
 	}
-	s := newService(t, openDB(t), named("billing"), inbox.WithKnownProducers())
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"), inbox.WithKnownProducers())
 
 	for _, format := range formats {
 		s.deliver(t, newMessage("first", format[0], format[1:]...))
@@ -55,25 +57,25 @@ func TestKnownProducers_republished_events_have_one_effect(t *testing.T) {
 	}
 
 	s.deliver(t, newMessage("transport", `{"id":"order-1"}`))
-	s.db.RequireOnce(t, append(slices.Collect(maps.Keys(formats)), "transport")...)
+	s.RequireOnce(t, append(slices.Collect(maps.Keys(formats)), "transport")...)
 }
 
 func TestDefaults_use_a_CloudEvent_only_without_another_id(t *testing.T) {
 	t.Parallel()
 
-	s := newService(t, openDB(t), named("billing"))
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
 	s.deliver(t, newMessage("", cloudEvent))
 	s.deliver(t, newMessage("", cloudEvent))
 	s.deliver(t, newMessage("", strings.Replace(cloudEvent, "/shop", "/bank", 1), "effect", "other source"))
 	s.deliver(t, newMessage("same", "", "MessageId", "same"))
-	require.Equal(t, "warnings", len(s.warnings()), 0)
+	require.Equal(t, "warnings", len(s.Log.Errors()), 0)
 
 	s.deliver(t, newMessage("u1", cloudEvent))
 	s.deliver(t, newMessage("u2", cloudEvent))
-	s.db.RequireOnce(t, "e1", "other source", "same", "u1", "u2")
+	s.RequireOnce(t, "e1", "other source", "same", "u1", "u2")
 	s.awaitWarning(t, "CloudEvents", "WithKnownProducers")
 
-	s = newService(t, s.db, named("billing"), inbox.WithEventID(eventid.Header("kafka_coordinates")))
+	s = newService(t, s.DB, fixture.Consumer("billing"), inbox.WithEventID(eventid.Header("kafka_coordinates")))
 	s.deliver(t, newMessage("", "", "kafka_coordinates", "orders/0/1", "MessageId", "m1"))
 	s.awaitWarning(t, "MassTransit")
 }
@@ -81,7 +83,7 @@ func TestDefaults_use_a_CloudEvent_only_without_another_id(t *testing.T) {
 func TestErrNoEventID_names_a_candidate_but_not_its_value(t *testing.T) {
 	t.Parallel()
 
-	s := newService(t, openDB(t), named("billing"))
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), fixture.Consumer("billing"))
 
 	for advice, msg := range map[string]*message.Message{
 		"WithKnownProducers":      newMessage("", "", "rbs2-msg-id", "secret"),
@@ -98,13 +100,13 @@ func TestErrNoEventID_names_a_candidate_but_not_its_value(t *testing.T) {
 func TestWebhooks_and_the_CloudEvents_SDK_through_HTTP(t *testing.T) {
 	t.Parallel()
 
-	s := newService(t, openDB(t), inbox.WithKnownProducers())
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers())
 	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
 
 	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: unmarshalWebhook}, nil)
 	require.OK(t, err)
 
-	_, err = s.ib.AddConsumerHandler(router, "billing", "/hooks", sub, s.write)
+	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/hooks", sub, s.write)
 	require.OK(t, err)
 	running.Run(t, router)
 
@@ -138,7 +140,7 @@ func TestWebhooks_and_the_CloudEvents_SDK_through_HTTP(t *testing.T) {
 		}
 	}
 
-	s.awaitOnce(t, "e1", "msg_1", "github", "evt_1")
+	s.AwaitOnce(t, "e1", "msg_1", "github", "evt_1")
 }
 
 func unmarshalWebhook(_ string, r *http.Request) (*message.Message, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -50,8 +51,8 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 			toFirst.DeliverIDs(t, "e2", "e3", "e3")
 			toOld.DeliverIDs(t, "e2", "e3")
 
-			split.awaitOnce(t, "billed e1", "invoiced e2", "shipped e2", "invoiced e3", "shipped e3")
-			require.Equal(t, "warnings", len(split.warnings()), 0)
+			split.AwaitOnce(t, "billed e1", "invoiced e2", "shipped e2", "invoiced e3", "shipped e3")
+			require.Equal(t, "warnings", len(split.Log.Errors()), 0)
 		})
 
 		testdb.ForEach(t, engines, "events with one former id are handled or reported/"+mode, func(t *testing.T, db *testdb.DB) {
@@ -65,15 +66,15 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 
 			toOld.Deliver(t, event("e1", "o1"))
 			toNew.Deliver(t, event("e1", "o1"), event("e2", "o1"), event("e3", "o1"), event("e4", "o2"), event("e5", "o2"))
-			changed.awaitOnce(t, "e1", "e4", "e5")
+			changed.AwaitOnce(t, "e1", "e4", "e5")
 			require.Equal(t, "collisions with the old record", collisions.Load(), 2)
 
-			_, err := changed.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o2"}))
+			_, err := changed.Inbox.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o2"}))
 			require.OK(t, err)
 
 			toNew.Deliver(t, event("e4", "o2"), event("e6", "o2"))
 			toOld.Deliver(t, event("e7", "o2"))
-			changed.awaitOnce(t, "e1", "e4", "e5", "e6")
+			changed.AwaitOnce(t, "e1", "e4", "e5", "e6")
 			require.Equal(t, "collisions, with that of the old process", collisions.Load(), 3)
 		})
 	}
@@ -88,10 +89,10 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 	// On MySQL, the second copy must not read the placeholder before it waits, or its snapshot lacks what the first has committed.
 	for name, firstResult := range map[string]error{"succeeds": nil, "fails": io.EOF} {
 		testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "a copy waits for an attempt that "+name, func(t *testing.T, db *testdb.DB) {
-			newService(t, db, named("invoicing"), wasBilling).deliver(t, newMessage("e1", "", "effect", "invoiced"))
+			newService(t, db, fixture.Consumer("invoicing"), wasBilling).deliver(t, newMessage("e1", "", "effect", "invoiced"))
 
 			var (
-				s            = newService(t, db, named("shipping"), wasBilling)
+				s            = newService(t, db, fixture.Consumer("shipping"), wasBilling)
 				calls        atomic.Int64
 				second       sync.WaitGroup
 				secondResult error
@@ -107,8 +108,8 @@ func TestFormerIdentity_that_several_events_share(t *testing.T) {
 				return nil, errors.Join(err, s.write(msg))
 			}
 
-			_, err := s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-				second.Go(func() { _, secondResult = s.ib.Middleware(ship)(newMessage("e1", "")) })
+			_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+				second.Go(func() { _, secondResult = s.Inbox.Middleware(ship)(newMessage("e1", "")) })
 				db.AwaitLock(t, "INSERT%")
 
 				_, err := ship(msg)
@@ -132,16 +133,16 @@ func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
 	outputs := func(t *testing.T, db *testdb.DB) int {
 		t.Helper()
 
-		return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs"))
+		return db.Count(t, "inbox_outputs")
 	}
 
 	testdb.ForEach(t, engines, "after Erase", func(t *testing.T, db *testdb.DB) {
-		s := newService(t, db, named("billing"), wasOrderNumber)
+		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)
 		s.deliver(t, newMessage("e1", "", "order", "o1"))
 		second := s.deliver(t, newMessage("e2", "", "order", "o1"))[0].UUID
 		require.Equal(t, "outputs, with the first event's copy", outputs(t, db), 3)
 
-		erased, err := s.ib.Erase(t.Context(), inbox.KeyOf(eventOf("e1")))
+		erased, err := s.Inbox.Erase(t.Context(), inbox.KeyOf(eventOf("e1")))
 		require.OK(t, err)
 		require.Equal(t, "erased events", erased, 1)
 		require.Equal(t, "outputs", outputs(t, db), 1)
@@ -153,10 +154,10 @@ func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
 	})
 
 	testdb.ForEach(t, engines, "after Forget, which lets the event run again", func(t *testing.T, db *testdb.DB) {
-		s := newService(t, db, named("billing"), wasOrderNumber)
+		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)
 		s.deliver(t, newMessage("e1", "", "order", "o1"))
 
-		_, err := s.ib.Forget(t.Context(), eventOf("e1"))
+		_, err := s.Inbox.Forget(t.Context(), eventOf("e1"))
 		require.OK(t, err)
 		require.Equal(t, "outputs", outputs(t, db), 0)
 
@@ -177,13 +178,13 @@ func TestFormerIdentity_with_shard_keys(t *testing.T) {
 			event := func(id string) *message.Message { return newMessage("o1/"+id, "", "order", "o1") } // also the ordering key
 
 			broker.Deliver(t, event("e1"), event("e2"))
-			s.awaitOnce(t, "o1/e1", "o1/e2")
+			s.AwaitOnce(t, "o1/e1", "o1/e2")
 
-			_, err := s.ib.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o1"}))
+			_, err := s.Inbox.Erase(t.Context(), inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "o1"}))
 			require.OK(t, err)
 
 			broker.Deliver(t, event("e1"), event("e3"))
-			s.awaitOnce(t, "o1/e1", "o1/e2", "o1/e3")
+			s.AwaitOnce(t, "o1/e1", "o1/e2", "o1/e3")
 		})
 	}
 }

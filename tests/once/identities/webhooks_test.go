@@ -13,6 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 // UnmarshalGitHub is the example in docs/webhooks.md; tests/repository/docs keeps both copies equal.
@@ -25,13 +26,13 @@ func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 		signature = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
 	)
 
-	s := newService(t, openDB(t), inbox.WithKnownProducers())
+	s := newService(t, testdb.OpenWithEffects(t, testdb.Default()), inbox.WithKnownProducers())
 	mux, router := chi.NewRouter(), message.NewDefaultRouter(nil)
 
 	sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux, UnmarshalMessageFunc: UnmarshalGitHub([]byte(secret))}, nil)
 	require.OK(t, err)
 
-	_, err = s.ib.AddConsumerHandler(router, "billing", "/github", sub, s.write)
+	_, err = s.Inbox.AddConsumerHandler(router, "billing", "/github", sub, s.write)
 	require.OK(t, err)
 	running.Run(t, router)
 
@@ -49,9 +50,9 @@ func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 
 	require.Equal(t, "status without a signature", post(body, ""), http.StatusBadRequest)
 	require.Equal(t, "status with a changed body", post(body+"!", signature), http.StatusBadRequest)
-	require.Equal(t, "recorded events", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("inbox")), 0)
+	require.Equal(t, "recorded events", s.Count(t, "inbox"), 0)
 
 	require.Equal(t, "status of the delivery", post(body, signature), http.StatusOK)
 	require.Equal(t, "status of the redelivery", post(body, signature), http.StatusOK)
-	s.awaitOnce(t, "delivery-1")
+	s.AwaitOnce(t, "delivery-1")
 }

@@ -206,8 +206,7 @@ func TestDroppedContext(t *testing.T) {
 	onPool(t, testdb.All, 5, "waiting for the handler's lock counts towards WithMaxAttempts", func(t *testing.T, s *service) {
 		var calls atomic.Int64
 
-		router, err := message.NewRouter(message.RouterConfig{}, nil)
-		require.OK(t, err)
+		router := message.NewDefaultRouter(nil)
 
 		broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 		require.OK(t, broker.Publish("orders", newMessage(t.Context())))

@@ -45,7 +45,7 @@ func TestEventBus(t *testing.T) {
 		for before, batched := range []bool{false, true} {
 			s.batched = batched
 			s.requireAtomic(t, func(ctx context.Context) error { return bus.Publish(ctx, orderCharged{"4711"}) })
-			require.Equal(t, "published events", db.Int(t, "SELECT count(*) FROM "+db.Table("events")), before+1)
+			require.Equal(t, "published events", db.Count(t, "events"), before+1)
 		}
 	})
 }

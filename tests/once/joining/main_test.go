@@ -17,6 +17,7 @@ import (
 	"github.com/jmoiron/sqlx"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -33,20 +34,17 @@ type service struct {
 
 	inbox   *inbox.Inbox
 	joined  *sql.DB
-	log     *watermill.CaptureLoggerAdapter
+	log     fixture.Log
 	batched bool
 }
 
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{DB: db, log: watermill.NewCaptureLogger()}
-	s.inbox = db.New(t, append(opts, inbox.WithLogger(s.log), inbox.WithConsumer(func(*message.Message) string { return "billing" }))...)
-	s.joined = s.inbox.DB()
-	t.Cleanup(func() { s.joined.Close() })
+	shared := fixture.New(t, db, append(opts, fixture.Consumer("billing"))...)
 	db.SetMaxOpenConns(1)
 
-	return s
+	return &service{DB: db, inbox: shared.Inbox, joined: shared.Inbox.DB(), log: shared.Log}
 }
 
 // on runs a test on some engines, without batching.
@@ -86,9 +84,7 @@ func (s *service) handle(t *testing.T, fn func(ctx context.Context) error) error
 		return s.handleInBatch(ctx, t, fn)
 	}
 
-	_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })(newMessage(ctx))
-
-	return err
+	return fixture.Handle(s.inbox, newMessage(ctx), fn)
 }
 
 // handleInBatch queues the event between two neighbours while a first event occupies the connection. The neighbours must
@@ -145,9 +141,7 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 
 // hasLeftBatches reports whether an earlier event would have read from an outdated snapshot, which only happens on MySQL.
 func (s *service) hasLeftBatches() bool {
-	return slices.ContainsFunc(s.log.Captured()[watermill.InfoLogLevel], func(m watermill.CapturedMessage) bool {
-		return strings.Contains(m.Msg, "without batches")
-	})
+	return len(s.log.Lines(watermill.InfoLogLevel, "without batches")) > 0
 }
 
 // requireAtomic requires that fn leaves nothing if the handler then fails, and these effects if it succeeds.
@@ -164,14 +158,14 @@ func (s *service) requireAtomic(t *testing.T, fn func(ctx context.Context) error
 func (s *service) requireWarnings(t *testing.T, text string, want int) {
 	t.Helper()
 
-	logged := slices.DeleteFunc(slices.Clone(s.log.Captured()[watermill.ErrorLogLevel]), func(m watermill.CapturedMessage) bool {
+	logged := slices.DeleteFunc(s.log.Errors(), func(m watermill.CapturedMessage) bool {
 		return !strings.Contains(m.Msg, text)
 	})
 	require.Equal(t, "warnings", len(logged), want)
 }
 
 func (s *service) insert() string {
-	return s.Bind("INSERT INTO " + s.Table("effects") + " (event) VALUES ($1)")
+	return s.InsertEffect()
 }
 
 func (s *service) write(ctx context.Context, effect string) error {

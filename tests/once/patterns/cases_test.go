@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -46,7 +47,7 @@ func TestWithConsumerTxOptions(t *testing.T) {
 
 		var errs [events]error
 
-		require.OK(t, concurrently(events, func(i int) error {
+		require.OK(t, running.Concurrently(events, func(i int) error {
 			msg := message.NewMessage(watermill.NewUUID(), nil)
 			msg.Metadata.Set("consumer", []string{"ledger", "billing"}[i%2])
 			_, errs[i] = handler(msg)

@@ -109,8 +109,7 @@ func testDeadLetter(t *testing.T, db *testdb.DB, batching int, opts []inbox.Subs
 	r, ib, log := newJoinedRepository(t, db, inbox.WithBatching(batching))
 	db.SetMaxOpenConns(3)
 
-	router, err := message.NewRouter(message.RouterConfig{}, nil)
-	require.OK(t, err)
+	router := message.NewDefaultRouter(nil)
 	router.AddMiddleware(middleware.Retry{MaxRetries: 2}.Middleware)
 
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -179,7 +179,7 @@ func deliverAll(t *testing.T, handler message.HandlerFunc) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	require.OK(t, concurrently(events, func(event int) (err error) {
+	require.OK(t, running.Concurrently(events, func(event int) (err error) {
 		for range deliveries {
 			if _, err = handler(message.NewMessageWithContext(ctx, strconv.Itoa(event), []byte{byte(event)})); err == nil {
 				break
@@ -201,19 +201,6 @@ func deliver(t *testing.T, ib *inbox.Inbox, consumer string, fn func(ctx context
 	msg.Metadata.Set("consumer", consumer)
 
 	return errorOf(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, fn(msg.Context()) })(msg))
-}
-
-func concurrently(n int, fn func(i int) error) error {
-	var all sync.WaitGroup
-
-	errs := make([]error, n)
-	for i := range n {
-		all.Go(func() { errs[i] = fn(i) })
-	}
-
-	all.Wait()
-
-	return errors.Join(errs...)
 }
 
 func errorOf[T any](_ T, err error) error { return err }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -117,7 +118,7 @@ func incrementUnderRowLock(ctx context.Context, r *repository, _ int) error {
 func shareMutex(ctx context.Context, r *repository, event int) error {
 	var mu sync.Mutex
 
-	return concurrently(3, func(int) error {
+	return running.Concurrently(3, func(int) error {
 		mu.Lock()
 		defer mu.Unlock()
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // event is an id and a consumer, both by their index.
@@ -84,7 +85,7 @@ func (d *delivery) run(m *machine) {
 
 		return d.handle(m, msg)
 	})(msg)
-	d.returned, d.err = uuids(out), err
+	d.returned, d.err = running.UUIDs(out), err
 }
 
 func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message, error) {
@@ -105,7 +106,7 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 
 	switch d.outcome {
 	case returnsOutputs:
-		d.made = uuids(out)
+		d.made = running.UUIDs(out)
 
 		return out, nil
 	case undoesSavepoint:
@@ -146,13 +147,4 @@ func (d *delivery) handle(m *machine, msg *message.Message) ([]*message.Message,
 // effect returns what the handler writes.
 func (d *delivery) effect() string {
 	return fmt.Sprintf("%s %d %s", consumers[d.event.consumer], d.event.id, d.attempt)
-}
-
-func uuids(messages []*message.Message) []string {
-	var ids []string
-	for _, msg := range messages {
-		ids = append(ids, msg.UUID)
-	}
-
-	return ids
 }

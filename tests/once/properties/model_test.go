@@ -131,14 +131,14 @@ func (m *model) compare(t *testing.T, db *testdb.DB) {
 		t.Errorf("effects %v, in the model %v", effects, m.effects)
 	}
 
-	if n := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")); n != len(m.processed) {
+	if n := db.Count(t, "inbox"); n != len(m.processed) {
 		t.Errorf("%d events in the inbox, %d in the model", n, len(m.processed))
 	}
 
 	withOutputs := maps.Clone(m.processed)
 	maps.DeleteFunc(withOutputs, func(_ event, outputs []string) bool { return len(outputs) == 0 })
 
-	if n := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")); n != len(withOutputs) {
+	if n := db.Count(t, "inbox_outputs"); n != len(withOutputs) {
 		t.Errorf("outputs of %d events in the inbox, of %d in the model", n, len(withOutputs))
 	}
 }

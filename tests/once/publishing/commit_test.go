@@ -18,18 +18,18 @@ func TestCommit(t *testing.T) {
 	t.Parallel()
 
 	onEachDialect(t, "messages go out after the commit, in order, and again for a duplicate", func(t *testing.T, s *service) {
-		commands, err := s.inbox.Publisher("commands", s.broker)
+		commands, err := s.Inbox.Publisher("commands", s.broker)
 		require.OK(t, err)
 
 		s.broker.before = func(*message.Message) error { // as a receiver reads the row
 			return s.QueryRow("SELECT event FROM " + s.Table("effects")).Scan(new(string))
 		}
 
-		handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		handler := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			ctx, last := msg.Context(), newMessage(msg.Context(), "4")
 			last.Metadata.Set("k\x00", "\xff")
 
-			return []*message.Message{newMessage(ctx, "returned")}, errors.Join(s.publish(ctx, "1"), s.write(ctx, "e1"),
+			return []*message.Message{newMessage(ctx, "returned")}, errors.Join(s.publish(ctx, "1"), s.Write(ctx, "e1"),
 				commands.Publish("ship", newMessage(ctx, "2"), newMessage(ctx, "3")), s.events.Publish("audit", last))
 		})
 
@@ -41,8 +41,8 @@ func TestCommit(t *testing.T) {
 
 		s.RequireOnce(t, "e1")
 		s.broker.require(t, "paid:1", "ship:2", "ship:3", "audit:4", "paid:1", "ship:2", "ship:3", "audit:4")
-		require.Equal(t, "rows of outputs", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_outputs")), 1)
-		s.requireWarnings(t)
+		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 1)
+		s.Log.RequireWarnings(t)
 
 		for i, first := range s.broker.messages[:4] {
 			require.Equal(t, "the repetition is the same message", first.Equals(s.broker.messages[4+i]), true)
@@ -50,17 +50,17 @@ func TestCommit(t *testing.T) {
 	})
 
 	onOneDialect(t, "an attempt that fails, panics or skips publishes nothing", func(t *testing.T, s *service) {
-		require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error { return errors.Join(s.publish(ctx, "failed"), errFailed) }), errFailed)
-		require.OK(t, s.handle("e1", func(ctx context.Context) error { return errors.Join(s.publish(ctx, "skipped"), inbox.ErrSkip) }))
+		require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return errors.Join(s.publish(ctx, "failed"), errFailed) }), errFailed)
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error { return errors.Join(s.publish(ctx, "skipped"), inbox.ErrSkip) }))
 
-		_, err := middleware.Recoverer(s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := middleware.Recoverer(s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			panic(s.publish(msg.Context(), "panicked"))
 		}))(message.NewMessage("e1", nil))
 		require.ErrorNames(t, err, "panic")
 
-		require.OK(t, s.handle("e1", func(context.Context) error { return nil }))
+		require.OK(t, s.Handle("e1", func(context.Context) error { return nil }))
 		s.broker.require(t)
-		require.Equal(t, "rows of outputs", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_outputs")), 0)
+		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 0)
 	})
 
 	onOneDialect(t, "a failed InTx drops its own messages", func(t *testing.T, s *service) {
@@ -69,7 +69,7 @@ func TestCommit(t *testing.T) {
 		}
 		succeed, fail := func() error { return nil }, func() error { return errFailed }
 
-		require.OK(t, s.handle("e1", func(ctx context.Context) error {
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 			before := s.publish(ctx, "before")
 			_ = inTx(ctx, "failed", func() error { return errors.Join(inTx(ctx, "inside the failed", succeed), errFailed) })
 
@@ -83,7 +83,7 @@ func TestCommit(t *testing.T) {
 	})
 
 	onOneDialect(t, "a failed InTx does not silently drop the message of another goroutine", func(t *testing.T, s *service) {
-		err := s.handle("e1", func(ctx context.Context) error {
+		err := s.Handle("e1", func(ctx context.Context) error {
 			_ = inbox.InTx(ctx, func(*sql.Tx) error {
 				published := make(chan error)
 				go func() { published <- s.publish(ctx, "whose?") }()
@@ -99,8 +99,8 @@ func TestCommit(t *testing.T) {
 
 	// Without an inbox, a message is no part of a repository's transaction, and services rely on that.
 	onOneDialect(t, "a repository's rollback keeps the message that reports it", func(t *testing.T, s *service) {
-		require.OK(t, s.handle("e1", func(ctx context.Context) error {
-			tx, err := s.inbox.DB().BeginTx(ctx, nil)
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error {
+			tx, err := s.Inbox.DB().BeginTx(ctx, nil)
 			if err != nil {
 				return err
 			}
@@ -114,7 +114,7 @@ func TestCommit(t *testing.T) {
 		results := []error{errFailed, errFailed, nil}
 		retry := middleware.Retry{MaxRetries: 2, InitialInterval: time.Millisecond}
 
-		_, err := s.inbox.Middleware(retry.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.Middleware(retry.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			result := results[0]
 			results = results[1:]
 
@@ -127,12 +127,12 @@ func TestCommit(t *testing.T) {
 	onOneDialect(t, "AfterCommit functions run first, and once even if publishing fails", func(t *testing.T, s *service) {
 		s.broker.refuse("kept", 1)
 
-		require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error {
+		require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error {
 			inbox.AfterCommit(ctx, func(ctx context.Context) { require.OK(t, s.publish(ctx, "after the commit")) })
 
 			return s.publish(ctx, "kept")
 		}), errBrokerDown)
-		require.OK(t, s.handle("e1", mustNotRun))
+		require.OK(t, s.Handle("e1", mustNotRun))
 		s.broker.require(t, "paid:after the commit", "paid:kept")
 	})
 }

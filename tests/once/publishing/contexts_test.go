@@ -22,26 +22,26 @@ func TestContexts(t *testing.T) {
 
 	onOneDialect(t, "other contexts and WithoutTx publish at once and quietly", func(t *testing.T, s *service) {
 		require.OK(t, s.publish(t.Context(), "request"))
-		require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error {
+		require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error {
 			return errors.Join(s.publish(inbox.WithoutTx(ctx), "attempt"), errFailed)
 		}), errFailed)
 		s.broker.require(t, "paid:request", "paid:attempt")
-		s.requireWarnings(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	onOneDialect(t, "a dropped context publishes at once, and is reported once", func(t *testing.T, s *service) {
 		for range 2 {
-			require.ErrorIs(t, s.handle("e1", func(context.Context) error {
+			require.ErrorIs(t, s.Handle("e1", func(context.Context) error {
 				return errors.Join(s.events.Publish("paid", message.NewMessage("o1", []byte("dropped"))), errFailed)
 			}), errFailed)
 		}
 
 		s.broker.require(t, "paid:dropped", "paid:dropped")
-		s.requireWarnings(t, "without its context")
+		s.Log.RequireWarnings(t, "without its context")
 	})
 
 	onOneDialect(t, "the broker gets the values of the handler's context, but not its transaction or its end", func(t *testing.T, s *service) {
-		require.OK(t, s.handle("e1", func(ctx context.Context) error {
+		require.OK(t, s.Handle("e1", func(ctx context.Context) error {
 			ctx, cancel := context.WithCancel(context.WithValue(ctx, tenantKey{}, "acme"))
 			defer cancel()
 
@@ -50,14 +50,14 @@ func TestContexts(t *testing.T) {
 
 		ctx := s.broker.messages[0].Context()
 		require.Equal[any](t, "the value", ctx.Value(tenantKey{}), "acme")
-		require.OK(t, s.write(ctx, "by a receiver in the same process"))
+		require.OK(t, s.Write(ctx, "by a receiver in the same process"))
 	})
 
 	onOneDialect(t, "a goroutine that outlives its handler publishes only if the handler has committed", func(t *testing.T, s *service) {
 		for _, result := range []error{errFailed, nil} {
 			published := make(chan error, 1)
 
-			require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error {
+			require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error {
 				go func() {
 					for open := true; open; { // until the handler has returned, which is usually before the commit
 						_, open = inbox.TxFromContext(ctx)
@@ -83,7 +83,7 @@ func TestContexts(t *testing.T) {
 		s := newService(t, db)
 
 		for _, result := range []error{errFailed, nil} {
-			require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error {
+			require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error {
 				_, err := inbox.Once(ctx, "notify", func(ctx context.Context) ([]byte, error) { return nil, s.publish(ctx, "step") })
 
 				return errors.Join(err, result)
@@ -91,7 +91,7 @@ func TestContexts(t *testing.T) {
 		}
 
 		s.broker.require(t, "paid:step")
-		s.requireWarnings(t)
+		s.Log.RequireWarnings(t)
 	})
 
 	onOneDialect(t, "a PoisonQueue can use the publisher on either side of the middleware", func(t *testing.T, s *service) {
@@ -102,11 +102,11 @@ func TestContexts(t *testing.T) {
 			return nil, errors.Join(s.publish(msg.Context(), "of the failed attempt"), errFailed)
 		}
 
-		_, err = poisonQueue(s.inbox.Middleware(fail))(message.NewMessage("e1", []byte("outside")))
+		_, err = poisonQueue(s.Inbox.Middleware(fail))(message.NewMessage("e1", []byte("outside")))
 		require.OK(t, err)
-		s.requireWarnings(t)
+		s.Log.RequireWarnings(t)
 
-		_, err = s.inbox.Middleware(poisonQueue(fail))(message.NewMessage("e2", []byte("inside")))
+		_, err = s.Inbox.Middleware(poisonQueue(fail))(message.NewMessage("e2", []byte("inside")))
 		require.OK(t, err)
 		s.broker.require(t, "poison:outside", "poison:inside")
 	})
@@ -126,7 +126,7 @@ func TestContexts(t *testing.T) {
 		command := message.NewMessage("e1", nil)
 		command.Metadata.Set(requestreply.OperationIDMetadataKey, "incoming")
 
-		_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			ctx := msg.Context()
 
 			return nil, errors.Join(send(ctx, "forwarded", "incoming", ""), send(ctx, "result", "incoming", "0"),
@@ -134,12 +134,12 @@ func TestContexts(t *testing.T) {
 		})(command)
 		require.OK(t, err)
 		s.broker.require(t, "rpc:request", "rpc:error", "rpc:forwarded", "rpc:result")
-		s.requireWarnings(t, "request")
+		s.Log.RequireWarnings(t, "request")
 	})
 
 	onOneDialect(t, "a stored message without the middleware has no transaction outside InTx", func(t *testing.T, s *service) {
 		source, router := running.NewBroker(), message.NewDefaultRouter(nil)
-		subscriber, err := s.inbox.Subscriber("billing", source)
+		subscriber, err := s.Inbox.Subscriber("billing", source)
 		require.OK(t, err)
 
 		router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error { return s.publish(msg.Context(), msg.UUID) })
@@ -148,7 +148,7 @@ func TestContexts(t *testing.T) {
 		s.finish(t, source, "e1")
 		s.finish(t, source, "e2")
 		s.broker.require(t, "paid:e1", "paid:e2")
-		s.requireWarnings(t, "outside the event's transaction")
+		s.Log.RequireWarnings(t, "outside the event's transaction")
 	})
 
 	onOneDialect(t, "the handlers of several inboxes can share chained publishers", func(t *testing.T, s *service) {
@@ -159,16 +159,16 @@ func TestContexts(t *testing.T) {
 			}
 		}
 
-		chained, err := other.inbox.Publisher("events", s.events)
+		chained, err := other.Inbox.Publisher("events", s.events)
 		require.OK(t, err)
-		require.ErrorIs(t, s.handle("e1", failAfter(chained)), errFailed)
-		require.ErrorIs(t, other.handle("e1", failAfter(chained)), errFailed)
+		require.ErrorIs(t, s.Handle("e1", failAfter(chained)), errFailed)
+		require.ErrorIs(t, other.Handle("e1", failAfter(chained)), errFailed)
 		s.broker.require(t)
-		s.requireWarnings(t)
-		other.requireWarnings(t)
+		s.Log.RequireWarnings(t)
+		other.Log.RequireWarnings(t)
 
-		require.ErrorIs(t, other.handle("e1", failAfter(s.events)), errFailed)
+		require.ErrorIs(t, other.Handle("e1", failAfter(s.events)), errFailed)
 		s.broker.require(t, "paid:1")
-		s.requireWarnings(t, "another inbox")
+		s.Log.RequireWarnings(t, "another inbox")
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -86,12 +86,10 @@ func (b *broker) require(t *testing.T, want ...string) {
 
 // service has an inbox with the publisher "events".
 type service struct {
-	*testdb.DB
+	*fixture.Service
 
-	inbox  *inbox.Inbox
 	events message.Publisher
 	broker *broker
-	log    *watermill.CaptureLoggerAdapter
 }
 
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
@@ -106,24 +104,17 @@ func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 func newServiceWithoutPublisher(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{DB: db, broker: &broker{}, log: watermill.NewCaptureLogger()}
-	s.inbox = db.New(t, slices.Concat(billingOfOrders, opts, []inbox.Option{inbox.WithLogger(s.log)})...)
-	t.Cleanup(func() { s.inbox.DB().Close() })
-
-	return s
+	return &service{Service: fixture.New(t, db, slices.Concat(billingOfOrders, opts)...), broker: &broker{}}
 }
 
-var billingOfOrders = []inbox.Option{
-	inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-	inbox.WithSource(func(*message.Message) string { return "orders" }),
-}
+var billingOfOrders = []inbox.Option{fixture.Consumer("billing"), fixture.Source("orders")}
 
 func (s *service) addPublisher(t *testing.T) {
 	t.Helper()
 
 	var err error
 
-	s.events, err = s.inbox.Publisher("events", s.broker)
+	s.events, err = s.Inbox.Publisher("events", s.broker)
 	require.OK(t, err)
 }
 
@@ -148,32 +139,7 @@ func newMessage(ctx context.Context, payload string) *message.Message {
 	return message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte(payload))
 }
 
-func (s *service) write(ctx context.Context, effect string) error {
-	_, err := s.inbox.DB().ExecContext(ctx, s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), effect)
-
-	return err
-}
-
-// handle delivers an event to fn under the middleware, without a router.
-func (s *service) handle(id string, fn func(ctx context.Context) error) error {
-	_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		return nil, fn(msg.Context())
-	})(message.NewMessage(id, nil))
-
-	return err
-}
-
 func mustNotRun(context.Context) error { return errors.New("the handler ran again") }
-
-// requireWarnings requires one logged error for each text, and no other.
-func (s *service) requireWarnings(t *testing.T, texts ...string) {
-	t.Helper()
-
-	logged := s.log.Captured()[watermill.ErrorLogLevel]
-	if !slices.EqualFunc(logged, texts, func(m watermill.CapturedMessage, text string) bool { return strings.Contains(m.Msg, text) }) {
-		t.Fatalf("logged %v, want %q", logged, texts)
-	}
-}
 
 // mode is a way to add a consumer handler to a router.
 type mode struct {
@@ -204,7 +170,7 @@ func (s *service) consume(t *testing.T, m mode, fn message.NoPublishHandlerFunc,
 		var err error
 
 		hasty := []inbox.SubscriberOption{inbox.WithMaxAttempts(2), inbox.WithBackoff(time.Millisecond, 5*time.Millisecond)}
-		subscriber, err = s.inbox.Subscriber("billing", source, append(hasty, m.options...)...)
+		subscriber, err = s.Inbox.Subscriber("billing", source, append(hasty, m.options...)...)
 		require.OK(t, err)
 	}
 
@@ -213,7 +179,7 @@ func (s *service) consume(t *testing.T, m mode, fn message.NoPublishHandlerFunc,
 			return inbox.InTx(msg.Context(), func(*sql.Tx) error { return fn(msg) })
 		})
 	} else {
-		router.AddConsumerHandler("billing", "orders", subscriber, fn).AddMiddleware(s.inbox.Middleware)
+		router.AddConsumerHandler("billing", "orders", subscriber, fn).AddMiddleware(s.Inbox.Middleware)
 	}
 
 	running.Run(t, router)
@@ -243,12 +209,7 @@ func deliver(t *testing.T, source running.Broker, id string) (acked bool) {
 func (s *service) finish(t *testing.T, source running.Broker, id string) {
 	t.Helper()
 	require.Eventually(t, "the ack of "+id, func() bool { return deliver(t, source, id) })
-	s.awaitIdle(t)
-}
-
-func (s *service) awaitIdle(t *testing.T) {
-	t.Helper()
-	require.Eventually(t, "no stored messages", func() bool { return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")) == 0 })
+	s.AwaitEmptyQueue(t)
 }
 
 // countCalls returns a middleware that counts the calls of a handler.

@@ -17,35 +17,35 @@ func TestOperating(t *testing.T) {
 		testdb.ForEachDialect(t, sentence, func(t *testing.T, db *testdb.DB) {
 			s := newService(t, db)
 			s.broker.refuse("personal", 1)
-			require.ErrorIs(t, s.handle("e1", func(ctx context.Context) error { return s.publish(ctx, "personal") }), errBrokerDown)
+			require.ErrorIs(t, s.Handle("e1", func(ctx context.Context) error { return s.publish(ctx, "personal") }), errBrokerDown)
 			test(t, s)
 		})
 	}
 
 	with("an entry lists kept messages until Erase deletes them", func(t *testing.T, s *service) {
-		require.Equal(t, "payload", string(testdb.Entries(t, s.inbox, inbox.Filter{Keys: []inbox.Key{key}})[0].Outputs[0].Payload), "personal")
+		require.Equal(t, "payload", string(testdb.Entries(t, s.Inbox, inbox.Filter{Keys: []inbox.Key{key}})[0].Outputs[0].Payload), "personal")
 
-		_, err := s.inbox.Erase(t.Context(), key)
+		_, err := s.Inbox.Erase(t.Context(), key)
 		require.OK(t, err)
-		require.OK(t, s.handle("e1", mustNotRun))
+		require.OK(t, s.Handle("e1", mustNotRun))
 		s.broker.require(t)
 	})
 
 	with("retention deletes kept messages with their event", func(t *testing.T, s *service) {
 		require.Eventually(t, "the purge", func() bool {
-			n, err := s.inbox.Purge(t.Context(), 0)
+			n, err := s.Inbox.Purge(t.Context(), 0)
 			require.OK(t, err)
 
 			return n == 1
 		})
-		require.Equal(t, "rows of outputs", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_outputs")), 0)
+		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 0)
 	})
 
 	with("a copy of the inbox publishes kept messages", func(t *testing.T, s *service) {
 		copied := newService(t, testdb.Open(t, testdb.SQLite))
 
-		require.OK(t, s.inbox.CopyProcessed(t.Context(), copied.inbox, nil))
-		require.OK(t, copied.handle("e1", mustNotRun))
+		require.OK(t, s.Inbox.CopyProcessed(t.Context(), copied.Inbox, nil))
+		require.OK(t, copied.Handle("e1", mustNotRun))
 		copied.broker.require(t, "paid:personal")
 	})
 }

@@ -34,7 +34,7 @@ func TestRecovery(t *testing.T) {
 			source := s.consume(t, m, func(msg *message.Message) error {
 				ctx := msg.Context()
 
-				err := errors.Join(s.write(ctx, "e1"), s.publish(ctx, "1"), s.publish(ctx, "2"))
+				err := errors.Join(s.Write(ctx, "e1"), s.publish(ctx, "1"), s.publish(ctx, "2"))
 				if runs.Add(1) == 1 {
 					return errFailed
 				}
@@ -51,7 +51,7 @@ func TestRecovery(t *testing.T) {
 
 		onOneDialect(t, m.name+": an unknown publisher is an error until the process has it", func(t *testing.T, first *service) {
 			first.broker.refuse("1", 1)
-			require.ErrorIs(t, first.handle("e1", func(ctx context.Context) error { return first.publish(ctx, "1") }), errBrokerDown)
+			require.ErrorIs(t, first.Handle("e1", func(ctx context.Context) error { return first.publish(ctx, "1") }), errBrokerDown)
 
 			s := newServiceWithoutPublisher(t, first.DB)
 			source := s.consume(t, m, func(msg *message.Message) error { return mustNotRun(msg.Context()) })
@@ -70,7 +70,7 @@ func TestRecovery(t *testing.T) {
 				s.finish(t, source, "e1")
 			}
 
-			s.awaitIdle(t)
+			s.AwaitEmptyQueue(t)
 			s.broker.require(t, "paid:1")
 		})
 	}
@@ -88,7 +88,7 @@ func TestRecovery(t *testing.T) {
 		source, router := running.NewBroker(), message.NewDefaultRouter(nil)
 		s.broker.refuse("kept", 1)
 
-		_, err := s.inbox.AddHandler(router, "billing", "orders", source, "invoices", s.events, func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.AddHandler(router, "billing", "orders", source, "invoices", s.events, func(msg *message.Message) ([]*message.Message, error) {
 			return []*message.Message{newMessage(msg.Context(), "returned")}, s.publish(msg.Context(), "kept")
 		}, inbox.WithBackoff(time.Millisecond, time.Millisecond))
 		require.OK(t, err)
@@ -96,7 +96,7 @@ func TestRecovery(t *testing.T) {
 
 		s.finish(t, source, "e1")
 		s.broker.require(t, "paid:kept", "invoices:returned")
-		require.Equal(t, "rows of outputs", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_outputs")), 0)
+		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 0)
 	})
 
 	onOneDialect(t, "the next message of an ordering key waits for the publish", func(t *testing.T, s *service) {
@@ -108,7 +108,7 @@ func TestRecovery(t *testing.T) {
 		})
 
 		source.DeliverIDs(t, "e1", "e2")
-		s.awaitIdle(t)
+		s.AwaitEmptyQueue(t)
 		s.broker.require(t, "paid:e1", "paid:e2")
 	})
 }
@@ -173,7 +173,7 @@ func TestAfterSIGKILL_a_stored_event_publishes_without_reaching_its_handler(t *t
 	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
 
 	s.consume(t, mode{stored: true, inTx: true}, func(msg *message.Message) error { return mustNotRun(msg.Context()) }, countCalls(calls))
-	s.awaitIdle(t)
+	s.AwaitEmptyQueue(t)
 	s.broker.require(t, "paid:1")
 	require.Equal(t, "calls of the handler", len(calls), 0)
 }
