@@ -164,9 +164,7 @@ type executor interface {
 }
 
 func (s *service) insert(ctx context.Context, db executor, effect string) error {
-	_, err := db.ExecContext(ctx, s.db.Bind("INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)"), effect)
-
-	return err
+	return s.db.WriteEffect(ctx, db, effect)
 }
 
 func (a action) perform(ctx context.Context) error {

@@ -99,7 +99,7 @@ var expectedLogs = []string{"dead letter", "timed out", "payload differs"}
 func (s *service) checkWarnings(t *testing.T) {
 	t.Helper()
 
-	logs := slices.Clone(s.log.Captured()[watermill.ErrorLogLevel])
+	logs := s.log.Errors()
 	removeLogs := func(word string) (found bool) {
 		n := len(logs)
 		logs = slices.DeleteFunc(logs, func(log watermill.CapturedMessage) bool { return strings.Contains(log.Msg, word) })

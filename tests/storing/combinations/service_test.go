@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -35,7 +36,7 @@ type service struct {
 	events     message.Publisher // of the inbox
 	router     *message.Router
 	broadcasts *broker
-	log        *watermill.CaptureLoggerAdapter
+	log        fixture.Log
 	timeout    time.Duration
 
 	// Each start replaces these.
@@ -57,7 +58,7 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	t.Helper()
 
 	s := &service{
-		wiring: w, db: db, log: watermill.NewCaptureLogger(), timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
+		wiring: w, db: db, log: fixture.NewLog(), timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
 		scripts: make(map[string]script), noted: make(map[string]observation), gates: make(map[string]gate),
 		unhang: make(chan struct{}), outlasting: make(chan struct{}, 1),
 	}
@@ -162,11 +163,7 @@ func (s *service) startHandler(t *testing.T) {
 	if s.has(outputs) {
 		handler = s.router.AddHandler(consumer, topic, sub, returnedTopic, publisher{s}, h)
 	} else {
-		handler = s.router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
-			_, err := h(msg)
-
-			return err
-		})
+		handler = s.router.AddConsumerHandler(consumer, topic, sub, fixture.WithoutOutputs(h))
 	}
 
 	require.OK(t, s.router.RunHandlers(context.Background()))
@@ -219,7 +216,7 @@ func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effe
 	t.Helper()
 
 	other, err := inbox.New(s.db.DB, s.db.Engine.Dialect, append(opts, inbox.WithTable(s.db.Inbox()), inbox.WithoutPreparedStatements(),
-		inbox.WithConsumer(func(*message.Message) string { return name }), inbox.WithSource(func(*message.Message) string { return topic }))...)
+		fixture.Consumer(name), fixture.Source(topic))...)
 	require.OK(t, err)
 
 	_, err = other.Middleware(func(msg *message.Message) ([]*message.Message, error) {

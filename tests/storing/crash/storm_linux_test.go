@@ -107,7 +107,7 @@ func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 		require.Equal(t, "events with an effect without a transaction", db.effects(t, "plain").Events, events)
 		require.Equal(t, "events in the ledger", db.Int(t, "SELECT count(*) FROM "+db.Inbox()+" WHERE processed_at IS NOT NULL"), len(consumers)*events)
 		require.Equal(t, "rows in the ledger", db.Int(t, "SELECT count(*) FROM "+db.Inbox()), len(consumers)*events)
-		require.Equal(t, "stored messages", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")), 0)
+		require.Equal(t, "stored messages", db.Count(t, "inbox_payloads"), 0)
 		require.Equal(t, "dead letters", f.told.of("once dead", "same dead", "plain dead"), 0)
 
 		happened := []string{"once duplicate", "same duplicate", "once failed", "same failed", "plain failed"}

@@ -11,6 +11,7 @@ import (
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -68,11 +69,7 @@ func produceNothing(h message.NoPublishHandlerFunc) message.HandlerFunc {
 }
 
 func consume(h message.HandlerFunc) message.NoPublishHandlerFunc {
-	return func(msg *message.Message) error {
-		_, err := h(msg)
-
-		return err
-	}
+	return fixture.WithoutOutputs(h)
 }
 
 // placements add a handler with a breaker.
@@ -82,7 +79,7 @@ var placements = map[string]func(t *testing.T, s *service, breaker message.Handl
 		s.add(t, h, opts...)
 	},
 	"between the user's middlewares": func(t *testing.T, s *service, breaker message.HandlerMiddleware, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) {
-		s.router.AddMiddleware(passOn, s.ib.Middleware, breaker, passOn)
+		s.router.AddMiddleware(passOn, s.Inbox.Middleware, breaker, passOn)
 		s.add(t, h, opts...)
 	},
 	"on the handler": func(t *testing.T, s *service, breaker message.HandlerMiddleware, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) {
@@ -96,7 +93,7 @@ var placements = map[string]func(t *testing.T, s *service, breaker message.Handl
 		s.add(t, h, opts...)
 	},
 	"in front of the middleware": func(t *testing.T, s *service, breaker message.HandlerMiddleware, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) {
-		s.router.AddMiddleware(breaker, s.ib.Middleware)
+		s.router.AddMiddleware(breaker, s.Inbox.Middleware)
 		s.router.AddConsumerHandler(billing, orders, s.subscriber(t, append(opts, inbox.WithStoreOnFailure())...), h)
 	},
 }
@@ -130,10 +127,10 @@ func TestCircuitBreaker(t *testing.T) {
 			dispatched.awaitMore(t, 10)
 
 			require.Equal(t, "the new message is answered", isAnswered(waiting), false)
-			require.Equal(t, "stored messages", s.count(t, "inbox_payloads"), 1)
-			require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 0)
+			require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 1)
+			require.Equal(t, "dead letters", len(testdb.Dead(t, s.Inbox)), 0)
 			require.Equal(t, "calls", provider.calls.Load(), 1)
-			require.ErrorNames(t, errors.New(testdb.Unfinished(t, s.ib)[0].LastError), gobreaker.ErrOpenState.Error())
+			require.ErrorNames(t, errors.New(testdb.Unfinished(t, s.Inbox)[0].LastError), gobreaker.ErrOpenState.Error())
 
 			require.OK(t, s.router.Close())
 			require.Await(t, "the nack at shutdown", waiting.Nacked())
@@ -142,7 +139,7 @@ func TestCircuitBreaker(t *testing.T) {
 		t.Run(name+" lets all messages through when the dependency is back", func(t *testing.T) {
 			t.Parallel()
 
-			s, provider, ids := newService(t), new(dependency), numbered("e", 5)
+			s, provider, ids := newService(t), new(dependency), running.Numbered("e%d", 5)
 			provider.down.Store(true)
 			add(t, s, newBreaker(1, 100*time.Millisecond), provider.handler(s), inbox.WithMaxAttempts(1000))
 			running.Run(t, s.router)
@@ -150,7 +147,7 @@ func TestCircuitBreaker(t *testing.T) {
 			s.broker.DeliverIDs(t, "first")
 			provider.down.Store(false)
 			s.broker.DeliverIDs(t, ids...)
-			s.awaitOnce(t, append(ids, "first")...)
+			s.AwaitOnce(t, append(ids, "first")...)
 		})
 	}
 
@@ -189,12 +186,12 @@ func TestCircuitBreaker(t *testing.T) {
 		provider.down.Store(true)
 		s.start(t, provider.handler(s), inbox.WithMaxAttempts(2))
 		s.broker.DeliverIDs(t, "failing")
-		s.awaitDead(t, 1)
+		testdb.AwaitDead(t, s.Inbox, 1)
 
 		provider.down.Store(false)
 		s.broker.DeliverIDs(t, "e1")
 		s.broker.DeliverIDs(t, "invalid")
-		s.awaitDead(t, 2)
+		testdb.AwaitDead(t, s.Inbox, 2)
 	})
 
 	t.Run("does not excuse the message that opens it under Retry", func(t *testing.T) {
@@ -204,7 +201,7 @@ func TestCircuitBreaker(t *testing.T) {
 		s.router.AddMiddleware(inbox.RecordErrors, middleware.Retry{MaxRetries: 2}.Middleware, newBreaker(1, time.Hour))
 		s.start(t, func(*message.Message) error { return errDown }, inbox.WithMaxAttempts(1))
 		s.broker.DeliverIDs(t, "e1")
-		require.Equal(t, "last error", s.awaitDead(t, 1)[0].LastError, errDown.Error())
+		require.Equal(t, "last error", testdb.AwaitDead(t, s.Inbox, 1)[0].LastError, errDown.Error())
 	})
 
 	t.Run("does not keep a message in the broker after RetryAfter", func(t *testing.T) {
@@ -215,7 +212,7 @@ func TestCircuitBreaker(t *testing.T) {
 			return inbox.RetryAfter(msg.Context(), time.Hour, gobreaker.ErrOpenState)
 		})
 		s.broker.DeliverIDs(t, "e1")
-		require.Equal(t, "stored messages", s.count(t, "inbox_payloads"), 1)
+		require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 1)
 	})
 
 	t.Run("stores the waiting messages of a paused consumer", func(t *testing.T) {
@@ -226,9 +223,9 @@ func TestCircuitBreaker(t *testing.T) {
 		s.start(t, func(*message.Message) error { return gobreaker.ErrOpenState })
 		s.broker <- waiting
 		dispatched.awaitMore(t, 1)
-		require.OK(t, s.ib.Pause(t.Context(), billing))
+		require.OK(t, s.Inbox.Pause(t.Context(), billing))
 		require.Await(t, "the ack", waiting.Acked())
-		require.Equal(t, "stored messages", s.count(t, "inbox_payloads"), 1)
+		require.Equal(t, "stored messages", s.Count(t, "inbox_payloads"), 1)
 	})
 }
 
@@ -244,13 +241,13 @@ func TestEveryEventFailing(t *testing.T) {
 
 		s := newService(t)
 		s.start(t, func(*message.Message) error { return errDown }, twice)
-		s.broker.DeliverIDs(t, numbered("a", 19)...)
-		s.awaitDead(t, 19)
+		s.broker.DeliverIDs(t, running.Numbered("a%d", 19)...)
+		testdb.AwaitDead(t, s.Inbox, 19)
 		s.requireLogged(t, warning, 0)
 
 		s.broker.DeliverIDs(t, "twentieth")
 		s.requireLogged(t, warning, 1)
-		s.broker.DeliverIDs(t, numbered("b", 25)...)
+		s.broker.DeliverIDs(t, running.Numbered("b%d", 25)...)
 		s.requireLogged(t, warning, 1)
 		require.ErrorNames(t, errors.New(s.logged(warning)[0]), errDown.Error())
 	})
@@ -271,9 +268,9 @@ func TestEveryEventFailing(t *testing.T) {
 
 			s := newService(t)
 			s.start(t, h, inbox.WithMaxAttempts(1))
-			s.broker.DeliverIDs(t, numbered("a", 15)...)
+			s.broker.DeliverIDs(t, running.Numbered("a%d", 15)...)
 			s.broker.DeliverIDs(t, "good")
-			s.broker.DeliverIDs(t, numbered("b", 15)...)
+			s.broker.DeliverIDs(t, running.Numbered("b%d", 15)...)
 			s.requireLogged(t, warning, 0)
 		})
 	}
@@ -286,7 +283,7 @@ func TestEveryEventFailing(t *testing.T) {
 			provider.down.Store(true)
 			placements[name](t, s, newBreaker(1000, time.Hour), provider.handler(s), inbox.WithMaxAttempts(1))
 			running.Run(t, s.router)
-			s.broker.DeliverIDs(t, numbered("e", 21)...)
+			s.broker.DeliverIDs(t, running.Numbered("e%d", 21)...)
 			s.requireLogged(t, warning, 0)
 		})
 	}

@@ -5,7 +5,6 @@ package failures_test
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -36,9 +36,8 @@ var (
 
 // service is a router with an inbox.
 type service struct {
-	db     *testdb.DB
-	ib     *inbox.Inbox
-	log    *watermill.CaptureLoggerAdapter
+	*fixture.Service
+
 	router *message.Router
 	broker running.Broker
 	calls  atomic.Int32 // of write
@@ -47,27 +46,20 @@ type service struct {
 func newService(t *testing.T, opts ...inbox.Option) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	return newServiceOn(t, db, opts...)
+	return newServiceOn(t, testdb.OpenWithEffects(t, testdb.Default()), opts...)
 }
 
 func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{db: db, log: watermill.NewCaptureLogger(), router: message.NewDefaultRouter(nil), broker: running.NewBroker()}
-	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log))...)
-	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
-
-	return s
+	return &service{Service: fixture.New(t, db, opts...), router: message.NewDefaultRouter(nil), broker: running.NewBroker()}
 }
 
 // add adds h with AddConsumerHandler.
 func (s *service) add(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) *message.Handler {
 	t.Helper()
 
-	handler, err := s.ib.AddConsumerHandler(s.router, billing, orders, s.broker, h, append([]inbox.SubscriberOption{quickly}, opts...)...)
+	handler, err := s.Inbox.AddConsumerHandler(s.router, billing, orders, s.broker, h, append([]inbox.SubscriberOption{quickly}, opts...)...)
 	require.OK(t, err)
 
 	return handler
@@ -83,41 +75,11 @@ func (s *service) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...in
 func (s *service) write(msg *message.Message) error {
 	s.calls.Add(1)
 
-	_, err := s.ib.DB().ExecContext(msg.Context(), s.db.Bind("INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)"), msg.UUID)
-
-	return err
-}
-
-func (s *service) count(t *testing.T, table string) int {
-	t.Helper()
-
-	return s.db.Int(t, "SELECT count(*) FROM "+s.db.Table(table))
-}
-
-// awaitOnce waits until no message is stored, and requires each effect once.
-func (s *service) awaitOnce(t *testing.T, effects ...string) {
-	t.Helper()
-	require.Eventually(t, "no stored messages", func() bool { return s.count(t, "inbox_payloads") == 0 })
-	s.db.RequireOnce(t, effects...)
-}
-
-func (s *service) awaitDead(t *testing.T, n int) []inbox.Entry {
-	t.Helper()
-	require.Eventually(t, "the dead letters", func() bool { return len(testdb.Dead(t, s.ib)) == n })
-
-	return testdb.Dead(t, s.ib)
+	return s.Write(msg.Context(), msg.UUID)
 }
 
 // logged returns the logged errors that contain a text.
-func (s *service) logged(text string) (lines []string) {
-	for _, entry := range s.log.Captured()[watermill.ErrorLogLevel] {
-		if line := fmt.Sprint(entry.Msg, ": ", entry.Err); strings.Contains(line, text) {
-			lines = append(lines, line)
-		}
-	}
-
-	return lines
-}
+func (s *service) logged(text string) []string { return s.Log.Lines(watermill.ErrorLogLevel, text) }
 
 func (s *service) requireLogged(t *testing.T, text string, times int) {
 	t.Helper()
@@ -125,14 +87,6 @@ func (s *service) requireLogged(t *testing.T, text string, times int) {
 	if lines := s.logged(text); len(lines) != times {
 		t.Fatalf("got %d errors with %q, want %d: %q", len(lines), text, times, s.logged(""))
 	}
-}
-
-func numbered(prefix string, n int) (ids []string) {
-	for i := range n {
-		ids = append(ids, fmt.Sprint(prefix, i))
-	}
-
-	return ids
 }
 
 // publisher fails for the UUIDs that have an error.

@@ -35,7 +35,7 @@ func (s *service) returnInvoice(msg *message.Message) ([]*message.Message, error
 func (s *service) wrapPublisher(t *testing.T, pub message.Publisher) message.Publisher {
 	t.Helper()
 
-	wrapped, err := s.ib.Publisher("events", pub)
+	wrapped, err := s.Inbox.Publisher("events", pub)
 	require.OK(t, err)
 
 	return wrapped
@@ -44,7 +44,7 @@ func (s *service) wrapPublisher(t *testing.T, pub message.Publisher) message.Pub
 func (s *service) subscriber(t *testing.T, opts ...inbox.SubscriberOption) message.Subscriber {
 	t.Helper()
 
-	sub, err := s.ib.Subscriber(billing, s.broker, append(opts, quickly)...)
+	sub, err := s.Inbox.Subscriber(billing, s.broker, append(opts, quickly)...)
 	require.OK(t, err)
 
 	return sub
@@ -61,12 +61,12 @@ func (s *service) sendInvoice(events message.Publisher) message.NoPublishHandler
 
 var invoicings = map[string]invoicing{
 	"returned to AddHandler": func(t *testing.T, s *service, pub message.Publisher, opts ...inbox.SubscriberOption) {
-		_, err := s.ib.AddHandler(s.router, billing, orders, s.broker, invoices, pub, s.returnInvoice, append(opts, quickly)...)
+		_, err := s.Inbox.AddHandler(s.router, billing, orders, s.broker, invoices, pub, s.returnInvoice, append(opts, quickly)...)
 		require.OK(t, err)
 		running.Run(t, s.router)
 	},
 	"returned to a router with Inbox.Publisher": func(t *testing.T, s *service, pub message.Publisher, opts ...inbox.SubscriberOption) {
-		s.router.AddHandler(billing, orders, s.subscriber(t, opts...), invoices, s.wrapPublisher(t, pub), s.ib.Middleware(s.returnInvoice))
+		s.router.AddHandler(billing, orders, s.subscriber(t, opts...), invoices, s.wrapPublisher(t, pub), s.Inbox.Middleware(s.returnInvoice))
 		running.Run(t, s.router)
 	},
 	"given to Inbox.Publisher": func(t *testing.T, s *service, pub message.Publisher, opts ...inbox.SubscriberOption) {
@@ -88,16 +88,16 @@ func TestRefusedOutput(t *testing.T) {
 			start(t, s, pub, oneKey, inbox.WithMaxAttempts(3))
 			s.broker.DeliverIDs(t, "e1", "e2")
 
-			letter := s.awaitDead(t, 1)[0]
+			letter := testdb.AwaitDead(t, s.Inbox, 1)[0]
 			require.ErrorNames(t, errors.New(letter.LastError), errTooLarge.Error(), invoices)
 			require.Equal(t, "attempts", letter.Attempts, 3)
-			require.Eventually(t, "the next event", func() bool { return s.count(t, "inbox_payloads") == 1 })
+			require.Eventually(t, "the next event", func() bool { return s.Count(t, "inbox_payloads") == 1 })
 
 			pub.setError("", nil)
 
-			_, err := s.ib.Requeue(t.Context(), letter.Key)
+			_, err := s.Inbox.Requeue(t.Context(), letter.Key)
 			require.OK(t, err)
-			s.awaitOnce(t, "e1", "e2")
+			s.AwaitOnce(t, "e1", "e2")
 
 			published, _ := pub.state()
 			require.Equal(t, "published", published, []string{"invoice e2", "invoice e1"})
@@ -116,10 +116,10 @@ func TestRefusedOutput(t *testing.T) {
 
 				return failures >= 5
 			})
-			require.ErrorNames(t, errors.New(testdb.Unfinished(t, s.ib)[0].LastError), errNoBroker.Error())
+			require.ErrorNames(t, errors.New(testdb.Unfinished(t, s.Inbox)[0].LastError), errNoBroker.Error())
 
 			pub.setError("", nil)
-			s.awaitOnce(t, "message too large")
+			s.AwaitOnce(t, "message too large")
 			s.requireLogged(t, "dead letter", 0)
 		})
 	}
@@ -131,15 +131,15 @@ func TestRefusedOutput(t *testing.T) {
 			invoicings["given to Inbox.Publisher"](t, s, pub, append(opts, inbox.WithMaxAttempts(1))...)
 			s.broker.DeliverIDs(t, "e1")
 
-			letter := testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{s.awaitDead(t, 1)[0].Key}})[0]
-			require.ErrorNames(t, s.ib.RequeueEdited(t.Context(), letter.Key, letter.Revision, nil), "an edit would have no effect")
+			letter := testdb.Entries(t, s.Inbox, inbox.Filter{Keys: []inbox.Key{testdb.AwaitDead(t, s.Inbox, 1)[0].Key}})[0]
+			require.ErrorNames(t, s.Inbox.RequeueEdited(t.Context(), letter.Key, letter.Revision, nil), "an edit would have no effect")
 
-			_, err := s.ib.Discard(t.Context(), letter.Key)
+			_, err := s.Inbox.Discard(t.Context(), letter.Key)
 			require.OK(t, err)
 
 			pub.setError("", nil)
 			s.broker.DeliverIDs(t, "e1")
-			s.awaitOnce(t, "e1")
+			s.AwaitOnce(t, "e1")
 
 			published, _ := pub.state()
 			require.Equal(t, "published", published, nil)
@@ -157,7 +157,7 @@ func TestRefusedOutput(t *testing.T) {
 
 		for range 2 {
 			s.broker.DeliverIDs(t, "e1")
-			s.awaitDead(t, 1)
+			testdb.AwaitDead(t, s.Inbox, 1)
 		}
 
 		require.Eventually(t, "the hook", func() bool { return deaths.Load() == 1 })
@@ -169,10 +169,10 @@ func TestRefusedOutput(t *testing.T) {
 
 		s, pub := newService(t), new(publisher)
 		pub.setError("invoice e1", errTooLarge)
-		s.router.AddHandler(billing, orders, s.subscriber(t), invoices, pub, s.ib.Middleware(s.returnInvoice))
+		s.router.AddHandler(billing, orders, s.subscriber(t), invoices, pub, s.Inbox.Middleware(s.returnInvoice))
 		running.Run(t, s.router)
 		s.broker.DeliverIDs(t, "e1")
-		require.Eventually(t, "the error", func() bool { return strings.Contains(testdb.Unfinished(t, s.ib)[0].LastError, "Inbox.Publisher") })
+		require.Eventually(t, "the error", func() bool { return strings.Contains(testdb.Unfinished(t, s.Inbox)[0].LastError, "Inbox.Publisher") })
 	})
 }
 
@@ -181,7 +181,7 @@ func TestAddHandler_keeps_the_name_of_its_publisher(t *testing.T) {
 
 	s, names := newService(t), make(chan string, 1)
 
-	_, err := s.ib.AddHandler(s.router, billing, orders, s.broker, invoices, new(publisher), func(msg *message.Message) ([]*message.Message, error) {
+	_, err := s.Inbox.AddHandler(s.router, billing, orders, s.broker, invoices, new(publisher), func(msg *message.Message) ([]*message.Message, error) {
 		names <- message.PublisherNameFromCtx(msg.Context())
 
 		return nil, nil

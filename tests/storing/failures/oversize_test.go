@@ -39,10 +39,10 @@ func TestMessageTooLargeToStore(t *testing.T) {
 		defer stop()
 
 		stopped := make(chan error, 1)
-		go func() { stopped <- s.ib.Run(running) }()
+		go func() { stopped <- s.Inbox.Run(running) }()
 
 		require.Eventually(t, "the heartbeat reports the message", func() bool {
-			processes, err := s.ib.Processes(t.Context())
+			processes, err := s.Inbox.Processes(t.Context())
 			require.OK(t, err)
 
 			return len(processes) == 1 && strings.Contains(strings.Join(processes[0].Stalls(0), ""), `is stuck on event "huge"`)
@@ -58,6 +58,6 @@ func TestMessageTooLargeToStore(t *testing.T) {
 
 		expire()
 		require.Await(t, "the nack", huge.Nacked())
-		s.awaitOnce(t, "e1")
+		s.AwaitOnce(t, "e1")
 	})
 }

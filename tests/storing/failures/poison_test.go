@@ -47,7 +47,7 @@ func TestPoisonQueue(t *testing.T) {
 			s.start(t, fail, opts...)
 			s.broker.DeliverIDs(t, "e1", "e2", "e3")
 			awaitPoisoned(3)
-			s.awaitOnce(t)
+			s.AwaitOnce(t)
 			s.requireLogged(t, "remove PoisonQueue", 1)
 			s.requireLogged(t, "", 1)
 		})
@@ -58,7 +58,7 @@ func TestPoisonQueue(t *testing.T) {
 
 		s := newService(t)
 		awaitPoisoned := s.addPoisonQueue(t, nil)
-		s.router.AddConsumerHandler(billing, orders, s.broker, fail).AddMiddleware(s.ib.Middleware)
+		s.router.AddConsumerHandler(billing, orders, s.broker, fail).AddMiddleware(s.Inbox.Middleware)
 		running.Run(t, s.router)
 		s.broker.DeliverIDs(t, "e1")
 		awaitPoisoned(1)
@@ -102,7 +102,7 @@ func TestPoisonQueue(t *testing.T) {
 		s.start(t, fail, oneKey)
 		s.broker.DeliverIDs(t, "opens the breaker", "is refused")
 		awaitPoisoned(2)
-		s.awaitOnce(t)
-		require.Equal(t, "events on record", s.count(t, "inbox"), 0)
+		s.AwaitOnce(t)
+		require.Equal(t, "events on record", s.Count(t, "inbox"), 0)
 	})
 }

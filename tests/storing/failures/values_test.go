@@ -45,7 +45,7 @@ func (s *service) startDecorated(t *testing.T, h message.NoPublishHandlerFunc, o
 		require.OK(t, err)
 	}
 
-	_, err = s.ib.AddConsumerHandler(s.router, billing, orders, sub, h, append(opts, quickly)...)
+	_, err = s.Inbox.AddConsumerHandler(s.router, billing, orders, sub, h, append(opts, quickly)...)
 	require.OK(t, err)
 	running.Run(t, s.router)
 }
@@ -94,7 +94,7 @@ func TestContextValueThatCannotBeStored(t *testing.T) {
 				return s.write(msg)
 			}, opts, setTenant)
 			s.broker.DeliverIDs(t, "e1", "e2")
-			s.awaitOnce(t, "e1", "e2")
+			s.AwaitOnce(t, "e1", "e2")
 			s.requireLogged(t, "", 1)
 			s.requireLogged(t, "secret", 0)
 			require.ErrorNames(t, errors.New(s.logged("")[0]), lostValue, "type failures_test.tenant ")
@@ -111,7 +111,7 @@ func TestContextValueThatCannotBeStored(t *testing.T) {
 				slog.New(tenantAttribute{}).InfoContext(ctx, "charging")
 			}), opts, setTenant, withValue(traceIDKey{}, "4bf92f35"), withValue(numberKey(1), slog.Default()), withValue(numberKey(2), "c1"))
 			s.broker.DeliverIDs(t, "e1")
-			s.awaitOnce(t, "e1")
+			s.AwaitOnce(t, "e1")
 			s.requireLogged(t, "", 0)
 		})
 
@@ -125,7 +125,7 @@ func TestContextValueThatCannotBeStored(t *testing.T) {
 			}))
 			s.startDecorated(t, s.reading(func(context.Context) {}), opts, setTenant)
 			s.broker.DeliverIDs(t, "e1")
-			s.awaitOnce(t, "e1")
+			s.AwaitOnce(t, "e1")
 			s.requireLogged(t, "", 0)
 		})
 	}
@@ -140,7 +140,7 @@ func TestContextValueThatCannotBeStored(t *testing.T) {
 			}
 		}), nil, setTenant)
 		s.broker.DeliverIDs(t, "e1")
-		s.awaitOnce(t, "e1")
+		s.AwaitOnce(t, "e1")
 		s.requireLogged(t, lostValue, 1)
 	})
 }
@@ -151,7 +151,7 @@ func TestContextValueOfEveryAttempt_causes_no_warning(t *testing.T) {
 	s, pubsub := newService(t), gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
 	s.router.AddSubscriberDecorators(withValue(tenantKey{}, tenant{"acme"}))
 
-	_, err := s.ib.AddConsumerHandler(s.router, billing, orders, pubsub, s.reading(func(ctx context.Context) {
+	_, err := s.Inbox.AddConsumerHandler(s.router, billing, orders, pubsub, s.reading(func(ctx context.Context) {
 		if ctx.Value(tenantKey{}) == nil || ctx.Value(numberKey(1)) == nil {
 			t.Error("an attempt lacks a value")
 		}
@@ -165,7 +165,7 @@ func TestContextValueOfEveryAttempt_causes_no_warning(t *testing.T) {
 
 	require.Await(t, "the router", s.router.Running())
 	running.Publish(t, pubsub, orders, message.NewMessage("e1", nil))
-	s.awaitOnce(t, "e1")
+	s.AwaitOnce(t, "e1")
 	stop()
 	require.OK(t, errors.Join(require.Await(t, "the router's end", stopped), pubsub.Close()))
 	s.requireLogged(t, "", 0)

@@ -227,7 +227,7 @@ func (w *world) awaitNothingStored(t *testing.T) {
 func (w *world) stored(t *testing.T) int {
 	t.Helper()
 
-	return w.Int(t, "SELECT count(*) FROM "+w.Table("inbox_payloads"))
+	return w.Count(t, "inbox_payloads")
 }
 
 // stats returns the consumer's statistics.

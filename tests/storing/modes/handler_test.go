@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -60,7 +61,7 @@ func TestEventIsTheSameInBothModes(t *testing.T) {
 		})),
 		"with a consumer that is not the handler's name": func(s *service) {
 			s.handlerName = "anything"
-			s.options = append(s.options, inbox.WithConsumer(func(*message.Message) string { return billing }))
+			s.options = append(s.options, fixture.Consumer(billing))
 		},
 		"with a source that is made of what the router knows": with(inbox.WithSource(func(msg *message.Message) string {
 			return message.SubscribeTopicFromCtx(msg.Context()) + "/" + message.HandlerNameFromCtx(msg.Context())
@@ -117,7 +118,7 @@ func seeing(db *testdb.DB, seen *hooks) message.HandlerFunc {
 		seen.add(ev)
 
 		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-			query := db.Bind("INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)")
+			query := db.InsertEffect()
 			_, err := tx.ExecContext(context.WithoutCancel(msg.Context()), query, fmt.Sprintf("%q", ev.ID))
 
 			return err

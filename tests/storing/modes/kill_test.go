@@ -36,8 +36,7 @@ func TestKilledProcessesInAlternatingModes(t *testing.T) {
 		t.Run(test.broker.Name+" "+test.engine.Name, func(t *testing.T) {
 			t.Parallel()
 
-			db := testdb.Open(t, test.engine)
-			db.EffectsTable(t)
+			db := testdb.OpenWithEffects(t, test.engine)
 			db.New(t)
 
 			s := newKilled(t, db, test.broker)

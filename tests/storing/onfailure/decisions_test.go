@@ -262,9 +262,7 @@ func TestInTxInsideOfInTx(t *testing.T) {
 					return inbox.InTx(msg.Context(), func(inner *sql.Tx) error {
 						require.Equal(t, "the transaction is the same", inner == outer, true)
 
-						_, err := inner.ExecContext(msg.Context(), s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), msg.UUID)
-
-						return err
+						return s.WriteEffect(msg.Context(), inner, msg.UUID)
 					})
 				})
 			}

@@ -23,8 +23,7 @@ func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
 		forEachEngine(t, "each get every stored message once, "+name, func(t *testing.T, s *station) {
 			ib := s.New(t, inbox.WithBatching(messages))
 
-			router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-			require.OK(t, err)
+			router := running.NewRouter(t)
 
 			if !plain {
 				router.AddMiddleware(ib.Middleware)
@@ -37,7 +36,7 @@ func TestTwoHandlersForManyMessagesOnOneTopic(t *testing.T) {
 				router.AddConsumerHandler(consumer, orders, sub, inbox.Batch(func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error {
 					for _, msg := range msgs {
 						ev, _ := inbox.EventFromContext(msg.Context())
-						if _, err := tx.ExecContext(ctx, s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), ev.Consumer+" "+ev.ID); err != nil {
+						if err := s.WriteEffect(ctx, tx, ev.Consumer+" "+ev.ID); err != nil {
 							return err
 						}
 					}

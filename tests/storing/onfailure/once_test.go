@@ -78,7 +78,7 @@ func TestStepsOfAHandler(t *testing.T) {
 		s.Exec(t, "UPDATE "+s.Table("inbox")+" SET processed_at = '2001-01-01 00:00:00.000'")
 		_, err := s.inbox.Purge(t.Context(), time.Minute)
 		require.OK(t, err)
-		require.Equal(t, "steps after the purge", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_steps")), 0)
+		require.Equal(t, "steps after the purge", s.Count(t, "inbox_steps"), 0)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "are not undone with the transaction of the middleware", func(t *testing.T, db *testdb.DB) {

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/components/requestreply"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -95,11 +95,7 @@ func (s *station) handle(msg *message.Message) ([]*message.Message, error) {
 	run := s.runs[msg.UUID]
 	s.mu.Unlock()
 
-	write := func(tx *sql.Tx) error {
-		_, err := tx.ExecContext(msg.Context(), s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), msg.UUID)
-
-		return err
-	}
+	write := func(tx *sql.Tx) error { return s.WriteEffect(msg.Context(), tx, msg.UUID) }
 
 	if s.plain {
 		if _, err := s.then(run, msg); err != nil {
@@ -133,8 +129,7 @@ func (s *station) startOn(t *testing.T, broker message.Subscriber) {
 	sub, err := s.inbox.Subscriber(billing, broker, opts...)
 	require.OK(t, err)
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddMiddleware(s.outer...)
 
 	if !s.plain {
@@ -142,11 +137,7 @@ func (s *station) startOn(t *testing.T, broker message.Subscriber) {
 	}
 
 	if s.pub == nil {
-		router.AddConsumerHandler(billing, orders, sub, func(msg *message.Message) error {
-			_, err := s.handle(msg)
-
-			return err
-		})
+		router.AddConsumerHandler(billing, orders, sub, fixture.WithoutOutputs(s.handle))
 	} else {
 		router.AddHandler(billing, orders, sub, "invoices", s.pub, s.handle)
 	}
@@ -173,7 +164,7 @@ func (s *station) ran(id string) int {
 func (s *station) stored(t *testing.T) int {
 	t.Helper()
 
-	return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads"))
+	return s.Count(t, "inbox_payloads")
 }
 
 func (s *station) dead(t *testing.T) []inbox.Entry {
@@ -314,7 +305,7 @@ func TestMessagesThatFail(t *testing.T) {
 		stored := make(chan int, 1)
 		s.then = func(run int, msg *message.Message) ([]*message.Message, error) {
 			if run == 2 {
-				stored <- s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads"))
+				stored <- s.Count(t, "inbox_payloads")
 			}
 
 			if run > 1 {

@@ -134,7 +134,7 @@ func (s *shop) commitsOf(prefix string) string { return s.withPrefix(&s.committe
 func (s *shop) rows(t *testing.T) int {
 	t.Helper()
 
-	return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads"))
+	return s.Count(t, "inbox_payloads")
 }
 
 func (s *shop) awaitDrained(t *testing.T) {

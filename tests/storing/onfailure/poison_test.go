@@ -44,7 +44,7 @@ func (s *station) putBack(t *testing.T, buried graveyard, onRecord int) {
 
 	msg := require.Await(t, "the poisoned message", buried)
 	require.Eventually(t, "it is done with", func() bool { return s.stored(t) == 0 })
-	require.Equal(t, "on record", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")), onRecord)
+	require.Equal(t, "on record", s.Count(t, "inbox"), onRecord)
 
 	back := msg.Copy()
 	back.SetContext(context.Background())

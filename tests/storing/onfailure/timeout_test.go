@@ -100,7 +100,7 @@ func TestHandlerTimeout(t *testing.T) {
 					<-released
 				}
 
-				if _, err := tx.ExecContext(ctx, "INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)", msg.UUID); err != nil {
+				if err := db.WriteEffect(ctx, tx, msg.UUID); err != nil {
 					return err
 				}
 			}

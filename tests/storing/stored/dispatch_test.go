@@ -89,7 +89,7 @@ func TestDispatch(t *testing.T) {
 		group := 0
 		require.Eventually(t, "most messages of a group are not leased from the table", func() bool {
 			group++
-			before := db.Int(t, "SELECT count(*) FROM "+db.Table("leases"))
+			before := db.Count(t, "leases")
 
 			for _, id := range numbered(fmt.Sprintf("e%d-", group), messages) {
 				p.store(t, id)
@@ -97,7 +97,7 @@ func TestDispatch(t *testing.T) {
 				awaitFinished(t, db, id)
 			}
 
-			return db.Int(t, "SELECT count(*) FROM "+db.Table("leases"))-before <= messages/2
+			return db.Count(t, "leases")-before <= messages/2
 		})
 	})
 

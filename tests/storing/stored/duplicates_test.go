@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -140,8 +141,8 @@ func TestDuplicates(t *testing.T) {
 	})
 
 	forEachEngine(t, "are recognised between both modes", func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing }),
-			inbox.WithSource(func(*message.Message) string { return "shop" }))
+		ib := db.New(t, fixture.Consumer(billing),
+			fixture.Source("shop"))
 		p := start(t, ib)
 		handle := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, write(db, msg, nil) })
 

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -57,8 +58,8 @@ func TestFind(t *testing.T) {
 	})
 
 	forEachEngine(t, "returns the outputs that are kept", func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing }),
-			inbox.WithSource(func(*message.Message) string { return orders }))
+		ib := db.New(t, fixture.Consumer(billing),
+			fixture.Source(orders))
 		_, err := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return deliveries("o1", "o2"), nil })(delivery("e1"))
 		require.OK(t, err)
 

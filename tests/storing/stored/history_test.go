@@ -113,10 +113,9 @@ func TestHistory(t *testing.T) {
 
 	forSQLite(t, "has the stack trace of a panic", func(t *testing.T, db *testdb.DB) {
 		ib, broker := db.New(t), running.NewBroker()
-		router, err := message.NewRouter(message.RouterConfig{}, running.Log(t))
-		require.OK(t, err)
+		router := message.NewDefaultRouter(running.Log(t))
 
-		_, err = ib.AddConsumerHandler(router, billing, orders, broker, chargeWithoutCard, inbox.WithMaxAttempts(1))
+		_, err := ib.AddConsumerHandler(router, billing, orders, broker, chargeWithoutCard, inbox.WithMaxAttempts(1))
 		require.OK(t, err)
 		running.Run(t, router)
 		broker.DeliverIDs(t, "e1")

@@ -9,9 +9,9 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -42,11 +42,9 @@ func TestIdentity(t *testing.T) {
 		require.Equal(t, "id", inStore.ID, "id of e1 on orders for billing")
 
 		// For comparison, the middleware handles the same event, with tables of its own.
-		pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
-		t.Cleanup(func() { require.OK(t, pubsub.Close()) })
+		pubsub := running.NewPubSub(t)
 
-		router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-		require.OK(t, err)
+		router := message.NewDefaultRouter(watermill.NopLogger{})
 		router.AddMiddleware(db.New(t, append(opts, inbox.WithTable(db.Schema+".other"))...).Middleware)
 
 		var inMiddleware inbox.Event
@@ -64,7 +62,7 @@ func TestIdentity(t *testing.T) {
 	})
 
 	forEachEngine(t, "the consumer is that of the subscriber, whatever WithConsumer and the router say", func(t *testing.T, db *testdb.DB) {
-		ib := db.New(t, inbox.WithConsumer(func(*message.Message) string { return "another" }))
+		ib := db.New(t, fixture.Consumer("another"))
 		p := start(t, ib)
 		p.store(t, "e1")
 

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -45,8 +46,7 @@ func serveBehind(
 	sub, err := subscribed.Subscriber(billing, s.broker, opts...)
 	require.OK(t, err)
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddMiddleware(ib.Middleware)
 
 	publisher := &flaky{Publisher: pubsub}
@@ -105,14 +105,6 @@ func invoicing(db *testdb.DB) message.HandlerFunc {
 	}
 }
 
-func uuids(messages []*message.Message) (ids []string) {
-	for _, msg := range messages {
-		ids = append(ids, msg.UUID)
-	}
-
-	return ids
-}
-
 func TestMiddleware(t *testing.T) {
 	t.Parallel()
 
@@ -146,7 +138,7 @@ func TestMiddleware(t *testing.T) {
 		s.store(t, "acked", "failed")
 		awaitFinished(t, db, "acked")
 		require.Eventually(t, "the failed event is forgotten", func() bool {
-			return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")) == 1
+			return db.Count(t, "inbox") == 1
 		})
 		s.requireRuns(t, 2)
 		db.RequireOnce(t, "acked")
@@ -194,7 +186,7 @@ func TestMiddleware(t *testing.T) {
 
 	// The subscriber does not know that the event is processed.
 	forEachEngine(t, "publishes outputs again after the last attempt, even if the subscriber has a connection pool of its own", func(t *testing.T, db *testdb.DB) {
-		named := inbox.WithConsumer(func(*message.Message) string { return billing })
+		named := fixture.Consumer(billing)
 		s := serveBehind(t, another(t, db).New(t), db.New(t, named), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			return invoicing(db)(msg)
 		}, 1, retryAtOnce, inbox.WithMaxAttempts(1))
@@ -224,7 +216,7 @@ func TestMiddleware(t *testing.T) {
 			}
 		}
 
-		require.Equal(t, "stored outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+		require.Equal(t, "stored outputs", db.Count(t, "inbox_outputs"), 0)
 	})
 
 	forEachEngine(t, "publishes the outputs in another process if the first one dies between commit and publishing", func(t *testing.T, db *testdb.DB) {
@@ -246,7 +238,7 @@ func TestMiddleware(t *testing.T) {
 		require.Eventually(t, "both outputs are published", func() bool { return len(s.invoices()) == 2 })
 
 		published, want := make(map[string]bool), make(map[string]bool)
-		for i, id := range uuids(s.invoices()) {
+		for i, id := range running.UUIDs(s.invoices()) {
 			published[id], want[outputs[i].UUID] = true, true
 		}
 
@@ -296,8 +288,7 @@ func TestMiddleware(t *testing.T) {
 		sub, err := ib.Subscriber(billing, b)
 		require.OK(t, err)
 
-		router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-		require.OK(t, err)
+		router := running.NewRouter(t)
 
 		entered, leave := make(chan struct{}), make(chan struct{})
 

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -26,8 +27,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 	handle := func(t *testing.T, db *testdb.DB, sub message.Subscriber, b *broker, middlewares ...message.HandlerMiddleware) {
 		t.Helper()
 
-		router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-		require.OK(t, err)
+		router := running.NewRouter(t)
 		router.AddMiddleware(middlewares...)
 		router.AddConsumerHandler(billing, orders, sub, func(msg *message.Message) error { return write(db, msg, nil) })
 		running.Run(t, router)
@@ -37,7 +37,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		b.send(t, orders, msg)
 		requireAcked(t, msg)
 		awaitFinished(t, db, "e1")
-		require.Equal(t, "effects", db.Int(t, "SELECT count(*) FROM "+db.Table("effects")), 1)
+		require.Equal(t, "effects", db.Count(t, "effects"), 1)
 	}
 
 	forEachEngine(t, "when a middleware makes a new message of it", func(t *testing.T, db *testdb.DB) {
@@ -63,8 +63,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 
 		var runs atomic.Int32
 
-		router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-		require.OK(t, err)
+		router := running.NewRouter(t)
 		router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
 			return func(msg *message.Message) (outputs []*message.Message, err error) {
 				for i := 0; i < 3 && err == nil; i++ {
@@ -105,15 +104,14 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 
 	for name, opts := range map[string][]inbox.Option{
 		"":                                   nil,
-		", and an option names the consumer": {inbox.WithConsumer(func(*message.Message) string { return billing })},
+		", and an option names the consumer": {fixture.Consumer(billing)},
 	} {
 		forEachEngine(t, "when the router knows its topic and its consumer by other names"+name, func(t *testing.T, db *testdb.DB) {
 			ib, b := db.New(t, opts...), newBroker()
 			sub, err := ib.Subscriber(billing, b)
 			require.OK(t, err)
 
-			router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-			require.OK(t, err)
+			router := running.NewRouter(t)
 			router.AddMiddleware(ib.Middleware)
 			router.AddConsumerHandler("bills", "staging."+orders, prefixed{sub}, func(msg *message.Message) error { return write(db, msg, nil) })
 			running.Run(t, router)
@@ -135,8 +133,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 
 		memory := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, watermill.NopLogger{})
 
-		router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-		require.OK(t, err)
+		router := running.NewRouter(t)
 
 		var runs atomic.Int32
 
@@ -167,7 +164,7 @@ func TestAStoredMessageIsHandledBeforeItIsFinished(t *testing.T) {
 		b.send(t, orders, msg)
 		requireAcked(t, msg)
 		require.Eventually(t, "the second attempt has its effect", func() bool {
-			return db.Int(t, "SELECT count(*) FROM "+db.Table("effects")) == 1
+			return db.Count(t, "effects") == 1
 		})
 		require.Equal(t, "runs", int(runs.Load()), 2)
 	})
@@ -185,7 +182,7 @@ func TestAfterAnInterruptedInTxNothingIsWrittenOutsideOfTheTransaction(t *testin
 	t.Parallel()
 
 	forSQLite(t, "", func(t *testing.T, db *testdb.DB) {
-		handler := db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing })).Middleware(
+		handler := db.New(t, fixture.Consumer(billing)).Middleware(
 			func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
 

@@ -171,9 +171,7 @@ func write(db *testdb.DB, msg *message.Message, then error) error {
 }
 
 func insertEffect(db *testdb.DB, tx *sql.Tx, name string) error {
-	_, err := tx.ExecContext(context.Background(), db.Bind("INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)"), name)
-
-	return err
+	return db.WriteEffect(context.Background(), tx, name)
 }
 
 // numbered returns prefix1, prefix2 and so on.

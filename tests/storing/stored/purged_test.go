@@ -7,6 +7,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -25,7 +26,7 @@ func TestAStoredMessageWhoseRecordIsGone(t *testing.T) {
 		require.ErrorNames(t, write(db, msg, nil), "second InTx")
 		msg.Ack()
 		db.RequireOnce(t, "e1")
-		require.Eventually(t, "the message is complete", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == 0 })
+		db.AwaitEmptyQueue(t)
 	})
 
 	forEachEngine(t, "is a dead letter if it fails", func(t *testing.T, db *testdb.DB) {
@@ -67,7 +68,7 @@ func TestForget_while_a_handler_runs_leaves_no_outputs(t *testing.T) {
 		}
 
 		testdb.ForEach(t, engines, name, func(t *testing.T, db *testdb.DB) {
-			ib := db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing }))
+			ib := db.New(t, fixture.Consumer(billing))
 			ev, msg := inbox.Event{Consumer: billing, ID: "e1"}, delivery("e1")
 
 			if stored {
@@ -89,8 +90,8 @@ func TestForget_while_a_handler_runs_leaves_no_outputs(t *testing.T) {
 			})(msg)
 			require.OK(t, err)
 			require.OK(t, require.Await(t, "Forget", forgotten))
-			require.Equal(t, "on record", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 0)
-			require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+			require.Equal(t, "on record", db.Count(t, "inbox"), 0)
+			require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 0)
 		})
 	}
 }
@@ -130,7 +131,7 @@ func TestAnEventWhoseTransactionIsStillCommitting(t *testing.T) {
 
 			db.AwaitLock(t, "%"+db.Schema+"%")
 			require.OK(t, committing.Commit())
-			require.Eventually(t, "the message is complete", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == 0 })
+			db.AwaitEmptyQueue(t)
 			require.Equal(t, "processed", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")+" WHERE processed_at IS NOT NULL"), 1)
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -196,7 +197,7 @@ func TestStatsOfTables(t *testing.T) {
 	t.Parallel()
 
 	forEachEngine(t, "tell of their size, which grows, also by what Once keeps", func(t *testing.T, db *testdb.DB) {
-		p := start(t, db.New(t, inbox.WithConsumer(func(*message.Message) string { return billing })))
+		p := start(t, db.New(t, fixture.Consumer(billing)))
 		size := func() int64 {
 			if db.Engine.Dialect == inbox.MySQL { // whose figures are older otherwise
 				db.Backend(t).Exec(t, "ANALYZE TABLE inbox, inbox_steps")

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
@@ -193,7 +194,7 @@ func TestStoreOfAnEventThatIsBeingHandledElsewhere(t *testing.T) {
 	handle := func(t *testing.T, db *testdb.DB, id string) (again *message.Message, proceed func()) {
 		t.Helper()
 
-		ib := another(t, db).New(t, inbox.WithConsumer(func(*message.Message) string { return billing }))
+		ib := another(t, db).New(t, fixture.Consumer(billing))
 		begun, ends, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
 		msg := delivery(id)
 		msg.Metadata.Set("event_source", orders)

@@ -115,7 +115,7 @@ func awaitFinished(t testing.TB, db *testdb.DB, ids ...string) {
 
 func requireRecorded(t testing.TB, db *testdb.DB, want int) {
 	t.Helper()
-	require.Equal(t, "recorded events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), want)
+	require.Equal(t, "recorded events", db.Count(t, "inbox"), want)
 }
 
 // at is a time in due_at.
@@ -153,5 +153,5 @@ func steal(t testing.TB, db *testdb.DB, id string, end time.Duration) {
 func unfinished(t testing.TB, db *testdb.DB) int {
 	t.Helper()
 
-	return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads"))
+	return db.Count(t, "inbox_payloads")
 }
