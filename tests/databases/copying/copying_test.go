@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -26,7 +27,7 @@ func TestCopy(t *testing.T) {
 	engines := []testdb.Engine{testdb.PGX, testdb.SQLite, testdb.MySQL}
 
 	testdb.ForEach(t, engines, "has everything that is on record, and is complete when it was interrupted", func(t *testing.T, db *testdb.DB) {
-		from := db.New(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+		from := db.New(t, fixture.Consumer("billing"))
 		fill(t, from)
 
 		want := entries(t, from)

@@ -11,7 +11,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -104,7 +106,7 @@ func TestHandlerThatIgnoresADeadlock(t *testing.T) {
 			db := openWithAccounts(t)
 			pool := testdb.Reopen(t, db.Engine, fmt.Sprint(db.DSN, "&autocommit=", autocommit), db.Schema)
 			pool.SetMaxOpenConns(1)
-			ib := pool.New(t, inbox.WithConsumer(asBilling))
+			ib := pool.New(t, fixture.Consumer("billing"))
 			connection := pool.Int(t, "SELECT connection_id()")
 
 			require.Equal(t, "failures", deliver(t, ib.Middleware(careless(t, db)), "e1"), 3)
@@ -118,9 +120,9 @@ func TestHandlerThatIgnoresADeadlock(t *testing.T) {
 		t.Parallel()
 
 		db := openWithAccounts(t)
-		elsewhere := db.New(t, inbox.WithConsumer(asBilling)).Middleware(writeAfter(db, func(*sql.Tx) {}))
+		elsewhere := db.New(t, fixture.Consumer("billing")).Middleware(writeAfter(db, func(*sql.Tx) {}))
 
-		_, err := db.New(t, inbox.WithConsumer(asBilling)).Middleware(writeAfter(db, func(tx *sql.Tx) {
+		_, err := db.New(t, fixture.Consumer("billing")).Middleware(writeAfter(db, func(tx *sql.Tx) {
 			loseDeadlock(t, db, tx)
 			deliver(t, elsewhere, "e1")
 		}))(message.NewMessage("e1", nil))
@@ -133,7 +135,7 @@ func TestHandlerThatIgnoresADeadlock(t *testing.T) {
 		t.Parallel()
 
 		db := openWithAccounts(t)
-		ib := db.New(t, inbox.WithConsumer(asBilling))
+		ib := db.New(t, fixture.Consumer("billing"))
 		handler := ib.Middleware(careless(t, db))
 		q := subscribe(t, ib, inbox.WithBackoff(1, 1))
 		q.publish("e1")
@@ -195,9 +197,9 @@ func TestBatchWhoseTransactionEndsUnnoticed(t *testing.T) {
 			pool.SetMaxOpenConns(1) // with one connection, a new inbox batches however slow the machine is
 
 			require.Eventually(t, "events share a transaction", func() bool {
-				round := numbered(fmt.Sprint(len(ids), "-%d"), 30)
+				round := running.Numbered(fmt.Sprint(len(ids), "-%d"), 30)
 				ids = append(ids, round...)
-				deliver(t, pool.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(10)).Middleware(handler), round...)
+				deliver(t, pool.New(t, fixture.Consumer("billing"), inbox.WithBatching(10)).Middleware(handler), round...)
 
 				mu.Lock()
 				defer mu.Unlock()

@@ -14,7 +14,9 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -24,7 +26,7 @@ import (
 func newJoined(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	ib := db.New(t, append(opts, inbox.WithConsumer(asBilling))...)
+	ib := db.New(t, append(opts, fixture.Consumer("billing"))...)
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
 	return ib
@@ -227,7 +229,7 @@ func TestWrapperAsksForTheTransactionDuringAStatement(t *testing.T) {
 	pool := sql.OpenDB(connector)
 	defer pool.Close()
 
-	ib, err := inbox.New(pool, inbox.MySQL, inbox.WithConsumer(asBilling))
+	ib, err := inbox.New(pool, inbox.MySQL, fixture.Consumer("billing"))
 	require.OK(t, err)
 	defer ib.DB().Close()
 
@@ -259,7 +261,7 @@ func TestGuardEngagesInTheMiddleOfABatch(t *testing.T) {
 
 	require.Eventually(t, "a batch's last handler uses InTx", func() bool {
 		ib := newJoined(t, db, inbox.WithBatching(10), inbox.WithLogger(logger)) // a new inbox batches however slow the machine is
-		round := numbered(fmt.Sprint(len(ids), "-%d"), 30)
+		round := running.Numbered(fmt.Sprint(len(ids), "-%d"), 30)
 		ids = append(ids, round...)
 
 		failures := deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {

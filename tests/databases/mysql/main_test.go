@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -20,16 +21,11 @@ import (
 
 func TestMain(m *testing.M) { leaks.Verify(m) }
 
-func asBilling(*message.Message) string { return "billing" }
-
 // open returns a new database with an effects table.
 func open(t *testing.T) *testdb.DB {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.MySQL)
-	db.EffectsTable(t)
-
-	return db
+	return testdb.OpenWithEffects(t, testdb.MySQL)
 }
 
 // write writes the effect of an event with the transaction of its handler.
@@ -85,7 +81,7 @@ func TestHandlerThatCreatesATable(t *testing.T) {
 			t.Parallel()
 
 			db := open(t)
-			ib := db.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(batching))
+			ib := db.New(t, fixture.Consumer("billing"), inbox.WithBatching(batching))
 			deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				tx, err := write(db, msg)
 				if err == nil && msg.UUID == "e3" {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // The test counts pages, because InnoDB's row counters leave out the deleted index entries that a scan skips.
@@ -27,11 +28,11 @@ func TestPageReadsPerOrderedMessageStayLevel(t *testing.T) {
 		return (sumStatus(t, db, show) - before) / sample
 	}
 
-	q.publish(numbered("short-%d", sample)...)
+	q.publish(running.Numbered("short-%d", sample)...)
 	awaitStored(t, db, sample)
 	short := measure()
 
-	q.publish(numbered("long-%d", backlog+sample)...)
+	q.publish(running.Numbered("long-%d", backlog+sample)...)
 	awaitStored(t, db, backlog+sample)
 	long := measure()
 

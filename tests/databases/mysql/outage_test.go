@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -24,7 +25,7 @@ func TestServerThatGoesAway(t *testing.T) {
 
 	service := testdb.Reopen(t, db.Engine, "billing"+db.DSN[len("root"):], db.Schema)
 	logger := watermill.NewCaptureLogger()
-	ib := service.New(t, inbox.WithConsumer(asBilling), inbox.WithLogger(logger))
+	ib := service.New(t, fixture.Consumer("billing"), inbox.WithLogger(logger))
 	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		_, err := write(db, msg)
 

@@ -2,7 +2,6 @@ package mysql_test
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -11,7 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -54,15 +55,7 @@ func TestSettingsOfTheConnection(t *testing.T) {
 }
 
 // everything has the ids of the events of testEverything. The last ones are stored.
-var everything = append(numbered("Ereignis №%d 😀", 20), "stored 1", "stored 2 😀", "stored 3")
-
-func numbered(format string, n int) (ids []string) {
-	for i := range n {
-		ids = append(ids, fmt.Sprintf(format, i))
-	}
-
-	return ids
-}
+var everything = append(running.Numbered("Ereignis №%d 😀", 20), "stored 1", "stored 2 😀", "stored 3")
 
 // testEverything handles events with and without a batch, twice each, and stores some, of which the first fails once.
 func testEverything(t *testing.T, db *testdb.DB) {
@@ -71,7 +64,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 	handled, stored := everything[:20], everything[20:]
 
 	for i, batching := range []int{1, 10} {
-		ib := db.New(t, inbox.WithConsumer(asBilling), inbox.WithBatching(batching))
+		ib := db.New(t, fixture.Consumer("billing"), inbox.WithBatching(batching))
 		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			_, err := write(db, msg)
 
@@ -83,7 +76,7 @@ func testEverything(t *testing.T, db *testdb.DB) {
 		}
 	}
 
-	ib := db.New(t, inbox.WithConsumer(asBilling))
+	ib := db.New(t, fixture.Consumer("billing"))
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	sub, err := ib.Subscriber("billing", broker, inbox.WithBackoff(1, 1), inbox.WithOrderingKey(func(*message.Message) string { return "all" }))
 	require.OK(t, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -19,7 +20,7 @@ func TestShardKeyWorksOnOneServer(t *testing.T) {
 	t.Parallel()
 
 	db := open(t)
-	ib := db.New(t, byUUID, inbox.WithConsumer(asBilling))
+	ib := db.New(t, byUUID, fixture.Consumer("billing"))
 	handler := ib.Middleware(writeAfter(db, func(*sql.Tx) {}))
 	deliver(t, handler, "direct", "direct")
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -115,7 +116,7 @@ func TestResultsAboveMaxAllowedPacket(t *testing.T) {
 	logger := watermill.NewCaptureLogger()
 	result := make([]byte, db.Int(t, "SELECT @@max_allowed_packet"))
 
-	_, err := db.New(t, inbox.WithLogger(logger), inbox.WithConsumer(func(*message.Message) string { return "billing" })).
+	_, err := db.New(t, inbox.WithLogger(logger), fixture.Consumer("billing")).
 		Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			got, err := inbox.Once(msg.Context(), "scan", func(context.Context) ([]byte, error) { return result, nil })
 			require.OK(t, err) // the handler can go on with it

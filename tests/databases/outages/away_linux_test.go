@@ -10,7 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -38,7 +40,7 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 			db.EffectsTable(t)
 
 			c := &consumer{name: fmt.Sprintf("%s, stored: %t", broker, stores)}
-			c.db, c.log, c.topic = db, &log{}, db.Schema
+			c.db, c.log, c.topic = db, fixture.NewLog(), db.Schema
 			c.inbox = db.New(t, inbox.WithLogger(c.log))
 
 			pub, sub := open(t, c.topic)
@@ -61,12 +63,12 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 	require.OK(t, server.Kill())
 
 	for _, c := range consumers {
-		publish(t, c.pub, c.topic, events(messages)...)
+		publish(t, c.pub, c.topic, running.Numbered("e%d", messages)...)
 	}
 
 	// Otherwise the fastest inboxes could make all the attempts below before a slow broker has delivered anything.
 	for _, c := range consumers {
-		require.Eventually(t, c.name+": the outage is noticed", func() bool { return c.log.count(away) > 0 })
+		require.Eventually(t, c.name+": the outage is noticed", func() bool { return c.log.Count(away) > 0 })
 	}
 
 	before := line.Dialed.Load()
@@ -78,11 +80,11 @@ func TestMessagesOutliveAnOutageThatUsesUpNoDeliveries(t *testing.T) {
 
 	for _, c := range consumers {
 		require.Eventually(t, c.name+": everything is handled", func() bool { return c.effects(t) >= messages })
-		c.db.RequireOnce(t, events(messages)...)
+		c.db.RequireOnce(t, running.Numbered("e%d", messages)...)
 
-		lines, minutes := c.log.count(away), int(time.Since(killed)/time.Minute)
+		lines, minutes := c.log.Count(away), int(time.Since(killed)/time.Minute)
 		require.Equal(t, c.name+": a log line when it began, and at most one for each minute", lines >= 1 && lines <= 1+minutes, true)
-		require.Equal(t, c.name+": log lines when it was over", c.log.count(back), 1)
-		require.Equal(t, c.name+": errors", c.log.count("rror"), 0)
+		require.Equal(t, c.name+": log lines when it was over", c.log.Count(back), 1)
+		require.Equal(t, c.name+": errors", c.log.Count("rror"), 0)
 	}
 }

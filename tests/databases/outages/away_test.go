@@ -16,6 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/brokers/amqp"
 	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -119,7 +120,7 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	t.Parallel()
 
 	db, _, line := silentDB(t, testdb.PQ)
-	s := &service{db: db, log: &log{}, topic: "orders"}
+	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 	s.inbox = db.New(t, inbox.WithLogger(s.log))
 
 	broker := gochannel.NewGoChannel(gochannel.Config{PreserveContext: true}, nil)
@@ -136,8 +137,8 @@ func TestMessagesThatTheBrokerTakesBackDuringAnOutageAddNothingToTheLog(t *testi
 	msg := message.NewMessage("e1", nil)
 	msg.SetContext(ctx)
 	require.OK(t, broker.Publish(s.topic, msg))
-	require.Eventually(t, "the inbox misses its database", func() bool { return s.log.count(away) > 0 })
+	require.Eventually(t, "the inbox misses its database", func() bool { return s.log.Count(away) > 0 })
 	takeBack(context.DeadlineExceeded)
-	require.Eventually(t, "the message has come again", func() bool { return s.log.count("Handler returned error") > 2 })
-	require.Equal(t, "lines about storing", s.log.count("could not store"), 0)
+	require.Eventually(t, "the message has come again", func() bool { return s.log.Count("Handler returned error") > 2 })
+	require.Equal(t, "lines about storing", s.log.Count("could not store"), 0)
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -34,14 +36,14 @@ func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
 	warnings := func(t *testing.T, db *testdb.DB) int {
 		t.Helper()
 
-		l := &log{}
+		l := fixture.NewLog()
 		handle := db.New(t, asBilling, inbox.WithLogger(l)).Middleware(writeEffect(db))
 
-		for _, id := range events(3) {
+		for _, id := range running.Numbered("e%d", 3) {
 			require.Equal(t, "acked", deliverOnce(t.Context(), handle, id), true)
 		}
 
-		return l.count("does not recognise its database driver")
+		return l.Count("does not recognise its database driver")
 	}
 
 	testdb.ForEach(t, append(slices.Clip(testdb.All), traced), "known", func(t *testing.T, db *testdb.DB) {
@@ -62,8 +64,7 @@ func TestOnlyAnUnknownDriverCausesAWarning(t *testing.T) {
 func TestADroppedInboxClosesItsPreparedStatements(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PQ)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PQ)
 	db.SetMaxOpenConns(1)
 	db.SetTiming(t, func(d *timing.Durations) { d.Settle = time.Millisecond }) // the consumer's registration holds the inbox
 

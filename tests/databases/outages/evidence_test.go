@@ -12,7 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -59,12 +61,11 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 
-			db := testdb.Open(t, tt.engine)
-			db.EffectsTable(t)
+			db := testdb.OpenWithEffects(t, tt.engine)
 
 			var calls, dead atomic.Int64
 
-			s := &service{db: db, log: &log{}, topic: "orders"}
+			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithHooks(inbox.Hooks{Dead: func(context.Context, inbox.Event, error) { dead.Add(1) }}))
 			s.handler = func(msg *message.Message) error {
 				if !strings.HasPrefix(msg.UUID, "bad") {
@@ -83,14 +84,14 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 			s.run(t, "billing", sub)
 
 			go func() { // one message at a time, as on a partition
-				for _, id := range append([]string{"bad1", "bad2"}, events(good)...) {
+				for _, id := range append([]string{"bad1", "bad2"}, running.Numbered("e%d", good)...) {
 					_ = broker.Publish(s.topic, message.NewMessage(id, nil))
 				}
 			}()
 
 			require.Eventually(t, "all events are handled or dead", func() bool { return s.effects(t) == good && dead.Load() == bad })
 			require.Equal(t, "calls for bad events", calls.Load(), bad*tt.calls)
-			require.Equal(t, "outages in the log", s.log.count(away), 0)
+			require.Equal(t, "outages in the log", s.log.Count(away), 0)
 		})
 	}
 }
@@ -99,7 +100,7 @@ func TestAHandlersErrorCodeHurtsOnlyItsMessage(t *testing.T) {
 func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, end func()) {
 	t.Helper()
 
-	s := &service{db: db, log: &log{}, topic: "orders"}
+	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 	s.inbox = db.New(t, inbox.WithLogger(s.log))
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
@@ -114,8 +115,8 @@ func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, 
 
 	s.run(t, "billing", sub)
 	begin()
-	publish(t, broker, s.topic, events(5)...)
-	require.Eventually(t, "the log names the cause", func() bool { return s.log.count(cause) > 0 })
+	publish(t, broker, s.topic, running.Numbered("e%d", 5)...)
+	require.Eventually(t, "the log names the cause", func() bool { return s.log.Count(cause) > 0 })
 	require.ErrorNames(t, s.inbox.Ready(t.Context()), cause)
 
 	stats, err := s.inbox.Stats(t.Context())
@@ -123,9 +124,9 @@ func requireHeld(t *testing.T, db *testdb.DB, stores bool, cause string, begin, 
 	require.Equal(t, "outage in the statistics", stats.Outage, true)
 	end()
 	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 5 })
-	require.Equal(t, "nacks", s.log.count("Handler returned error")+s.log.count("nacks"), 0)
+	require.Equal(t, "nacks", s.log.Count("Handler returned error")+s.log.Count("nacks"), 0)
 	require.OK(t, s.inbox.Ready(t.Context()))
-	require.Equal(t, "records, of which probes leave none", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 5)
+	require.Equal(t, "records, of which probes leave none", db.Count(t, "inbox"), 5)
 }
 
 func TestMessagesAreHeldWhileEveryWriteFailsWithAnUnknownCode(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -73,7 +74,7 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 				require.OK(t, before.Start(t.Context()))
 
 				line := newWire(t, hostOf(t, after.Addr()))
-				s := &service{log: &log{}, topic: "orders"}
+				s := &service{log: fixture.NewLog(), topic: "orders"}
 
 				// The same tables on both servers.
 				primary := testdb.OpenOn(t, driver, after.Addr())
@@ -113,13 +114,13 @@ func TestAFailoverThatLeavesConnectionsToAStandbyNeedsNoRestart(t *testing.T) {
 
 				line.LeadTo(hostOf(t, before.Addr()))
 				line.Cut()
-				publish(t, broker, s.topic, events(20)...)
-				require.Eventually(t, "the service notices", func() bool { return s.log.count(away) == 1 })
+				publish(t, broker, s.topic, running.Numbered("e%d", 20)...)
+				require.Eventually(t, "the service notices", func() bool { return s.log.Count(away) == 1 })
 
 				line.LeadTo(hostOf(t, after.Addr())) // the connections to the standby remain
 				require.Eventually(t, "everything is handled", func() bool { return len(primary.Effects(t)) == 21 })
 				s.stop()
-				primary.RequireOnce(t, append(events(20), "first")...)
+				primary.RequireOnce(t, append(running.Numbered("e%d", 20), "first")...)
 			})
 		}
 	}

@@ -5,17 +5,15 @@ package outages_test
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -80,7 +78,7 @@ type service struct {
 	db      *testdb.DB
 	direct  *testdb.DB // for counting effects while connections of db may be broken; or nil
 	inbox   *inbox.Inbox
-	log     *log
+	log     fixture.Log
 	topic   string
 	handler message.NoPublishHandlerFunc // called before the effect; may be nil
 	stop    func()
@@ -94,8 +92,6 @@ func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
 	require.OK(t, err)
 	router.AddMiddleware(s.inbox.Middleware)
 
-	insert := s.db.Bind("INSERT INTO " + s.db.Table("effects") + " (event) VALUES ($1)")
-
 	router.AddConsumerHandler(consumer, s.topic, sub, func(msg *message.Message) error {
 		if s.handler != nil {
 			if err := s.handler(msg); err != nil {
@@ -103,80 +99,22 @@ func (s *service) run(t *testing.T, consumer string, sub message.Subscriber) {
 			}
 		}
 
-		tx, _ := inbox.TxFromContext(msg.Context())
-		_, err := tx.ExecContext(msg.Context(), insert, msg.UUID)
-
-		return err
+		return s.db.WriteEffectInTx(msg.Context(), msg.UUID)
 	})
 
-	done := make(chan error, 1)
-
-	go func() { done <- router.Run(context.Background()) }()
-
-	require.Await(t, "the router to run", router.Running())
-
-	s.stop = sync.OnceFunc(func() {
-		require.OK(t, router.Close())
-		require.OK(t, require.Await(t, "the router to end", done))
-	})
-	t.Cleanup(s.stop)
+	s.stop = running.Run(t, router)
 }
 
 func (s *service) effects(t *testing.T) int {
 	t.Helper()
 
-	db := cmp.Or(s.direct, s.db)
-
-	return db.Int(t, "SELECT count(*) FROM "+db.Table("effects"))
-}
-
-// log counts log lines.
-type log struct {
-	watermill.NopLogger
-
-	mu    sync.Mutex
-	lines []string
-}
-
-func (l *log) add(line string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.lines = append(l.lines, line)
-}
-
-func (l *log) Error(msg string, err error, _ watermill.LogFields) {
-	l.add(fmt.Sprintf("%s: %v", msg, err))
-}
-func (l *log) Info(msg string, _ watermill.LogFields)           { l.add(msg) }
-func (l *log) With(watermill.LogFields) watermill.LoggerAdapter { return l }
-
-func (l *log) count(text string) (n int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	for _, line := range l.lines {
-		if strings.Contains(line, text) {
-			n++
-		}
-	}
-
-	return n
+	return cmp.Or(s.direct, s.db).Count(t, "effects")
 }
 
 const (
 	away = "cannot reach or write to its database"
 	back = "its database is available again"
 )
-
-func events(n int) []string {
-	ids := make([]string, n)
-	for i := range ids {
-		ids[i] = fmt.Sprintf("e%d", i)
-	}
-
-	return ids
-}
 
 func publish(t *testing.T, pub message.Publisher, topic string, ids ...string) {
 	t.Helper()

@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -25,11 +26,11 @@ func deliverOnce(ctx context.Context, h message.HandlerFunc, id string) bool {
 	return err == nil
 }
 
-var asBilling = inbox.WithConsumer(func(*message.Message) string { return "billing" })
+var asBilling = fixture.Consumer("billing")
 
 func writeEffect(db *testdb.DB) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
-		return nil, execInTx(msg, db.Bind("INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)"), msg.UUID)
+		return nil, db.WriteEffectInTx(msg.Context(), msg.UUID)
 	}
 }
 
@@ -53,7 +54,7 @@ func (c *replicatedConsumer) start(t *testing.T, mode string) {
 
 	timeout := inbox.WithTxTimeout(3 * time.Second)
 	opts := map[string][]inbox.Option{"timeout": {timeout}, "batched": {timeout, inbox.WithBatching(8)}}[mode]
-	s := &service{db: c.db, log: &log{}, topic: "orders"}
+	s := &service{db: c.db, log: fixture.NewLog(), topic: "orders"}
 	s.inbox = c.db.New(t, append(opts, asBilling, inbox.WithLogger(s.log))...)
 
 	if mode == "stored" {

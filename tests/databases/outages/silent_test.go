@@ -13,7 +13,9 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
@@ -74,8 +76,8 @@ func limitsHold(t *testing.T, driver testdb.Engine, when string) {
 		db.SetTiming(t, unlimited)
 
 		hush := sync.OnceFunc(line.Hush)
-		ib := db.New(t, inbox.WithTxTimeout(2*time.Second), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
-		insert := db.Bind("INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)")
+		ib := db.New(t, inbox.WithTxTimeout(2*time.Second), fixture.Consumer("billing"))
+		insert := db.InsertEffect()
 		handle := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
 				ctx := msg.Context()
@@ -159,7 +161,7 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 				db.SetMaxOpenConns(10)
 				db.SetTiming(t, func(d *timing.Durations) { d.Statement, d.ProbeTimeout = 5*time.Second, 5*time.Second })
 
-				s := &service{db: db, direct: direct, log: &log{}, topic: "orders"}
+				s := &service{db: db, direct: direct, log: fixture.NewLog(), topic: "orders"}
 				s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
 
 				broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
@@ -179,14 +181,14 @@ func TestAServiceGoesOnWhenASilentServerAnswersAgain(t *testing.T) {
 				require.Eventually(t, "an event is handled", func() bool { return s.effects(t) == 1 })
 
 				line.Hush()
-				publish(t, broker, s.topic, events(100)...)
-				require.EventuallyWithin(t, time.Minute, "the service notices", func() bool { return s.log.count(away) > 0 })
+				publish(t, broker, s.topic, running.Numbered("e%d", 100)...)
+				require.EventuallyWithin(t, time.Minute, "the service notices", func() bool { return s.log.Count(away) > 0 })
 				line.Speak()
 
 				start := time.Now()
 				require.EventuallyWithin(t, 3*time.Minute, "everything is handled", func() bool { return s.effects(t) == 101 })
 				t.Logf("handled %s after the server answered again", time.Since(start).Round(time.Millisecond))
-				direct.RequireOnce(t, append(events(100), "first")...)
+				direct.RequireOnce(t, append(running.Numbered("e%d", 100), "first")...)
 			})
 		}
 	}
@@ -205,7 +207,7 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			db.SetTiming(t, unlimited)
 			db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace, d.CloseTimeout = closeTimeout/3, closeTimeout })
 
-			s := &service{db: db, log: &log{}, topic: "orders"}
+			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 			s.inbox = db.New(t, inbox.WithLogger(s.log), inbox.WithTxTimeout(2*time.Second))
 
 			broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, s.log)
@@ -217,7 +219,7 @@ func TestClosingEndsWhileTheServerIsSilent(t *testing.T) {
 			require.Eventually(t, "an event is handled", func() bool { return s.effects(t) == 1 })
 
 			line.Hush()
-			publish(t, broker, s.topic, events(10)...)
+			publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
 
 			require.OK(t, awaitReturn(t, "closing", func() error {
 				s.stop()

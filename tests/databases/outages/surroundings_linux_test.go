@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -24,7 +25,7 @@ func TestIdleSubscribersCostNextToNothing(t *testing.T) {
 	ib := db.New(t)
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 
-	for _, consumer := range events(50) {
+	for _, consumer := range running.Numbered("e%d", 50) {
 		sub, err := ib.Subscriber(consumer, broker)
 		require.OK(t, err)
 

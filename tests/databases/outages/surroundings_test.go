@@ -19,7 +19,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -27,10 +29,9 @@ import (
 func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PQ)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PQ)
 
-	s := &service{db: db, log: &log{}, topic: "orders"}
+	s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 	s.inbox = db.New(t, inbox.WithLogger(s.log))
 
 	const attempts, messages = 5, 20
@@ -60,18 +61,18 @@ func TestRefusalsOfACircuitBreakerCostNoAttempts(t *testing.T) {
 	require.OK(t, err)
 
 	s.run(t, "billing", sub)
-	publish(t, broker, s.topic, events(messages)...)
+	publish(t, broker, s.topic, running.Numbered("e%d", messages)...)
 
 	require.Eventually(t, "the breaker has refused events more often than they have attempts", often)
 	require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == messages })
-	db.RequireOnce(t, events(messages)...)
+	db.RequireOnce(t, running.Numbered("e%d", messages)...)
 }
 
 func TestADeadlineDuringAnOutageCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 
 	db, direct, line := silentDB(t, testdb.PQ)
-	l := &log{}
+	l := fixture.NewLog()
 	broker := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
 
 	sub, err := db.New(t, inbox.WithLogger(l)).Subscriber("billing", broker, inbox.WithMaxAttempts(1), inbox.WithBackoff(10*time.Millisecond, 20*time.Millisecond))
@@ -87,9 +88,7 @@ func TestADeadlineDuringAnOutageCostsNoAttempt(t *testing.T) {
 		defer cancel()
 
 		return inbox.InTx(ctx, func(tx *sql.Tx) error {
-			_, err := tx.ExecContext(ctx, "INSERT INTO "+direct.Table("effects")+" (event) VALUES ($1)", msg.UUID)
-
-			return err
+			return direct.WriteEffect(ctx, tx, msg.UUID)
 		})
 	}
 
@@ -97,7 +96,7 @@ func TestADeadlineDuringAnOutageCostsNoAttempt(t *testing.T) {
 
 	line.LeadTo("127.0.0.1:1")
 	line.Cut()
-	require.Eventually(t, "the inbox misses its database", func() bool { return l.count(away) > 0 })
+	require.Eventually(t, "the inbox misses its database", func() bool { return l.Count(away) > 0 })
 	require.ErrorNames(t, write(msg, 100*time.Millisecond), "waiting for the database")
 	msg.Nack()
 	line.LeadTo(hostOf(t, direct.DSN))
@@ -164,7 +163,7 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 			patient.New(t)
 
 			db := testdb.Reopen(t, driver, dsn+"&options=-c%20lock_timeout%3D20ms", patient.Schema)
-			s := &service{db: db, log: &log{}, topic: "orders"}
+			s := &service{db: db, log: fixture.NewLog(), topic: "orders"}
 			s.inbox = db.New(t, inbox.WithLogger(s.log))
 
 			var calls atomic.Int64
@@ -187,11 +186,11 @@ func TestLockedTablesCostNoAttempts(t *testing.T) {
 			require.OK(t, err)
 
 			s.run(t, "billing", sub)
-			publish(t, broker, s.topic, events(10)...)
+			publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
 			require.Eventually(t, "there are more calls than attempts", func() bool { return calls.Load() > 10*10 })
 			require.OK(t, locked.Rollback())
 			require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
-			db.RequireOnce(t, events(10)...)
+			db.RequireOnce(t, running.Numbered("e%d", 10)...)
 		})
 	}
 }
@@ -241,8 +240,7 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 			t.Run(engine.Name+" "+name, func(t *testing.T) {
 				t.Parallel()
 
-				db := testdb.Open(t, engine)
-				db.EffectsTable(t)
+				db := testdb.OpenWithEffects(t, engine)
 				db.New(t)
 
 				tables := []string{"effects"}
@@ -251,7 +249,7 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				}
 
 				full, free := fillDisk(t, db, tables...)
-				s := &service{db: full, log: &log{}, topic: "orders"}
+				s := &service{db: full, log: fixture.NewLog(), topic: "orders"}
 				s.inbox = full.New(t, inbox.WithLogger(s.log))
 
 				var calls atomic.Int64
@@ -274,13 +272,13 @@ func TestMessagesWaitWhileTheDiskIsFull(t *testing.T) {
 				}
 
 				s.run(t, "billing", sub)
-				publish(t, broker, s.topic, events(10)...)
-				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.log.count(away) > 0 })
+				publish(t, broker, s.topic, running.Numbered("e%d", 10)...)
+				require.Eventually(t, "messages are held", func() bool { return calls.Load() > 3*10 || s.log.Count(away) > 0 })
 				free()
 				require.Eventually(t, "everything is handled", func() bool { return s.effects(t) == 10 })
-				full.RequireOnce(t, events(10)...)
-				if s.log.count("Handler returned error") > 0 {
-					t.Errorf("handlers have failed: %s", s.log.lines)
+				full.RequireOnce(t, running.Numbered("e%d", 10)...)
+				if s.log.Count("Handler returned error") > 0 {
+					t.Errorf("handlers have failed: %s", s.log.Lines(watermill.ErrorLogLevel, ""))
 				}
 			})
 		}
@@ -301,7 +299,7 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 			db, _, line := silentDB(t, driver)
 			db.SetTiming(t, func(d *timing.Durations) { d.Idle = idleLimit })
 
-			consumer := inbox.WithConsumer(func(*message.Message) string { return "billing" })
+			consumer := fixture.Consumer("billing")
 			entered, leave := make(chan struct{}), make(chan struct{})
 
 			vanishing := db.New(t, consumer).Middleware(func(*message.Message) ([]*message.Message, error) {
@@ -327,7 +325,7 @@ func TestTransactionsOfAVanishedHostEnd(t *testing.T) {
 			other := testdb.Reopen(t, driver, dsn, db.Schema)
 			other.SetTiming(t, unlimited)
 
-			insert := "INSERT INTO " + db.Table("effects") + " (event) VALUES ($1)"
+			insert := db.InsertEffect()
 			handle := other.New(t, consumer).Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
 				_, err := tx.ExecContext(msg.Context(), insert, msg.UUID)
@@ -356,8 +354,7 @@ func TestWorkIsRepeatedWhenItsConnectionBreaks(t *testing.T) {
 		t.Run(driver.Name, func(t *testing.T) {
 			t.Parallel()
 
-			db := testdb.Open(t, driver)
-			db.EffectsTable(t)
+			db := testdb.OpenWithEffects(t, driver)
 
 			tables, err := store.ParseTables(db.Schema + ".inbox")
 			require.OK(t, err)

@@ -52,7 +52,7 @@ func TestADatabaseWhoseClockIsFarAhead(t *testing.T) {
 
 		stop()
 		require.OK(t, require.Await(t, "the end of Run", ended))
-		require.Equal(t, "events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 5)
+		require.Equal(t, "events", db.Count(t, "inbox"), 5)
 		require.Equal(t, "dead letters", len(testdb.Dead(t, ib)), 1)
 	})
 }

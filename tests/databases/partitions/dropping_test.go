@@ -76,14 +76,14 @@ func TestDrop(t *testing.T) {
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_outputs")+" (key, messages) SELECT key, '' FROM "+db.Table("inbox"))
 		age(t, db, end, 30*day)
 		require.Equal(t, "dropped", drop(t, db, end), true)
-		require.Equal(t, "outputs left", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 2)
+		require.Equal(t, "outputs left", db.Count(t, "inbox_outputs"), 2)
 	})
 	forOneDriver(t, "continues after a process was killed that had emptied the partition", func(t *testing.T, db *testdb.DB) {
 		end, _ := withOld(t, db)
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_outputs")+" (key, messages) SELECT key, '' FROM "+db.Table("inbox"))
 		db.Exec(t, "TRUNCATE ONLY "+db.Table("inbox_p_"+end))
 		require.Equal(t, "dropped", drop(t, db, end), true)
-		require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+		require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 0)
 	})
 	forOneDriver(t, "keeps an event, and its outputs, that is delivered again after the partition was emptied", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
@@ -98,7 +98,7 @@ func TestDrop(t *testing.T) {
 		require.Equal(t, "emptied", emptied, true)
 		require.Equal(t, "dropped", drop(t, db, end), false)
 		require.Equal(t, "events", in(t, db, end), 1)
-		require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 1)
+		require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 1)
 	})
 	forOneDriver(t, "notices an event that is processed between the check and the lock", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)

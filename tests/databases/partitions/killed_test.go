@@ -120,7 +120,7 @@ func TestSIGKILL(t *testing.T) {
 		}
 
 		require.OK(t, duty(t, db.DB, db, 30*day).KeepPartitions(context.Background())) // the next process finishes the work
-		require.Equal(t, "outputs left", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+		require.Equal(t, "outputs left", db.Count(t, "inbox_outputs"), 0)
 
 		load.stopAndCheck(t)
 	})
@@ -143,7 +143,7 @@ func TestKilled(t *testing.T) {
 		}, func() error { return duty(t, pool.DB, db, 30*day).KeepPartitions(context.Background()) })
 
 		require.Equal(t, "rows of the expired partition", db.Int(t, "SELECT count(*) FROM pg_tables WHERE schemaname = $1 AND tablename = $2", db.Schema, old), 0)
-		require.Equal(t, "outputs", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_outputs")), 0)
+		require.Equal(t, "outputs", db.Count(t, "inbox_outputs"), 0)
 		require.Equal(t, "enough deaths", deaths > 30, true)
 		load.stopAndCheck(t)
 		t.Logf("%d deaths", deaths)

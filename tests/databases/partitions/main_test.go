@@ -21,6 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/ops/upkeep"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -65,7 +66,7 @@ func forDrivers(t *testing.T, drivers []testdb.Engine, sentence string, fn func(
 // partitioned is an option of daily partitions, and consumer one that needs no router.
 var (
 	partitioned = inbox.WithPartitioning(day)
-	consumer    = inbox.WithConsumer(func(*message.Message) string { return "billing" })
+	consumer    = fixture.Consumer("billing")
 )
 
 // eventAt returns an id that contains a time.
@@ -87,7 +88,7 @@ func deliver(ib *inbox.Inbox, db *testdb.DB, id string) error {
 			return nil, errors.New("no transaction")
 		}
 
-		_, err := tx.Exec("INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)", id)
+		_, err := tx.Exec(db.InsertEffect(), id)
 
 		return nil, err
 	})

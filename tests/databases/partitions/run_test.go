@@ -66,7 +66,7 @@ func TestRun(t *testing.T) {
 			return !slices.Contains(all, "inbox_p_"+end) && slices.Contains(all, "inbox_p_"+hour(today().Add(3*day)))
 		})
 
-		require.Equal(t, "rows left", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 1)
+		require.Equal(t, "rows left", db.Count(t, "inbox"), 1)
 		require.Equal(t, "archived", len(archived), 4)
 		require.Equal(t, "archived of the dropped one", slices.Contains(archived, events[0]) && slices.Contains(archived, events[1]), true)
 		deliverAll(t, consumers, db, young)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -32,8 +33,7 @@ type service struct {
 func newService(t *testing.T, connections int32, opts ...inbox.Option) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.PGX)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	config, err := pgxpool.ParseConfig(db.DSN)
 	require.OK(t, err)
@@ -48,20 +48,14 @@ func newService(t *testing.T, connections int32, opts ...inbox.Option) *service 
 	shared.SetMaxOpenConns(int(connections))
 	t.Cleanup(func() { shared.Close() })
 
-	opts = append([]inbox.Option{
-		inbox.WithoutPreparedStatements(), inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-	}, opts...)
+	opts = append([]inbox.Option{inbox.WithoutPreparedStatements(), fixture.Consumer("billing")}, opts...)
 
 	return &service{DB: db, inbox: shared.New(t, opts...), pool: pool, effects: pgx.Identifier{db.Schema, "effects"}}
 }
 
 // deliver delivers a message for an event, to a handler behind the inbox.
 func (s *service) deliver(id string, handler func(ctx context.Context) error) error {
-	_, err := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		return nil, handler(msg.Context())
-	})(message.NewMessage(id, nil))
-
-	return err
+	return fixture.Handle(s.inbox, message.NewMessage(id, nil), handler)
 }
 
 // insert writes an effect.
@@ -86,5 +80,5 @@ func (s *service) copyAll(ctx context.Context, tx pgx.Tx, events ...string) erro
 // requireRecorded fails unless the ledger has this many events.
 func (s *service) requireRecorded(t *testing.T, want int) {
 	t.Helper()
-	require.Equal(t, "recorded events", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")), want)
+	require.Equal(t, "recorded events", s.Count(t, "inbox"), want)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -239,7 +240,7 @@ func TestOtherDriversAreRefused(t *testing.T) {
 		t.Run(engine.Name, func(t *testing.T) {
 			t.Parallel()
 
-			ib := testdb.Open(t, engine).New(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+			ib := testdb.Open(t, engine).New(t, fixture.Consumer("billing"))
 			_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				tx, ok := pgxinbox.TxFromContext(msg.Context())
 				require.Equal(t, "a transaction", ok, false)

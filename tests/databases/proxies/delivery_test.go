@@ -12,11 +12,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-var asBilling = inbox.WithConsumer(func(*message.Message) string { return "billing" })
+var asBilling = fixture.Consumer("billing")
 
 func newInbox(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
@@ -47,7 +48,7 @@ func charge(db *testdb.DB, runs *atomic.Int32) message.HandlerFunc {
 			return nil, errors.New("the handler has no transaction")
 		}
 
-		_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)", msg.UUID)
+		err := db.WriteEffect(msg.Context(), tx, msg.UUID)
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +93,7 @@ func requireAllOnce(t testing.TB, db *testdb.DB, ids ...string) {
 	t.Helper()
 
 	db.RequireOnce(t, ids...)
-	require.Equal(t, "recorded events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), len(ids))
+	require.Equal(t, "recorded events", db.Count(t, "inbox"), len(ids))
 }
 
 // retries returns an option that counts repeated attempts.

@@ -152,6 +152,6 @@ func TestIsolation(t *testing.T) {
 			return untilHandled(ib, book, id)
 		}))
 		require.Equal(t, "booked seats", db.Int(t, "SELECT count(*) FROM "+effects), seats)
-		require.Equal(t, "handled bookings", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), len(ids))
+		require.Equal(t, "handled bookings", db.Count(t, "inbox"), len(ids))
 	})
 }

@@ -11,10 +11,11 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -56,28 +57,12 @@ func TestPgBouncerWithClientsThatLeaveStatementsBehind(t *testing.T) {
 func startConsumer(t *testing.T, ib *inbox.Inbox, h message.HandlerFunc) (publish func(id string) error) {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	require.OK(t, err)
-
-	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	pubsub := running.NewPubSub(t)
 
 	router.AddMiddleware(ib.Middleware)
-	router.AddConsumerHandler("billing", "orders", pubsub, func(msg *message.Message) error {
-		_, err := h(msg)
-
-		return err
-	})
-
-	stopped := make(chan error, 1)
-
-	go func() { stopped <- router.Run(context.Background()) }()
-
-	<-router.Running()
-	t.Cleanup(func() {
-		require.OK(t, router.Close())
-		require.OK(t, <-stopped)
-		require.OK(t, pubsub.Close())
-	})
+	router.AddConsumerHandler("billing", "orders", pubsub, fixture.WithoutOutputs(h))
+	running.Run(t, router)
 
 	return func(id string) error { return pubsub.Publish("orders", message.NewMessage(id, nil)) }
 }

@@ -54,7 +54,7 @@ func TestUpkeepThroughPgBouncer(t *testing.T) {
 			}
 
 			require.Eventually(t, "old rows are gone", func() bool {
-				return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")) == 0
+				return db.Count(t, "inbox") == 0
 			})
 			require.Equal(t, "leaders at once", most.Load(), 1)
 

@@ -15,8 +15,7 @@ import (
 func TestActionsWithoutADeletePolicyFail(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PGX)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	owner := db.New(t, inbox.WithRowLevelSecurity())
 	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))
@@ -59,8 +58,7 @@ func TestActionsWithoutADeletePolicyFail(t *testing.T) {
 func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PGX)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	owner := db.New(t)
 	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))

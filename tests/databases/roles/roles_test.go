@@ -19,8 +19,10 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -64,7 +66,7 @@ func TestSomebodyWhoOnlyLooks(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "sees what is in the partitions", func(t *testing.T, owner *testdb.DB) {
-		ib := owner.New(t, inbox.WithPartitioning(24*time.Hour), inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+		ib := owner.New(t, inbox.WithPartitioning(24*time.Hour), fixture.Consumer("billing"))
 		handle := ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 		unfinished := uuid.Must(uuid.NewV7()).String()
 
@@ -96,8 +98,7 @@ func TestSomebodyWhoOnlyLooks(t *testing.T) {
 func TestWhoMayNotResumeAConsumerCannotPauseIt(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PGX)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	service, grant := newRole(t, db, scriptsIn(t, "../../../docs/security.md")[0])
 	grant("REVOKE DELETE ON inbox_upkeep FROM shop_service")
@@ -107,8 +108,7 @@ func TestWhoMayNotResumeAConsumerCannotPauseIt(t *testing.T) {
 func TestARoleWithoutPolicies(t *testing.T) {
 	t.Parallel()
 
-	db := testdb.Open(t, testdb.PGX)
-	db.EffectsTable(t)
+	db := testdb.OpenWithEffects(t, testdb.PGX)
 
 	db.New(t, inbox.WithRowLevelSecurity())
 
@@ -133,7 +133,7 @@ func TestAServiceThatLosesARight(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "holds its messages until it has that again", func(t *testing.T, owner *testdb.DB) {
 		service, grant := newRole(t, owner, scriptsIn(t, "../../../docs/security.md")[0])
 		logger := watermill.NewCaptureLogger()
-		handler := service.New(t, inbox.WithLogger(logger), inbox.WithConsumer(func(*message.Message) string { return "billing" })).
+		handler := service.New(t, inbox.WithLogger(logger), fixture.Consumer("billing")).
 			Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 
 		grant("REVOKE INSERT ON inbox FROM shop_service")
@@ -160,7 +160,7 @@ func TestAHandlerThatChangesItsRole(t *testing.T) {
 		grant("CREATE ROLE shop_service_tenant; GRANT shop_service_tenant TO shop_service")
 		t.Cleanup(func() { owner.Exec(t, "DROP ROLE "+owner.Schema+"_service_tenant") })
 
-		handler := service.New(t, inbox.WithConsumer(func(*message.Message) string { return "billing" })).
+		handler := service.New(t, fixture.Consumer("billing")).
 			Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
 				_, err := tx.ExecContext(msg.Context(), "SET LOCAL ROLE "+owner.Schema+"_service_tenant")
@@ -201,8 +201,7 @@ func newRole(t *testing.T, owner *testdb.DB, script string) (service *testdb.DB,
 func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, nil)
-	require.OK(t, err)
+	router := message.NewDefaultRouter(nil)
 
 	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
 	soon := inbox.WithBackoff(time.Millisecond, time.Millisecond)
@@ -211,9 +210,7 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 	require.OK(t, err)
 
 	write := func(ctx context.Context, tx *sql.Tx, effect string) error {
-		_, err := tx.ExecContext(ctx, "INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)", effect)
-
-		return err
+		return db.WriteEffect(ctx, tx, effect)
 	}
 
 	var charges, mails atomic.Int32
@@ -243,16 +240,13 @@ func consume(t *testing.T, db *testdb.DB, ib *inbox.Inbox) {
 		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return write(msg.Context(), tx, "mail") })
 	})
 
-	ended := make(chan error, 1)
-	go func() { ended <- router.Run(context.Background()) }()
+	stop := running.Run(t, router)
 
-	require.Await(t, "the router", router.Running())
 	require.OK(t, broker.Publish("orders", message.NewMessage("order-1", nil)))
 	require.Eventually(t, "both events are processed", func() bool {
 		return len(testdb.Entries(t, ib, inbox.Filter{State: inbox.StateProcessed})) == 2
 	})
-	require.OK(t, router.Close())
-	require.OK(t, require.Await(t, "the end of the router", ended))
+	stop()
 }
 
 // as returns the same database for another role.

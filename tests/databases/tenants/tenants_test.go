@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 	"github.com/watermill-inbox/inbox/tests/internal/watermillnats"
@@ -34,10 +35,9 @@ const (
 
 // tenant is a customer with a PostgreSQL server of its own.
 type tenant struct {
-	server  servers.Server
-	db      *testdb.DB
-	inbox   *inbox.Inbox
-	effects string
+	server servers.Server
+	db     *testdb.DB
+	inbox  *inbox.Inbox
 }
 
 func newTenant(t *testing.T, opts ...inbox.Option) *tenant {
@@ -51,8 +51,9 @@ func newTenant(t *testing.T, opts ...inbox.Option) *tenant {
 	// The schema need not be dropped, because the server is removed.
 	pool := testdb.OpenOn(t, testdb.PGX, server.Addr())
 	pool.SetMaxOpenConns(8)
+	pool.EffectsTable(t)
 
-	return &tenant{server, pool, pool.New(t, opts...), pool.EffectsTable(t)}
+	return &tenant{server, pool, pool.New(t, opts...)}
 }
 
 // service is a router whose handler charges each tenant in its own database. Its broker redelivers failed messages, and
@@ -77,8 +78,7 @@ func start(t *testing.T, tenants map[string]*tenant) *service {
 	subscriber, err := nats.NewSubscriber(wmnats.SubscriberConfig{URL: url, NatsOptions: watermillnats.Patiently, QueueGroupPrefix: "billing", JetStream: stream}, nil)
 	require.OK(t, err)
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 
 	s := &service{tenants, "orders-" + watermill.NewUUID(), publisher}
 
@@ -91,27 +91,15 @@ func start(t *testing.T, tenants map[string]*tenant) *service {
 		return tenant.inbox, nil
 	}))
 	router.AddConsumerHandler("billing", s.topic, subscriber, s.charge)
-
-	ended := make(chan error, 1)
-
-	go func() { ended <- router.Run(context.Background()) }()
-
-	require.Await(t, "the router to run", router.Running())
-	t.Cleanup(func() {
-		require.OK(t, router.Close())
-		require.OK(t, <-ended)
-		require.OK(t, errors.Join(subscriber.Close(), publisher.Close()))
-	})
+	t.Cleanup(func() { require.OK(t, errors.Join(subscriber.Close(), publisher.Close())) })
+	running.Run(t, router)
 
 	return s
 }
 
 func (s *service) charge(msg *message.Message) error {
 	return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-		_, err := tx.ExecContext(context.WithoutCancel(msg.Context()),
-			"INSERT INTO "+s.tenants[msg.Metadata["tenant"]].effects+" (event) VALUES ($1)", msg.UUID)
-
-		return err
+		return s.tenants[msg.Metadata["tenant"]].db.WriteEffect(context.WithoutCancel(msg.Context()), tx, msg.UUID)
 	})
 }
 
@@ -136,7 +124,7 @@ func (s *service) awaitEffects(t *testing.T, want int, names ...string) {
 	for _, name := range names {
 		tenant := s.tenants[name]
 		require.Eventually(t, fmt.Sprintf("%d effects of %s", want, name), func() bool {
-			return tenant.db.Int(t, "SELECT count(*) FROM "+tenant.effects) == want
+			return tenant.db.Count(t, "effects") == want
 		})
 	}
 }
@@ -171,12 +159,7 @@ func TestPick(t *testing.T) {
 	s.publish(t, 0, n+each)
 	s.awaitEffects(t, n+each, "alone", "batched", "other")
 
-	var events []string
-	for i := range n + each {
-		events = append(events, fmt.Sprint("e", i))
-	}
-
 	for _, tenant := range tenants {
-		tenant.db.RequireOnce(t, events...)
+		tenant.db.RequireOnce(t, running.Numbered("e%d", n+each)...)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -58,8 +59,7 @@ func requireUpgraded(t *testing.T, db *testdb.DB, ids, outputs []string, flags .
 	requireHandledOnce(t, db, ids)
 	upgraded.stop(t)
 
-	fresh := testdb.Open(t, db.Engine)
-	fresh.EffectsTable(t)
+	fresh := testdb.OpenWithEffects(t, db.Engine)
 	fresh.New(t)
 	require.Equal(t, "schema", describeSchema(t, db), describeSchema(t, fresh))
 }
@@ -109,7 +109,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 			require.OK(t, err)
 
 			for _, table := range []string{"inbox", "inbox_outputs"} {
-				require.Equal(t, "rows of "+table+" after a purge", db.Int(t, "SELECT count(*) FROM "+db.Table(table)), 0)
+				require.Equal(t, "rows of "+table+" after a purge", db.Count(t, table), 0)
 			}
 		})
 	}
@@ -124,7 +124,7 @@ func TestChangedKeys(t *testing.T) {
 		outputs := old.deliver(t, ids...)
 		requireHandledOnce(t, db, ids)
 
-		ib := openInbox(t, db, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+		ib := openInbox(t, db, fixture.Consumer("billing"))
 		_, err := ib.Middleware(message.PassthroughHandler)(message.NewMessage(numericID, nil))
 
 		for _, err := range []error{err, ib.Ready(t.Context())} {

@@ -198,7 +198,7 @@ func openInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 // requireHandledOnce waits for the stored messages. It fails unless each consumer has handled each event once, and mailer in order.
 func requireHandledOnce(t *testing.T, db *testdb.DB, ids []string) {
 	t.Helper()
-	require.Eventually(t, "an empty queue", func() bool { return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_payloads")) == 0 })
+	db.AwaitEmptyQueue(t)
 
 	var effects []string
 	for _, id := range ids {

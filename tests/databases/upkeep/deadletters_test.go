@@ -52,7 +52,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		require.Equal(t, "state", entries[0].State, inbox.StateDead)
 		require.ErrorNames(t, errorOf(entries[0]), "card was refused")
 
-		require.Eventually(t, "one dead letter is left", func() bool { return s.rows(t, "inbox_payloads") == 1 })
+		require.Eventually(t, "one dead letter is left", func() bool { return s.Count(t, "inbox_payloads") == 1 })
 
 		dead := testdb.Dead(t, s)
 		require.Equal(t, "dead letter", dead[0].Event.ID, "young")
@@ -92,7 +92,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		entries := require.Await(t, "the archive", archived)
 		require.Equal(t, "archived", len(entries), 1)
 		require.Equal(t, "event", entries[0].Event.ID, "old")
-		require.Eventually(t, "the others are left", func() bool { return s.rows(t, "inbox_payloads") == 4*6 })
+		require.Eventually(t, "the others are left", func() bool { return s.Count(t, "inbox_payloads") == 4*6 })
 	})
 
 	forEachEngine(t, "one pass removes more dead letters than a batch has", func(t *testing.T, db *testdb.DB) {
@@ -100,7 +100,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		bury(t, s, everyKind(30)...)
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
 		start(t, s.Inbox)
-		require.Eventually(t, "they are gone", func() bool { return s.rows(t, "inbox_payloads") == 0 })
+		s.AwaitEmptyQueue(t)
 	})
 
 	forEachEngine(t, "without the option, dead letters stay for ever, whatever the retention is", func(t *testing.T, db *testdb.DB) {
@@ -111,7 +111,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		s.process(t, "processed")
 		s.makeOld(t, 2*time.Hour)
 		start(t, s.Inbox)
-		require.Eventually(t, "the processed event is gone", func() bool { return s.rows(t, "inbox") == 1 })
+		require.Eventually(t, "the processed event is gone", func() bool { return s.Count(t, "inbox") == 1 })
 		s.requireRows(t, "inbox_payloads", 1)
 	})
 }

@@ -58,8 +58,7 @@ func TestLeader(t *testing.T) {
 	children := make([]*process.Process, len(testdb.All))
 
 	for i, engine := range testdb.All {
-		db := testdb.Open(t, engine)
-		db.EffectsTable(t)
+		db := testdb.OpenWithEffects(t, engine)
 
 		s := newService(t, db, inbox.WithRetention(time.Hour))
 		s.process(t, "e1", "e2")
@@ -83,7 +82,7 @@ func TestLeader(t *testing.T) {
 	}
 
 	for _, s := range services {
-		require.Eventually(t, "old rows are gone on "+s.Engine.Name, func() bool { return s.rows(t, "inbox") == 0 })
+		require.Eventually(t, "old rows are gone on "+s.Engine.Name, func() bool { return s.Count(t, "inbox") == 0 })
 	}
 }
 

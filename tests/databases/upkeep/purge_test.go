@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -107,7 +108,7 @@ func TestPurge(t *testing.T) {
 
 		rows, err := s.Purge(ctx, time.Hour)
 		require.ErrorIs(t, err, context.Canceled)
-		require.Equal(t, "rows that are left", int64(s.rows(t, "inbox")), 2500-rows)
+		require.Equal(t, "rows that are left", int64(s.Count(t, "inbox")), 2500-rows)
 
 		if rows == 0 || rows > 2000 {
 			t.Errorf("%d rows have left at once", rows)
@@ -136,7 +137,7 @@ func TestPurge(t *testing.T) {
 		require.OK(t, errs[0])
 		require.OK(t, errs[1])
 
-		if rest := int64(s.rows(t, "inbox")); rows[0]+rows[1]+rest != 4100 {
+		if rest := int64(s.Count(t, "inbox")); rows[0]+rows[1]+rest != 4100 {
 			t.Errorf("purges removed %v rows, and %d are left, which should be 4100 together", rows, rest)
 		}
 
@@ -146,16 +147,16 @@ func TestPurge(t *testing.T) {
 	})
 
 	forEachEngine(t, "missing tables are an error that says so", func(t *testing.T, db *testdb.DB) {
-		var logged log
+		logged := fixture.NewLog()
 
-		ib, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithRetention(time.Hour), inbox.WithLogger(&logged))
+		ib, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithRetention(time.Hour), inbox.WithLogger(logged))
 		require.OK(t, err)
 
 		_, err = ib.Purge(t.Context(), time.Hour)
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
-		require.Equal(t, "errors in the log", len(logged.errors()), 0)
+		require.Equal(t, "errors in the log", len(logged.Errors()), 0)
 		require.ErrorIs(t, ib.Run(t.Context()), inbox.ErrNotMigrated)
-		require.Equal(t, "errors in the log", len(logged.errors()), 1) // since Run is for a goroutine
+		require.Equal(t, "errors in the log", len(logged.Errors()), 1) // since Run is for a goroutine
 
 		_, err = ib.Purge(t.Context(), -time.Hour)
 		require.ErrorNames(t, err, "-1h")

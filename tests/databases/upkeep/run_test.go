@@ -9,8 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -23,7 +26,7 @@ func TestRun(t *testing.T) {
 		s.process(t, everyKind(2)...)
 		s.makeOld(t, 2*time.Hour)
 		start(t, s.Inbox)
-		require.Eventually(t, "old rows are gone", func() bool { return s.rows(t, "inbox") == 0 })
+		require.Eventually(t, "old rows are gone", func() bool { return s.Count(t, "inbox") == 0 })
 	})
 
 	// Report 5: NServiceBus.NHibernate 334
@@ -47,7 +50,7 @@ func TestRun(t *testing.T) {
 		neighbour.process(t, "old")
 		neighbour.makeOld(t, 2*time.Hour)
 		start(t, neighbour.Inbox)
-		require.Eventually(t, "a service with a retention has had the time to purge", func() bool { return neighbour.rows(t, "inbox") == 0 })
+		require.Eventually(t, "a service with a retention has had the time to purge", func() bool { return neighbour.Count(t, "inbox") == 0 })
 		stop()
 		s.requireRows(t, "inbox", 2)
 		s.requireRows(t, "inbox_outputs", 2)
@@ -64,7 +67,7 @@ func TestRun(t *testing.T) {
 
 			stop := start(t, s.Inbox)
 
-			require.Eventually(t, "the old row is gone", func() bool { return s.rows(t, "inbox") == 0 })
+			require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
 			stop()
 		}
 	})
@@ -91,14 +94,14 @@ func TestRun(t *testing.T) {
 	forEachEngine(t, "a failing pass is logged once and repeated, and rows stay meanwhile", func(t *testing.T, db *testdb.DB) {
 		var (
 			failures atomic.Int32
-			logged   log
+			logged   = fixture.NewLog()
 		)
 
 		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepRetry = 10 * time.Millisecond })
 
 		refused := errors.New("the bucket is full")
 		passes, archived := make(chan error, 100), make(chan int64, 100)
-		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(&logged),
+		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(logged),
 			inbox.WithHooks(inbox.Hooks{
 				Upkept: func(_ context.Context, duty string, err error) {
 					if duty == "purge" {
@@ -122,11 +125,11 @@ func TestRun(t *testing.T) {
 		start(t, s.Inbox)
 
 		require.Eventually(t, "the archive has failed", func() bool { return failures.Load() > 0 })
-		require.Eventually(t, "the old row is gone", func() bool { return s.rows(t, "inbox") == 0 })
+		require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
 		require.Equal(t, "calls", failures.Load(), 3)
-		require.Equal(t, "errors in the log", len(logged.errors()), 1)
-		require.ErrorIs(t, logged.errors()[0], refused)
-		require.ErrorNames(t, logged.errors()[0], "WithArchive")
+		require.Equal(t, "errors in the log", len(logged.Errors()), 1)
+		require.ErrorIs(t, logged.Errors()[0].Err, refused)
+		require.ErrorNames(t, logged.Errors()[0].Err, "WithArchive")
 
 		require.ErrorIs(t, <-passes, refused)
 		require.ErrorNames(t, <-passes, "no bucket")
@@ -148,9 +151,9 @@ func TestLeaseLost(t *testing.T) {
 	forEachEngine(t, "a process that has lost the lease stops", func(t *testing.T, db *testdb.DB) {
 		entered, finish := make(chan struct{}, 10), make(chan struct{})
 
-		var logged log
+		logged := fixture.NewLog()
 
-		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(&logged), inbox.WithArchive(func(context.Context, []inbox.Entry) error {
+		s := newService(t, db, inbox.WithRetention(time.Hour), inbox.WithLogger(logged), inbox.WithArchive(func(context.Context, []inbox.Entry) error {
 			entered <- struct{}{}
 			<-finish
 
@@ -172,7 +175,9 @@ func TestLeaseLost(t *testing.T) {
 		}
 
 		s.Exec(t, "UPDATE "+s.Table("inbox_upkeep")+" SET owner = "+other+", ends_at = "+until+" WHERE duty = 'lead'")
-		require.Eventually(t, "the process notices", func() bool { return logged.said("lost the upkeep lease") })
+		require.Eventually(t, "the process notices", func() bool {
+			return len(logged.Lines(watermill.InfoLogLevel, "lost the upkeep lease")) > 0
+		})
 		close(finish)
 		stop()
 		s.requireRows(t, "inbox", 1)

@@ -3,18 +3,16 @@ package upkeep_test
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 	"github.com/oklog/ulid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -37,7 +35,7 @@ func newService(t testing.TB, db *testdb.DB, opts ...inbox.Option) *service {
 
 	s := &service{DB: db}
 	s.Inbox = db.New(t, append([]inbox.Option{
-		inbox.WithConsumer(func(*message.Message) string { return billing }),
+		fixture.Consumer(billing),
 		inbox.WithHooks(inbox.Hooks{
 			Purged: func(_ context.Context, rows int64) {
 				s.mu.Lock()
@@ -74,10 +72,7 @@ func (s *service) told() (purged []int64, stale []inbox.Entry, died []error) {
 // deliver passes a message to the middleware. The handler writes its effect, and returns one output.
 func (s *service) deliver(id string) ([]*message.Message, error) {
 	return s.Middleware(func(msg *message.Message) ([]*message.Message, error) {
-		tx, _ := inbox.TxFromContext(msg.Context())
-		_, err := tx.ExecContext(msg.Context(), s.Bind("INSERT INTO "+s.Table("effects")+" (event) VALUES ($1)"), id)
-
-		return message.Messages{message.NewMessage("receipt of "+id, nil)}, err
+		return message.Messages{message.NewMessage("receipt of "+id, nil)}, s.WriteEffectInTx(msg.Context(), id)
 	})(message.NewMessage(id, message.Payload("order "+id)))
 }
 
@@ -117,13 +112,7 @@ func (s *service) shift(t testing.TB, table, column string, by time.Duration) {
 
 func (s *service) requireRows(t testing.TB, table string, want int) {
 	t.Helper()
-	require.Equal(t, "rows in "+table, s.rows(t, table), want)
-}
-
-func (s *service) rows(t testing.TB, table string) int {
-	t.Helper()
-
-	return s.Int(t, "SELECT count(*) FROM "+s.Table(table))
+	require.Equal(t, "rows in "+table, s.Count(t, table), want)
 }
 
 // start runs the upkeep until stop is called or the test ends.
@@ -163,44 +152,4 @@ func (zeros) Read(p []byte) (int, error) {
 	clear(p)
 
 	return len(p), nil
-}
-
-// log records what is logged.
-type log struct {
-	watermill.NopLogger
-
-	mu   sync.Mutex
-	errs []error
-	info []string
-}
-
-func (l *log) Info(msg string, _ watermill.LogFields) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.info = append(l.info, msg)
-}
-
-// said reports whether a line with level info contains the words.
-func (l *log) said(words string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	return slices.ContainsFunc(l.info, func(msg string) bool { return strings.Contains(msg, words) })
-}
-
-func (l *log) Error(_ string, err error, _ watermill.LogFields) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.errs = append(l.errs, err)
-}
-
-func (l *log) With(watermill.LogFields) watermill.LoggerAdapter { return l }
-
-func (l *log) errors() []error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	return append([]error(nil), l.errs...)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -96,7 +97,7 @@ func (s *service) newInbox(t testing.TB, db *testdb.DB, opts ...inbox.Option) *i
 
 	ib, err := inbox.New(db.DB, inbox.MySQL, append([]inbox.Option{
 		inbox.WithTable(s.table), inbox.WithLogger(running.Log(t)),
-		inbox.WithConsumer(func(*message.Message) string { return "billing" }), inbox.WithSource(func(*message.Message) string { return "orders" }),
+		fixture.Consumer("billing"), fixture.Source("orders"),
 	}, opts...)...)
 	require.OK(t, err)
 
@@ -178,11 +179,8 @@ func (s *service) consume(t *testing.T, name string, h message.HandlerFunc, opts
 	t.Helper()
 
 	broker, router := running.NewBroker(), message.NewDefaultRouter(watermill.NopLogger{})
-	_, err := s.ib.AddConsumerHandler(router, name, "orders", broker, func(msg *message.Message) error {
-		_, err := h(msg)
-
-		return err
-	}, append([]inbox.SubscriberOption{inbox.WithBackoff(time.Millisecond, 100*time.Millisecond)}, opts...)...)
+	opts = append([]inbox.SubscriberOption{inbox.WithBackoff(time.Millisecond, 100*time.Millisecond)}, opts...)
+	_, err := s.ib.AddConsumerHandler(router, name, "orders", broker, fixture.WithoutOutputs(h), opts...)
 	require.OK(t, err)
 	running.Run(t, router)
 
