@@ -1,13 +1,13 @@
 package delivery
 
 import (
-	"context"
 	"database/sql"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // The two handlers of the README, each with a queue or group of its own.
@@ -40,10 +40,7 @@ func TestTwoHandlersOfATopicBothGetEveryEvent(t *testing.T) {
 		}
 		defer mustClose(t, stored)
 
-		router, err := message.NewRouter(message.RouterConfig{}, f.log)
-		if err != nil {
-			t.Fatal(err)
-		}
+		router := message.NewDefaultRouter(f.log)
 
 		router.AddMiddleware(f.inbox.Middleware)
 		router.AddConsumerHandler("billing", f.Topic, charges, func(msg *message.Message) error {
@@ -51,23 +48,14 @@ func TestTwoHandlersOfATopicBothGetEveryEvent(t *testing.T) {
 		})
 		router.AddConsumerHandler("mailer", f.Topic, stored, func(msg *message.Message) error {
 			return inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-				_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+f.db.Table("effects")+" (event) VALUES ($1)",
-					"mail for "+string(msg.Payload))
-
-				return err
+				return f.db.WriteEffect(msg.Context(), tx, "mail for "+string(msg.Payload))
 			})
 		})
 
-		done := make(chan error, 1)
-		go func() { done <- router.Run(context.Background()) }()
+		stop := running.Run(t, router)
 
-		<-router.Running()
 		f.awaitEffects(t, 40)
-		mustClose(t, router)
-
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
+		stop()
 
 		want := f.events
 		for _, event := range f.events {

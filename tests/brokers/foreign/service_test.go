@@ -39,10 +39,9 @@ type service struct {
 func newService(t *testing.T, eventID func(*message.Message) string) *service {
 	t.Helper()
 
-	s := &service{db: testdb.Open(t, testdb.PQ), log: running.Log(t), seen: make(chan handled, 100)}
+	s := &service{db: testdb.OpenWithEffects(t, testdb.PQ), log: running.Log(t), seen: make(chan handled, 100)}
 	s.effect = func(msg *message.Message) string { return string(msg.Payload) }
 	s.db.SetMaxOpenConns(4)
-	s.db.EffectsTable(t)
 
 	opts := []inbox.Option{inbox.WithLogger(s.log), inbox.WithHooks(inbox.Hooks{
 		Processed: func(context.Context, inbox.Event) { s.processed.Add(1) },
@@ -66,31 +65,16 @@ func (s *service) start(t *testing.T, on *topic, group string, around ...message
 		t.Fatal(err)
 	}
 
-	router, err := message.NewRouter(message.RouterConfig{}, s.log)
-	if err != nil {
-		t.Fatal(err)
-	}
+	router := message.NewDefaultRouter(s.log)
 
 	router.AddMiddleware(around...)
 	router.AddMiddleware(s.inbox.Middleware)
 	router.AddConsumerHandler("billing", on.name, sub, s.handle)
 
-	done := make(chan error, 1)
-	go func() { done <- router.Run(context.Background()) }()
-
-	select {
-	case <-router.Running():
-	case err := <-done:
-		t.Fatal(err)
-	}
-
+	stopRouter := running.Run(t, router)
 	stop = sync.OnceFunc(func() {
-		mustClose(t, router)
+		stopRouter()
 		mustClose(t, sub)
-
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
 	})
 	t.Cleanup(stop)
 
@@ -98,18 +82,12 @@ func (s *service) start(t *testing.T, on *topic, group string, around ...message
 }
 
 func (s *service) handle(msg *message.Message) error {
-	tx, ok := inbox.TxFromContext(msg.Context())
-	if !ok {
-		return errors.New("no transaction in the context")
-	}
-
 	event, ok := inbox.EventFromContext(msg.Context())
 	if !ok {
 		return errors.New("no event in the context")
 	}
 
-	_, err := tx.ExecContext(msg.Context(), "INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)", s.effect(msg))
-	if err != nil {
+	if err := s.db.WriteEffectInTx(msg.Context(), s.effect(msg)); err != nil {
 		return err
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestADeletedConsumerResumesAtItsFirstUnackedMessage(t *testing.T) {
@@ -24,8 +25,8 @@ func TestADeletedConsumerResumesAtItsFirstUnackedMessage(t *testing.T) {
 			s.addStream(natsgo.StreamConfig{Retention: retention})
 
 			v := s.start()
-			s.publish(ids("done", 20)...)
-			v.handle(ids("done", 20)...)
+			s.publish(running.Numbered("done-%d", 20)...)
+			v.handle(running.Numbered("done-%d", 20)...)
 			s.awaitAcks(s.presetConsumer())
 
 			s.publish("unacked")
@@ -163,10 +164,10 @@ func TestMessagesThatExpireWhileTheServiceIsDownAreLogged(t *testing.T) {
 			earlier.handle("handled")
 			require.OK(t, earlier.Close())
 
-			s.publish(ids("m", 10)...)
+			s.publish(running.Numbered("m-%d", 10)...)
 
 			v := s.start()
-			v.handle(ids("m", 10)[7:]...)
+			v.handle(running.Numbered("m-%d", 10)[7:]...)
 			v.awaitLog(test.level, test.text)
 		})
 	}
@@ -181,7 +182,7 @@ func TestAPurgedBacklogIsLogged(t *testing.T) {
 
 			s := newScene(t)
 			s.addStream(natsgo.StreamConfig{Subjects: []string{s.stream + subjects}})
-			s.publish(ids("m", 10)...)
+			s.publish(running.Numbered("m-%d", 10)...)
 
 			_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
 				Durable: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic, AckPolicy: natsgo.AckExplicitPolicy, MaxAckPending: 1,
@@ -214,7 +215,7 @@ func TestRetentionThatRemovesOnlyHandledMessagesLogsNoError(t *testing.T) {
 
 				v := s.start()
 
-				for _, id := range ids("m", 20) {
+				for _, id := range running.Numbered("m-%d", 20) {
 					s.publish(id)
 					v.handle(id)
 					require.OK(t, s.conn.Publish(s.stream+".paid", nil))

@@ -212,12 +212,3 @@ func (v *service) awaitNotReady(cause string) {
 		return err != nil && strings.Contains(err.Error(), cause)
 	})
 }
-
-func ids(prefix string, n int) []string {
-	all := make([]string, n)
-	for i := range all {
-		all[i] = fmt.Sprintf("%s-%d", prefix, i)
-	}
-
-	return all
-}

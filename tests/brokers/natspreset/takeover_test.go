@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 // runWatermill lets Watermill's subscriber handle 20 events as the durable "billing", and leaves it running.
@@ -25,8 +26,8 @@ func (s *scene) runWatermill(topic string, opts ...natsgo.SubOpt) *wmnats.Subscr
 	messages, err := old.Subscribe(s.t.Context(), topic)
 	require.OK(s.t, err)
 
-	s.publish(ids("old", 20)...)
-	handle(s.t, messages, ids("old", 20)...)
+	s.publish(running.Numbered("old-%d", 20)...)
+	handle(s.t, messages, running.Numbered("old-%d", 20)...)
 	s.awaitAcks("billing")
 
 	return old

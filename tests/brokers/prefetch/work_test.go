@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -194,15 +195,9 @@ func (w *work) start(sub message.Subscriber, topic string, behave func(*message.
 func (w *work) run(router *message.Router, sub message.Subscriber) (stop func()) {
 	w.Helper()
 
-	stopped := make(chan error, 1)
-
-	go func() { stopped <- router.Run(context.Background()) }()
-
-	require.Await(w, "the router to run", router.Running())
-
+	stopRouter := running.Run(w, router)
 	stop = sync.OnceFunc(func() {
-		require.OK(w, router.Close())
-		require.OK(w, require.Await(w, "the router to stop", stopped))
+		stopRouter()
 		require.OK(w, sub.Close())
 	})
 	w.Cleanup(stop)
@@ -210,11 +205,4 @@ func (w *work) run(router *message.Router, sub message.Subscriber) (stop func())
 	return stop
 }
 
-func ids(prefix string, n int) []string {
-	all := make([]string, n)
-	for i := range all {
-		all[i] = fmt.Sprintf("%s-%d", prefix, i)
-	}
-
-	return all
-}
+func ids(prefix string, n int) []string { return running.Numbered(prefix+"-%d", n) }
