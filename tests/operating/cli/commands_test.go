@@ -259,7 +259,7 @@ func TestDecisions(t *testing.T) {
 		s.deliver(t, "e1") // which is a dead letter now
 		_, complaint = s.run(t, negative, append(args, "--yes")...)
 		requireLine(t, complaint, "dead", "requeue")
-		require.Equal(t, "messages", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")), 1)
+		require.Equal(t, "messages", s.Count(t, "inbox_payloads"), 1)
 	})
 }
 

@@ -191,8 +191,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
 			startRun(t, s.ib)
 
-			router, err := message.NewRouter(message.RouterConfig{}, nil)
-			require.OK(t, err)
+			router := message.NewDefaultRouter(nil)
 
 			hanging, release := context.WithCancel(t.Context())
 			defer release()
@@ -207,7 +206,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 			if mode == "middleware" {
 				router.AddConsumerHandler("billing", "orders", broker, hang).AddMiddleware(s.ib.Middleware)
 			} else {
-				_, err = s.ib.AddConsumerHandler(router, "billing", "orders", broker, hang)
+				_, err := s.ib.AddConsumerHandler(router, "billing", "orders", broker, hang)
 				require.OK(t, err)
 			}
 

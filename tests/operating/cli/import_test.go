@@ -28,7 +28,7 @@ func TestImport(t *testing.T) {
 
 		s.broken = false
 		s.deliver(t, "123456789012345678")
-		require.Equal(t, "records", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox")), 2)
+		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "reads files as people save them", func(t *testing.T, db *testdb.DB) {

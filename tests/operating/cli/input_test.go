@@ -184,7 +184,7 @@ func TestPurgeBelowTheRetention(t *testing.T) {
 
 		_ = c.Wait()
 		require.Equal(t, "exit code", c.ProcessState.ExitCode(), answer.code)
-		require.Equal(t, "rows", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")), answer.rows)
+		require.Equal(t, "rows", s.Count(t, "inbox"), answer.rows)
 	}
 
 	_, warning := s.run(t, done, "archive", "export", "file://"+t.TempDir(), "--older-than=1m")

@@ -21,6 +21,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -78,8 +79,8 @@ func newStation(t testing.TB, db *testdb.DB, opts ...inbox.Option) *station {
 	t.Helper()
 
 	return &station{DB: db, ib: db.New(t, append([]inbox.Option{
-		inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-		inbox.WithSource(func(*message.Message) string { return "orders" }),
+		fixture.Consumer("billing"),
+		fixture.Source("orders"),
 	}, opts...)...), broken: true}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -114,8 +115,7 @@ func (m *movingService) start(t testing.TB, stay string) {
 	}))
 	require.OK(t, err)
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error { return m.handle(db, msg) })
 
 	stopped := make(chan error, 1)
@@ -157,9 +157,7 @@ func (m *movingService) handle(db *testdb.DB, msg *message.Message) error {
 	}
 
 	err = inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-		_, err := tx.ExecContext(msg.Context(), db.Bind("INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)"), msg.UUID)
-
-		return err
+		return db.WriteEffect(msg.Context(), tx, msg.UUID)
 	})
 	if err == nil {
 		m.mu.Lock()

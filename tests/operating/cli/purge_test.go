@@ -29,7 +29,7 @@ func TestPurge(t *testing.T) {
 		out, _ := s.run(t, done, "purge", "--older-than=1h")
 		requireHas(t, out, "0 purged")
 		_, _ = s.run(t, done, "archive", "export", bucket, "--older-than=0s")
-		require.Equal(t, "rows", s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")), 0)
+		require.Equal(t, "rows", s.Count(t, "inbox"), 0)
 
 		out, _ = s.run(t, done, "archive", "search", bucket, "--id=e1", "--consumer=billing", "--source=orders", "--json")
 		require.Equal(t, "event", object(t, out)["event_id"], any("e1"))

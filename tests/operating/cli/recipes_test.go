@@ -241,8 +241,7 @@ func withHandler(t testing.TB, db *testdb.DB, letters int, opts ...inbox.Subscri
 	mended := make(chan struct{})
 	s.meanwhile = func(testing.TB) { close(mended) }
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error {
 			select {

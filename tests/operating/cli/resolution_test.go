@@ -49,7 +49,7 @@ func TestAnEventThatWasGivenUp(t *testing.T) {
 
 		s.broken = false
 		s.deliver(t, "paid")
-		require.Equal(t, "steps of handled events", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")), 0)
+		require.Equal(t, "steps of handled events", db.Count(t, "inbox_steps"), 0)
 
 		s.runAs(t, "ann", "discard", "discarded", "--reason", "charged by \"hand\" \x1b[2J€")
 		s.run(t, done, "requeue", "cancelled")
@@ -101,7 +101,7 @@ func TestAnEventThatWasGivenUp(t *testing.T) {
 			_, err := s.ib.Purge(t.Context(), 0)
 			require.OK(t, err)
 
-			return db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")) == 0
+			return db.Count(t, "inbox_steps") == 0
 		})
 	})
 }

@@ -147,7 +147,7 @@ func TestInterrupted(t *testing.T) {
 		s := newStation(t, db)
 		s.multiply(t, letters-1)
 
-		left := func() int { return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox_payloads")) }
+		left := func() int { return s.Count(t, "inbox_payloads") }
 
 		interrupt(t, s.command("discard", "--all", "--yes"), func() bool { return left() < letters })
 
@@ -163,7 +163,7 @@ func TestInterrupted(t *testing.T) {
 		s.multiply(t, events-1)
 		s.run(t, done, "discard", "--all", "--yes")
 
-		left := func() int { return s.Int(t, "SELECT count(*) FROM "+s.Table("inbox")) }
+		left := func() int { return s.Count(t, "inbox") }
 		bucket := "file://" + t.TempDir()
 		c := s.command("archive", "export", bucket, "--older-than=0s")
 		interrupt(t, c, func() bool { return left() < events })

@@ -45,7 +45,7 @@ func TestWithMaxAttempts_as_an_option_of_New(t *testing.T) {
 
 		requireDeadLetter(t, first, 3, "card declined")
 		require.Equal(t, "calls of the hook", reported, 1)
-		require.Equal(t, "rows left from counting", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")), 0)
+		require.Equal(t, "rows left from counting", db.Count(t, "inbox_steps"), 0)
 	})
 
 	testdb.ForEachDialect(t, "panics count, and Backlog dispatches the requeued message", func(t *testing.T, db *testdb.DB) {
@@ -102,7 +102,7 @@ func TestWithMaxAttempts_as_an_option_of_New(t *testing.T) {
 		require.OK(t, deliver(ib, newMessage("e1"), decline))
 
 		require.Equal(t, "processed", len(testdb.Entries(t, ib, inbox.Filter{State: inbox.StateProcessed})), 1)
-		require.Equal(t, "rows left from counting", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")), 0)
+		require.Equal(t, "rows left from counting", db.Count(t, "inbox_steps"), 0)
 	})
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
-	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -28,8 +28,8 @@ func newInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
 	return db.New(t, append(opts,
-		inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-		inbox.WithSource(func(*message.Message) string { return "orders" }))...)
+		fixture.Consumer("billing"),
+		fixture.Source("orders"))...)
 }
 
 func newMessage(id string) *message.Message { return message.NewMessage(id, []byte("order "+id)) }
@@ -53,8 +53,7 @@ func newBroker() *gochannel.GoChannel {
 func consume(t *testing.T, ib *inbox.Inbox, name string, sub message.Subscriber, h message.NoPublishHandlerFunc) {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
 
 	router.AddConsumerHandler(name, "orders", sub, h).AddMiddleware(ib.Middleware)
 	running.Run(t, router)

@@ -79,8 +79,7 @@ func newService(t *testing.T, db *testdb.DB) *service {
 func (s *service) consume(t *testing.T, sub message.Subscriber, last string, middleware ...message.HandlerMiddleware) tracetest.SpanStubs {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddMiddleware(middleware...)
 
 	var attempts atomic.Int32

@@ -16,7 +16,7 @@ import (
 // placing returns a command handler that writes its effect, and fails in its first runs.
 func (s *service) placing(runs *int, failures int) cqrs.CommandHandler {
 	return cqrs.NewCommandHandler("place-order", func(ctx context.Context, cmd *placeOrder) error {
-		if err := s.note(ctx, "place "+cmd.Order); err != nil {
+		if err := s.db.WriteEffectInTx(ctx, "place "+cmd.Order); err != nil {
 			return err
 		}
 

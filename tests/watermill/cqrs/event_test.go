@@ -16,7 +16,7 @@ func (s *service) noting(name string, failures int) func(context.Context, *order
 	runs := 0
 
 	return func(ctx context.Context, ev *orderPlaced) error {
-		if err := s.note(ctx, name+" "+ev.Order); err != nil {
+		if err := s.db.WriteEffectInTx(ctx, name+" "+ev.Order); err != nil {
 			return err
 		}
 
@@ -128,7 +128,7 @@ func TestEventGroupProcessor(t *testing.T) {
 					afterFailure = s.db.Effects(t)
 				}
 
-				return s.note(ctx, "invoice "+ev.Order)
+				return s.db.WriteEffectInTx(ctx, "invoice "+ev.Order)
 			}),
 			cqrs.NewGroupEventHandler(ship))
 		s.start(t)
@@ -187,7 +187,7 @@ func (s *service) nextVersion(t testing.TB) *service {
 
 func (s *service) refunding() cqrs.GroupEventHandler {
 	return cqrs.NewGroupEventHandler(func(ctx context.Context, ev *orderCancelled) error {
-		return s.note(ctx, "refund "+ev.Order)
+		return s.db.WriteEffectInTx(ctx, "refund "+ev.Order)
 	})
 }
 

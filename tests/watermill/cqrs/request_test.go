@@ -51,12 +51,8 @@ func (s *sentAnswers) Publish(topic string, messages ...*message.Message) error 
 func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *service, run int) error) *desk {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
-
+	db := testdb.OpenWithEffects(t, testdb.Default())
+	router := running.NewRouter(t)
 	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 	answers := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	t.Cleanup(func() { require.OK(t, answers.Close()) })
@@ -64,6 +60,8 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *se
 	d := &desk{service: &service{router, db, pubsub}, sent: &sentAnswers{Publisher: answers, db: db, t: t}}
 	r := replies{d.sent, func(err error) bool { return errors.Is(err, errBusiness) }}
 	router.AddMiddleware(r.Send, db.New(t).Middleware, r.Keep)
+
+	var err error
 
 	d.backend, err = requestreply.NewPubSubBackend(requestreply.PubSubBackendConfig{
 		Publisher: r,
@@ -93,7 +91,7 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *se
 		func(ctx context.Context, cmd *placeOrder) error {
 			run++
 
-			if err := d.note(ctx, "reserve "+cmd.Order); err != nil {
+			if err := d.db.WriteEffectInTx(ctx, "reserve "+cmd.Order); err != nil {
 				return err
 			}
 

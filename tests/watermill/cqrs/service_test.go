@@ -1,7 +1,6 @@
 package cqrs_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -11,7 +10,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
-	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -39,17 +37,13 @@ type service struct {
 func newService(t testing.TB) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	return newServiceOn(t, db)
+	return newServiceOn(t, testdb.OpenWithEffects(t, testdb.Default()))
 }
 
 func newServiceOn(t testing.TB, db *testdb.DB) *service {
 	t.Helper()
 
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
+	router := running.NewRouter(t)
 	router.AddMiddleware(db.New(t).Middleware)
 
 	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
@@ -72,18 +66,6 @@ func (s *service) deliver(t testing.TB, id string, v any) {
 
 	msg.UUID = id
 	running.Publish(t, s.pubsub, "shop", msg)
-}
-
-// note writes an effect with the transaction of the handler's context.
-func (s *service) note(ctx context.Context, effect string) error {
-	tx, ok := inbox.TxFromContext(ctx)
-	if !ok {
-		return errors.New("the handler has no transaction")
-	}
-
-	_, err := tx.ExecContext(ctx, "INSERT INTO "+s.db.Table("effects")+" (event) VALUES ($1)", effect)
-
-	return err
 }
 
 // requireRecorded fails unless the ledger has exactly these rows, each in the form "consumer, type, id".

@@ -70,7 +70,7 @@ func TestPoisonQueue(t *testing.T) {
 		var (
 			s         = newStation(t)
 			ib        = s.db.New(t)
-			graveyard = newPubSub(t) // a separate one, because the router closes the one that it reads from
+			graveyard = running.NewPubSub(t) // a separate one, because the router closes the one that it reads from
 			entered   = make(chan struct{})
 		)
 

@@ -5,11 +5,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -31,34 +31,14 @@ type station struct {
 func newStation(t testing.TB) *station {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: require.Patience}, watermill.NopLogger{})
-	require.OK(t, err)
-
-	return &station{router, db, newPubSub(t)}
-}
-
-// newPubSub returns a Pub/Sub whose Publish returns when all subscribers have acked.
-func newPubSub(t testing.TB) *gochannel.GoChannel {
-	t.Helper()
-
-	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
-	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
-
-	return pubsub
+	return &station{running.NewRouter(t), testdb.OpenWithEffects(t, testdb.Default()), running.NewPubSub(t)}
 }
 
 // start runs the router with one handler, behind these middlewares. The first is the outermost.
 func (s *station) start(t testing.TB, w *worker, middlewares ...message.HandlerMiddleware) {
 	t.Helper()
 
-	handler := s.AddConsumerHandler("billing", orders, s.pubsub, func(msg *message.Message) error {
-		_, err := w.handle(msg)
-
-		return err
-	})
+	handler := s.AddConsumerHandler("billing", orders, s.pubsub, fixture.WithoutOutputs(w.handle))
 	handler.AddMiddleware(middlewares...)
 	s.run(t)
 }
@@ -98,7 +78,7 @@ func (s *station) requireNothing(t testing.TB) {
 
 func (s *station) requireRecorded(t testing.TB, want int) {
 	t.Helper()
-	require.Equal(t, "recorded events", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("inbox")), want)
+	require.Equal(t, "recorded events", s.db.Count(t, "inbox"), want)
 }
 
 // openTransactions returns the number of connections in use.
@@ -134,7 +114,7 @@ func (l *log) deliveries() []error {
 
 // effect writes a row for the event, with the inbox's transaction.
 func effect(db *testdb.DB, msg *message.Message) error {
-	return exec(msg, "INSERT INTO "+db.Table("effects")+" (event) VALUES ($1)", msg.UUID)
+	return exec(msg, db.InsertEffect(), msg.UUID)
 }
 
 func exec(msg *message.Message, query string, args ...any) error {

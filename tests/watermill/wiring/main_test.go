@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -33,7 +33,7 @@ var (
 type service struct {
 	db     *testdb.DB
 	ib     *inbox.Inbox
-	log    *watermill.CaptureLoggerAdapter
+	log    fixture.Log
 	router *message.Router
 	pubsub *gochannel.GoChannel
 	calls  atomic.Int32
@@ -42,18 +42,15 @@ type service struct {
 func newService(t *testing.T, opts ...inbox.Option) *service {
 	t.Helper()
 
-	db := testdb.Open(t, testdb.Default())
-	db.EffectsTable(t)
-
-	return newServiceOn(t, db, opts...)
+	return newServiceOn(t, testdb.OpenWithEffects(t, testdb.Default()), opts...)
 }
 
 func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	s := &service{db: db, log: watermill.NewCaptureLogger(), router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
+	s := &service{db: db, log: fixture.NewLog(), router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
 	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log))...)
-	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) })
+	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) }) // a test may have replaced the inbox
 
 	return s
 }
@@ -61,10 +58,7 @@ func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 func newPubSub(t *testing.T) *gochannel.GoChannel {
 	t.Helper()
 
-	pubsub := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	t.Cleanup(func() { require.OK(t, pubsub.Close()) })
-
-	return pubsub
+	return running.NewPubSub(t)
 }
 
 func newPoisonQueue(t *testing.T) (_ message.HandlerMiddleware, poisoned func() []*message.Message) {
@@ -78,13 +72,11 @@ func newPoisonQueue(t *testing.T) (_ message.HandlerMiddleware, poisoned func() 
 }
 
 func (s *service) insert() string {
-	return s.db.Bind("INSERT INTO " + s.db.Table("effects") + " (event) VALUES ($1)")
+	return s.db.InsertEffect()
 }
 
 func (s *service) write(ctx context.Context, effect string) error {
-	_, err := s.ib.DB().ExecContext(ctx, s.insert(), effect)
-
-	return err
+	return s.db.WriteEffect(ctx, s.ib.DB(), effect)
 }
 
 // writeAndFail writes an effect, and then fails if this is among the service's first calls.
@@ -132,15 +124,13 @@ func (s *service) deliver(t *testing.T, ids ...string) {
 // awaitOnce waits until no message is stored, and requires each effect once.
 func (s *service) awaitOnce(t *testing.T, effects ...string) {
 	t.Helper()
-	require.Eventually(t, "no stored messages", func() bool { return s.count(t, "inbox_payloads") == 0 })
-	s.db.RequireOnce(t, effects...)
+	s.db.AwaitOnce(t, effects...)
 }
 
 func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
 	t.Helper()
-	require.Eventually(t, "a dead letter", func() bool { return len(testdb.Dead(t, s.ib)) == 1 })
 
-	letter := testdb.Dead(t, s.ib)[0]
+	letter := testdb.AwaitDead(t, s.ib, 1)[0]
 	require.ErrorNames(t, errors.New(letter.LastError), lastError)
 
 	return letter
@@ -149,21 +139,15 @@ func (s *service) awaitDeadLetter(t *testing.T, lastError string) inbox.Entry {
 func (s *service) count(t *testing.T, table string) int {
 	t.Helper()
 
-	return s.db.Int(t, "SELECT count(*) FROM "+s.db.Table(table))
+	return s.db.Count(t, table)
 }
 
 func (s *service) requireQuiet(t *testing.T) {
 	t.Helper()
-	require.Equal(t, "warnings", s.log.Captured()[watermill.ErrorLogLevel], nil)
+	s.log.RequireWarnings(t)
 }
 
 func (s *service) requireOneWarning(t *testing.T, words ...string) {
 	t.Helper()
-
-	warnings := s.log.Captured()[watermill.ErrorLogLevel]
-	if len(warnings) != 1 {
-		t.Fatalf("got the warnings %v, want one", warnings)
-	}
-
-	require.ErrorNames(t, errors.New(warnings[0].Msg), words...)
+	s.log.RequireOneWarning(t, words...)
 }
