@@ -1,7 +1,9 @@
-package identity_test
+package advice
 
 import (
 	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -24,18 +26,17 @@ func TestRenames_finds_a_former_name_that_is_still_in_use(t *testing.T) {
 		"the name has another source":  {[][2]identity.Event{{shipping, billing}, {of("billing", "refunds"), of("billing", "refunds")}}, false},
 		"only the source has changed":  {[][2]identity.Event{{of("billing", "v2"), billing}, {billing, billing}}, false},
 	} {
-		var (
-			renames identity.Renames
-			kept    string
-			found   bool
-		)
+		var renames Renames
 
+		log := &Log{Logger: watermill.NopLogger{}}
 		for _, e := range c.events {
-			kept, found = renames.Note(e[0], e[1])
+			renames.Note(log, e[0], e[1])
 		}
 
-		if found != c.want || found && kept != "billing" {
-			t.Errorf("%s: got %q, %t, want %t", name, kept, found, c.want)
+		for _, consumer := range []string{"billing", "invoicing", "shipping"} {
+			if got, want := log.HasWarned(FormerNameInUse, consumer), c.want && consumer == "billing"; got != want {
+				t.Errorf("%s: warning about %s: got %t, want %t", name, consumer, got, want)
+			}
 		}
 	}
 }
