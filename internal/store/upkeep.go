@@ -95,17 +95,14 @@ type Note struct{ Name, Text string }
 // ScanNote reads the columns name and text.
 func ScanNote(rows *sql.Rows, n *Note) error { return rows.Scan(&n.Name, &n.Text) }
 
-// ConsumerStatements keep each consumer's settings in the upkeep table, which needs neither a migration nor new privileges. The
-// row's duty is "consumer NAME", and last_error has the settings. As with a pause, its owner hides it from the list of duties.
+// ConsumerPrefix followed by a consumer's printable name is the name of the note that has the consumer's settings.
+const ConsumerPrefix = "consumer "
+
+// ConsumerStatements write the note that has a consumer's settings. [NoteStatements.LockNote] cannot replace LockConsumer,
+// because it may erase the note's text.
 type ConsumerStatements interface {
-	// LockConsumer creates or locks a consumer's row. It returns the schema in which the connection finds unqualified tables.
+	// LockConsumer creates or locks a consumer's note. It returns the schema in which the connection finds unqualified tables.
 	LockConsumer(ctx context.Context, tx *Tx, name string) (schema string, err error)
-	UpdateConsumer(ctx context.Context, tx *Tx, row ConsumerRow) error
-	ConsumerRows(ctx context.Context, tx *Tx) ([]ConsumerRow, error)
+	// UpdateConsumer replaces the text of a consumer's note.
+	UpdateConsumer(ctx context.Context, tx *Tx, name, settings string) error
 }
-
-// ConsumerRow has a consumer's printable name and its encoded settings.
-type ConsumerRow struct{ Name, Settings string }
-
-// ScanConsumerRow reads the columns name and settings.
-func ScanConsumerRow(rows *sql.Rows, c *ConsumerRow) error { return rows.Scan(&c.Name, &c.Settings) }

@@ -46,13 +46,8 @@ func (Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (stri
 }
 
 // UpdateConsumer replaces a consumer's settings.
-func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, row store.ConsumerRow) error {
-	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = $1 WHERE duty = 'consumer ' || $2::text`, row.Settings, row.Name)
+func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, name, settings string) error {
+	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = $1 WHERE duty = 'consumer ' || $2::text`, settings, name)
 
 	return err
-}
-
-// ConsumerRows returns the settings of all consumers.
-func (Engine) ConsumerRows(ctx context.Context, tx *store.Tx) ([]store.ConsumerRow, error) {
-	return store.Rows(ctx, tx, store.ScanConsumerRow, `SELECT substr(duty, 10), COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE 'consumer %'`)
 }

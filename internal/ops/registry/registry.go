@@ -9,6 +9,7 @@ import (
 	"maps"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -136,7 +137,7 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 			return err
 		}
 
-		return r.statements.UpdateConsumer(ctx, tx, store.ConsumerRow{Name: s.consumer, Settings: string(encoded)})
+		return r.statements.UpdateConsumer(ctx, tx, s.consumer, string(encoded))
 	})
 
 	return found, err
@@ -151,7 +152,7 @@ func programName() string {
 }
 
 func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]record, now store.Time, err error) {
-	rows, err := r.statements.ConsumerRows(ctx, tx)
+	rows, err := r.db.Upkeep.Notes(ctx, tx, store.ConsumerPrefix)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -160,8 +161,8 @@ func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]re
 
 	for _, row := range rows {
 		var rec record
-		if json.Unmarshal([]byte(row.Settings), &rec) == nil { // a row that was just created is empty
-			stored[row.Name] = rec
+		if json.Unmarshal([]byte(row.Text), &rec) == nil { // a row that was just created is empty
+			stored[strings.TrimPrefix(row.Name, store.ConsumerPrefix)] = rec
 		}
 	}
 
