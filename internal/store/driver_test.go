@@ -12,6 +12,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // changedDriver is the dialect of a known driver whose internals have changed.
@@ -43,7 +45,7 @@ func TestDB_warns_once_of_each_change_in_a_known_driver(t *testing.T) {
 	defer conn.Close()
 
 	log := watermill.NewCaptureLogger()
-	db := &DB{Engine: changedDriver{}, Settings: Settings{Logger: log}}
+	db := &DB{Engine: changedDriver{}, Settings: Settings{Advice: &advice.Log{Logger: log}}}
 
 	for range 2 {
 		if err := db.detectDriver(conn); err != nil {

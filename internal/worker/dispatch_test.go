@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -45,7 +46,7 @@ func TestSlowHandler_is_logged_after_ten_leases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logger := watermill.NewCaptureLogger()
 		s := &subscription{
-			host: Host{Logger: logger}, workers: new(Workers), settings: Settings{Lease: 30 * time.Second},
+			host: Host{Advice: &advice.Log{Logger: logger}}, workers: new(Workers), settings: Settings{Lease: 30 * time.Second},
 			life: lifetime{working: t.Context(), messages: t.Context()},
 		}
 		s.beat.tick()
