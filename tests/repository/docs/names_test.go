@@ -100,8 +100,11 @@ func TestTargetsOfMakeExist(t *testing.T) {
 	makefile, err := os.ReadFile(filepath.Join(root, "Makefile"))
 	require.OK(t, err)
 
+	included, err := os.ReadFile(filepath.Join(root, "occasional.mk"))
+	require.OK(t, err)
+
 	for _, p := range readPages(t, "README.md", "docs/*.md", "AGENTS.md", "CONTRIBUTING.md") {
-		report(t, missingTargets(p, string(makefile)))
+		report(t, missingTargets(p, string(makefile)+string(included)))
 	}
 }
 
