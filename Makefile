@@ -27,6 +27,7 @@ RUN   ?= .
 
 # The linter and the tests use go.work, in which each dependency has one version, and the same flags. So a new machine compiles
 # everything once. .ci/standalone and `make test_release` use the versions in each module's own go.mod, as users get them.
+WORKSPACE = $(CURDIR)/go.work
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing
 # of ours. Only this package of it can be left out: others have copies of generic code, which the linker may use for all, and
@@ -35,7 +36,7 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false -gcflags=github.com/watermill-inbox/inbox/tests/storing/leasemodel=-race=false
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
 # often saves the compiler and the tests about 15 % of their time.
-SETTINGS  = GOWORK="$(CURDIR)/go.work" GOFLAGS="$(shell go env GOFLAGS) $(RACE)" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
+SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
 TEST      = $(SETTINGS) $(GO_TEST)
@@ -63,6 +64,18 @@ test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, 
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(QUICK)
+
+# The workspace and the newest NATS server need Go 1.26, so on Go 1.25 `make test` uses older dependencies.
+ifneq ($(filter go1.25%,$(shell GOWORK=off go env GOVERSION)),)
+test: WORKSPACE    = $(CURDIR)/bin/oldest-go/go.work
+test: OVERLAY      = '-overlay=$(CURDIR)/bin/oldest-go/overlay.json'
+test: NATS_VERSION = 2.14.5
+$(SERVERS) $(REPORT): oldest-go
+
+.PHONY: oldest-go
+oldest-go:
+	@.ci/oldest-go bin/oldest-go
+endif
 
 FULL_ADDS = make test_full adds -race, every test on PostgreSQL, MariaDB, RabbitMQ, Kafka, Redis, PgBouncer, server outages, upgrades, \
 	pairs of faults, large tables, the archive, the metrics, the examples and the docs.

@@ -34,8 +34,9 @@ jobs:
           git config user.email ci@example.com
           git checkout -B main
           make pin
-      - run: bash .ci/run
+      - run: bash .ci/run # also runs make test on the oldest and the newest Go
 
+  # The core with the dependencies in its own go.mod, which .ci/run does not use on the oldest Go.
   oldest-go:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
