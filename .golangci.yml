@@ -6,8 +6,10 @@ run:
 linters:
   default: none
   enable:
+    - depguard
     - errcheck
     - errorlint
+    - forbidigo
     - gosec
     - govet
     - ineffassign
@@ -26,6 +28,21 @@ linters:
     - unused
     - usetesting
   settings:
+    depguard:
+      rules:
+        tricks:
+          deny:
+            - pkg: unsafe
+              desc: no file of the library may use it
+            - pkg: reflect
+              desc: reflection is allowed only in the files that .golangci.yml lists
+    forbidigo:
+      analyze-types: true
+      forbid:
+        - pattern: ^reflect\.(NewAt|SliceAt|Value\.Unsafe(Pointer|Addr))$
+          msg: no file of the library may use unsafe pointers
+        - pattern: ^runtime\.(Callers?|Stack|FuncForPC)$
+          msg: reading the stack is allowed only in the files that .golangci.yml lists
     errcheck:
       exclude-functions:
         - (*database/sql.DB).Close
@@ -72,6 +89,31 @@ linters:
     rules:
       - path: (_test\.go|^tests/|^servers/|^cmd/|^testdb/|^_examples/)
         linters: [gosec, noctx]
+      - path: (_test\.go|^tests/|^_examples/)
+        linters: [depguard, forbidigo]
+      # The library's tricks: each file, what it does, and what happens if its run-time check fails. See CONTRIBUTING.md.
+      # Recognises drivers without importing them; an unknown driver gets a warning.
+      - {path: ^internal/store/driver\.go$, text: reflection is allowed}
+      # Reads the transaction's status and calls pgx; otherwise warns, or sends extra statements.
+      - {path: ^internal/engines/postgres/driver\.go$, text: reflection is allowed}
+      # Reads status flags and error numbers; otherwise warns and sends extra statements.
+      - {path: ^internal/engines/mysql/driver\.go$, text: reflection is allowed}
+      # Sets the commit hook and reads error codes; otherwise warns.
+      - {path: ^internal/engines/sqlite/driver\.go$, text: reflection is allowed}
+      # Only names reflect.Type, as an interface of database/sql demands.
+      - {path: ^internal/pool/join/rows\.go$, text: reflection is allowed}
+      # Only tests whether a delivery, which is not comparable, is zero.
+      - {path: ^brokers/amqp/marshaler\.go$, text: reflection is allowed}
+      # Prints panics and reads goroutine ids; if its self-test fails, warns and never repeats an id.
+      - {path: ^internal/base/call/stack\.go$, text: reading the stack is allowed}
+      # Finds the calling handler; if its self-test fails, finds none, so statements run unwatched.
+      - {path: ^internal/pool/bypass/mark\.go$, text: reading the stack is allowed}
+      # Names the call site in a message, and decides nothing.
+      - {path: ^internal/pool/bypass/site\.go$, text: reading the stack is allowed}
+      # Finds Watermill's middlewares; an unknown middleware gets a warning.
+      - {path: ^internal/core/chain/stack\.go$, text: (reflection|reading the stack) is allowed}
+      # Tells which context values a handler reads, only to warn.
+      - {path: ^internal/advice/values\.go$, text: (reflection|reading the stack) is allowed}
       - path: _test\.go
         linters: [unparam] # a parameter that all calls agree on still says what they agree on
       - path: ^tests/operating/deprecated/

@@ -122,7 +122,7 @@ func (tx *Tx) OnOtherConn(ctx context.Context, fn func(conn IdleConn)) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close() //nolint:errcheck // it only returns the connection to the pool
+	defer conn.Close()
 
 	return tx.db.onDriverConn(conn, func(driverConn any) error {
 		fn(IdleConn{Tx: tx, TxBackend: cmp.Or(tx.backendID.Load(), -1), driverConn: driverConn})
