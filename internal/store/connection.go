@@ -177,8 +177,8 @@ func (tx *Tx) End(err error) (lost bool) {
 
 		tx.stopInterrupter() // after that, since lib/pq also waits for the server to close the statements of a useless connection
 
-		if tx.leaveGate != nil {
-			tx.leaveGate()
+		if tx.admitted {
+			tx.db.gate.leave(tx.db.Pool.DB)
 		}
 	})
 

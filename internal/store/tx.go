@@ -63,7 +63,7 @@ type Tx struct {
 	restore         atomic.Pointer[restoration]
 	raw             sync.Mutex // held by Raw
 	stopInterrupter func()
-	leaveGate       func()     // or nil
+	admitted        bool       // by the gate
 	committing      sync.Mutex // held by Commit, which may use the connection after the transaction; guards committed
 	committed       bool
 	endsOnce        sync.Once

@@ -1,0 +1,100 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+)
+
+// fullGate returns the gate of a pool of three connections, with two handlers admitted.
+func fullGate(t *testing.T) (*gate, *sql.DB) {
+	t.Helper()
+
+	pool := sql.OpenDB(noConnector{})
+	pool.SetMaxOpenConns(3)
+	t.Cleanup(func() { _ = pool.Close() })
+
+	for range 2 {
+		if admitted, err := gateOf(pool).enter(t.Context(), pool, notNested); !admitted || err != nil {
+			t.Fatalf("enter = %t, %v", admitted, err)
+		}
+	}
+
+	return gateOf(pool), pool
+}
+
+func notNested() bool { return false }
+
+func TestGate_admits_waiting_handlers_in_order_of_arrival(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		g, pool := fullGate(t)
+		entered := make(chan int, 2)
+
+		for i := range 2 {
+			go func() {
+				_, _ = g.enter(t.Context(), pool, notNested)
+				entered <- i
+			}()
+
+			synctest.Wait()
+		}
+
+		for want := range 2 {
+			if synctest.Wait(); len(entered) > 0 {
+				t.Fatal("a handler has taken the last connection")
+			}
+
+			if g.leave(pool); <-entered != want {
+				t.Fatalf("handler %d was overtaken", want)
+			}
+		}
+	})
+}
+
+func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
+	t.Parallel()
+
+	g, pool := fullGate(t)
+
+	if admitted, err := g.enter(t.Context(), pool, func() bool { return true }); admitted || err != nil {
+		t.Errorf("nested: enter = %t, %v", admitted, err)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	if admitted, err := g.enter(ctx, pool, notNested); admitted || !errors.Is(err, ErrPoolInUse) {
+		t.Errorf("cancelled: enter = %t, %v", admitted, err)
+	}
+
+	g.leave(pool)
+
+	if admitted, err := g.enter(ctx, pool, notNested); !admitted || err != nil {
+		t.Errorf("after a handler has left: enter = %t, %v", admitted, err)
+	}
+}
+
+func TestGate_is_forgotten_with_its_pool(t *testing.T) {
+	t.Parallel()
+
+	pool := sql.OpenDB(noConnector{})
+	g, key := gateOf(pool), weak.Make(pool)
+	_ = pool.Close()
+
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); runtime.GC() {
+		if _, known := gates.Load(key); !known {
+			runtime.KeepAlive(g)
+
+			return
+		}
+	}
+
+	t.Error("the gate of a closed pool is still registered")
+}
