@@ -3,6 +3,7 @@ package bypass
 import (
 	"database/sql"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/jmoiron/sqlx"
@@ -58,11 +59,11 @@ func TestFind_returns_the_handler_of_the_pool_on_this_goroutine(t *testing.T) {
 func TestNumbers_are_read_from_the_stack(t *testing.T) {
 	t.Parallel()
 
-	for number := 1; number < 300; number++ {
+	for number := range 300 {
 		_ = callWithNumber(1000, func() error {
 			return callWithNumber(number, func() error {
 				atDepth(number, func() {
-					if got := numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
+					if got := stackMarks.numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
 						t.Errorf("got %v for %d", got, number)
 					}
 				})
@@ -71,6 +72,35 @@ func TestNumbers_are_read_from_the_stack(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFind_tells_concurrent_handlers_apart(t *testing.T) {
+	t.Parallel()
+
+	const handlers = 3 * blockSize
+
+	var started, ended sync.WaitGroup
+
+	started.Add(handlers)
+
+	for range handlers {
+		h, pool := newHandler()
+
+		ended.Go(func() {
+			_ = h.Run(func() error {
+				started.Done()
+				started.Wait()
+
+				if found := Find(pool); found != h || h.heldByHandlers() != 1 {
+					t.Errorf("handler %d: found %p, and %d connections held", h.number, found, h.heldByHandlers())
+				}
+
+				return nil
+			})
+		})
+	}
+
+	ended.Wait()
 }
 
 func BenchmarkFind_outside_while_a_handler_runs(b *testing.B) {

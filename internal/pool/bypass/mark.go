@@ -1,61 +1,93 @@
 package bypass
 
-import "runtime"
+import (
+	"runtime"
+	"slices"
+)
 
 // Go has no storage per goroutine, and a goroutine's id costs tens of microseconds, which every event would pay. So a
-// handler's number is written into its call stack, as one call of zero or one for each bit, and read from the return addresses.
+// handler's number is written into its call stack, as one frame for each digit in base 4 and a final frame of start. The
+// number is read back from the return addresses. Number 0 has no digits.
 
-// callWithNumber calls fn with a positive number on the stack.
-//
-//go:noinline
-func callWithNumber(number int, fn func() error) error {
-	switch {
-	case number == 0:
-		return start(fn)
-	case number%2 == 0:
-		return zero(number/2, fn)
-	default:
-		return one(number/2, fn)
+const base = 4
+
+// frameFunc adds a frame to the stack, then the frames for rest, and then calls fn.
+type frameFunc func(rest int, fn func() error) error
+
+// callWithNumber calls fn with a number on the stack.
+func callWithNumber(number int, fn func() error) error { return frameFor(number)(number/base, fn) }
+
+// frameFor returns the function that stands for the last digit of number.
+func frameFor(number int) frameFunc {
+	if number == 0 {
+		return start
 	}
+
+	return [base]frameFunc{digit0, digit1, digit2, digit3}[number%base]
 }
 
 //go:noinline
-func zero(rest int, fn func() error) error { return callWithNumber(rest, fn) }
+func digit0(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
 
 //go:noinline
-func one(rest int, fn func() error) error { return callWithNumber(rest, fn) }
+func digit1(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
 
 //go:noinline
-func start(fn func() error) error { return fn() }
+func digit2(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
 
-// The return addresses in start, one and zero.
-var startMark, oneMark, zeroMark = func() (_, _, _ uintptr) {
-	var stack [5]uintptr // start, callWithNumber, one, callWithNumber, zero
+//go:noinline
+func digit3(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
 
-	_ = callWithNumber(0b10, func() error {
+//go:noinline
+func start(_ int, fn func() error) error { return fn() }
+
+// marks are the return addresses in start and in the functions of the digits.
+type marks struct {
+	start  uintptr
+	digits [base]uintptr
+}
+
+// stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds nothing.
+var stackMarks = learnMarks()
+
+func learnMarks() (m marks) {
+	const allDigits = 3*base*base*base + 2*base*base + 1*base + 0 // the stack has start, 3, 2, 1 and 0, innermost first
+
+	_ = callWithNumber(allDigits, func() error {
+		var stack [1 + base]uintptr
+
 		runtime.Callers(2, stack[:]) // without Callers and this function
+
+		m = marks{start: stack[0], digits: [base]uintptr{stack[4], stack[3], stack[2], stack[1]}}
 
 		return nil
 	})
 
-	return stack[0], stack[2], stack[4]
-}()
+	const probe = 1*base*base*base + 0*base*base + 3*base + 2
+
+	_ = callWithNumber(probe, func() error {
+		if !slices.Equal(m.numbersOnStack(), []int{probe}) {
+			m = marks{}
+		}
+
+		return nil
+	})
+
+	return m
+}
 
 // numbersOnStack returns the numbers of the calling goroutine, innermost first.
-func numbersOnStack() (numbers []int) {
+func (m *marks) numbersOnStack() (numbers []int) {
 	var stack [128]uintptr
 
 	for skip, n := 0, len(stack); n == len(stack); skip += n {
 		n = runtime.Callers(skip, stack[:])
 
 		for _, address := range stack[:n] {
-			switch last := len(numbers) - 1; address {
-			case startMark:
+			if address == m.start {
 				numbers = append(numbers, 0)
-			case zeroMark:
-				numbers[last] *= 2
-			case oneMark:
-				numbers[last] = numbers[last]*2 + 1
+			} else if digit, last := slices.Index(m.digits[:], address), len(numbers)-1; digit >= 0 && last >= 0 {
+				numbers[last] = numbers[last]*base + digit
 			}
 		}
 	}

@@ -33,7 +33,7 @@ func callSite() string {
 	)
 
 	callers := stack[:runtime.Callers(1, stack[:])]
-	if end := slices.Index(callers, startMark); end >= 0 {
+	if end := slices.Index(callers, stackMarks.start); end >= 0 {
 		callers = callers[:end]
 	}
 

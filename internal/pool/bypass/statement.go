@@ -48,7 +48,7 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	s.update(true, 0)
+	s.waiting.Store(true)
 
 	starved := 0
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
@@ -64,14 +64,13 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 	err = connect(ctx)
 
 	stop()
+	s.waiting.Store(false)
 
 	if err == nil {
-		s.update(false, 1)
+		s.borrowed.Add(1)
 
-		return func() { s.update(false, -1) }, nil
+		return func() { s.borrowed.Add(-1) }, nil
 	}
-
-	s.update(false, 0)
 
 	if errors.Is(context.Cause(ctx), errStarved) {
 		err = s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", size),
@@ -81,25 +80,16 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 	return nil, err
 }
 
-func (h *Handler) update(waiting bool, borrowed int) {
-	running.mu.Lock()
-	defer running.mu.Unlock()
-
-	h.waiting, h.borrowed = waiting, h.borrowed+borrowed
-}
-
-// heldByHandlers counts the connections of transactions, and the further connections of handlers that wait for yet another.
+// heldByHandlers counts the pool's connections that no handler can give back before it gets another connection: the
+// connection of each transaction, and the borrowed connections of waiting handlers.
 func (h *Handler) heldByHandlers() (held int) {
-	running.mu.Lock()
-	defer running.mu.Unlock()
-
-	for _, other := range running.handlers {
-		if other == nil || other.DB.Pool.DB != h.DB.Pool.DB {
+	for other := range running.all() {
+		if other.DB.Pool.DB != h.DB.Pool.DB {
 			continue
 		}
 
-		if held++; other.waiting {
-			held += other.borrowed
+		if held++; other.waiting.Load() {
+			held += int(other.borrowed.Load())
 		}
 	}
 
