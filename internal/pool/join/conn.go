@@ -12,15 +12,15 @@ import (
 )
 
 // conn is a virtual connection. Its first statement outside a handler takes a real connection, which it keeps until it
-// returns to its own pool. So a sql.Conn keeps its session state.
+// returns to the virtual pool. So a sql.Conn keeps its session state.
 type conn struct {
 	driver  *Driver
-	real    *sql.Conn // or nil
-	tx      *tx       // or nil
-	uses    int       // how often the connection has returned to its pool
+	real    *sql.Conn // nil until a statement needs it
+	tx      *tx       // the user's open transaction, or nil
+	uses    int       // how often the connection has returned to the virtual pool
 	session connSession
 
-	// Set while a handler has borrowed the real connection.
+	// Set while a handler's goroutine has borrowed the real connection, see [bypass.Statement.Borrow].
 	giveBack func()
 	backend  int64
 }
@@ -42,7 +42,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 // CheckNamedValue leaves the conversion of arguments to the real driver.
 func (*conn) CheckNamedValue(*driver.NamedValue) error { return nil }
 
-// Ping takes no second connection under a handler.
+// Ping uses the handler's connection if ctx has a handler, because the pool may have no second connection.
 func (c *conn) Ping(ctx context.Context) error {
 	route, err := c.route(ctx)
 
@@ -62,27 +62,28 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	}
 
 	route, err := c.driver.Route(ctx, nil)
-	if c.session.note(err); err != nil {
+	if c.session.noteResult(err); err != nil {
 		return route, err
 	}
 
 	return c.session.steer(route), nil
 }
 
-// joined calls send, which runs a statement in a handler's transaction.
-func (c *conn) joined(query *sqltext.Statement, send func() error) error {
+// beforeJoined precedes a statement in a handler's transaction. It reports whether the statement may be meant to undo an
+// earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
+func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	if c.tx != nil {
-		return send()
+		return false
 	}
 
-	end := c.session.begin(query)
-	err := send()
-	end(err)
+	if mayUndo = c.session.changed; !mayUndo && !query.PlainRead {
+		c.session.noteChange()
+	}
 
-	return err
+	return mayUndo
 }
 
-// onReal calls fn when c.real is set. Like the pool itself, it passes over idle connections that turn out to be broken.
+// onReal takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are broken.
 func (c *conn) onReal(ctx context.Context, route Route, fn func() error) (err error) {
 	if c.real != nil {
 		return fn()
@@ -136,7 +137,7 @@ func (c *conn) releaseReal() {
 	c.real, c.giveBack, c.backend = nil, nil, 0
 }
 
-// IsValid is called by database/sql whenever the connection returns to its pool.
+// IsValid is called by database/sql whenever the connection returns to the virtual pool.
 func (c *conn) IsValid() bool {
 	c.uses++
 	c.session.end()
@@ -155,60 +156,53 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// connSession is the use of a handler's transaction by a virtual connection, until that returns to its pool. Only a sql.Conn has
-// several statements in one visit, and its user expects them to share a session.
+// connSession follows a virtual connection's statements in a handler's transaction, until the connection returns to the
+// virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
+// and may change that session and change it back.
 type connSession struct {
-	scope  *session.Scope // nil before the first statement that joins
-	pinned bool           // a statement may have changed the session
-	failed bool           // a later statement has failed, and may have been the attempt to undo the change
+	scope   *session.Scope // nil before the first statement that joins a handler
+	changed bool           // a statement may have changed the session, and is counted in store.Tx.Leftovers
+	failed  bool           // a later statement has failed, and may have been meant to undo the change
 }
 
-// steer keeps a statement without a handler's context in the session of its predecessors.
-func (v *connSession) steer(route Route) Route {
+// steer sends a statement without a handler's context to the transaction that the previous statements have joined.
+func (cs *connSession) steer(route Route) Route {
 	switch {
-	case route.Scope != nil && (v.scope == nil || v.scope.Tx() != route.Scope.Tx()):
-		*v = connSession{scope: route.Scope}
+	case route.Scope != nil && (cs.scope == nil || cs.scope.Tx() != route.Scope.Tx()):
+		*cs = connSession{scope: route.Scope}
 	case route.Scope != nil:
-		v.scope = route.Scope
-	case v.scope != nil && v.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
-		return Route{Scope: v.scope}
+		cs.scope = route.Scope
+	case cs.scope != nil && cs.scope.IsOpen() && !route.Detached && route.OnWrite == nil:
+		return Route{Scope: cs.scope}
 	}
 
 	return route
 }
 
-// begin precedes a statement that joins, and returns a function for its result.
-func (v *connSession) begin(query *sqltext.Statement) (end func(err error)) {
-	if v.pinned {
-		return v.note
-	}
-
-	if !query.PlainRead {
-		v.pinned = true
-		v.scope.Tx().Leftovers.Add(1)
-	}
-
-	return func(error) {}
+func (cs *connSession) noteChange() {
+	cs.changed = true
+	cs.scope.Tx().Leftovers.Add(1)
 }
 
-func (v *connSession) note(err error) { v.failed = v.failed || v.pinned && err != nil }
+func (cs *connSession) noteResult(err error) { cs.failed = cs.failed || cs.changed && err != nil }
 
-// end keeps the pin after a failure, so that the real connection is closed instead of passing its state to the next user.
-func (v *connSession) end() {
-	if v.pinned && !v.failed {
-		v.scope.Tx().Leftovers.Add(-1)
+// end assumes that the user has undone any change, unless a statement has failed. The real connection is then closed after
+// the transaction, instead of passing its state to the pool's next user.
+func (cs *connSession) end() {
+	if cs.changed && !cs.failed {
+		cs.scope.Tx().Leftovers.Add(-1)
 	}
 
-	*v = connSession{}
+	*cs = connSession{}
 }
 
 // tx is a transaction that the user has begun: a savepoint under a handler, otherwise a real transaction.
 type tx struct {
 	conn     *conn
 	route    Route
-	real     *sql.Tx
+	real     *sql.Tx             // under a handler, the handler's transaction
 	ender    driver.Tx           // the savepoint, or real
-	prepared map[*stmt]*sql.Stmt // in this transaction
+	prepared map[*stmt]*sql.Stmt // statements that were prepared in this transaction
 }
 
 func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
@@ -293,6 +287,7 @@ func (t *tx) closeStmt(s *stmt) error {
 	return t.use(context.Background(), prepared.Close)
 }
 
+// use calls fn with exclusive use of the real connection.
 func (t *tx) use(ctx context.Context, fn func() error) error {
 	if t.route.Scope == nil {
 		return fn()

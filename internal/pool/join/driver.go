@@ -1,5 +1,6 @@
-// Package join is the database/sql driver behind Inbox.DB. Its connections are virtual: each statement goes to the
-// transaction of the handler whose context it has, or else to the real pool.
+// Package join is the database/sql driver behind Inbox.DB, which lets a repository's statements join the handler's
+// transaction. The connections of this driver are virtual: a statement with a handler's context runs in that handler's
+// transaction, and any other statement runs on the real pool.
 //
 // database/sql serialises the calls on a connection and on its statements and rows. Driver.mu guards the state that
 // connections share.
@@ -19,7 +20,7 @@ import (
 // Route says where the statements of a context go. The zero value is the pool.
 type Route struct {
 	Scope    *session.Scope // the handler's transaction, or nil
-	Detached bool           // the context asks for the pool on purpose
+	Detached bool           // the context asks for the pool on purpose, as with inbox.WithoutTx
 	OnWrite  func()         // if not nil, a write is a mistake, and OnWrite precedes each statement that may write
 
 	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
@@ -39,7 +40,7 @@ func (r Route) ReportWrite() {
 	}
 }
 
-// Driver is both the driver and the connector. It is safe for concurrent use.
+// Driver is the driver.Driver and the driver.Connector of the virtual pool. It is safe for concurrent use.
 type Driver struct {
 	pool  *sql.DB
 	route func(context.Context) (Route, error)
@@ -51,7 +52,7 @@ type Driver struct {
 // maxIdle is generous, because an idle virtual connection holds no real connection.
 const maxIdle = 1024
 
-// Open returns a database that sends each statement where route says.
+// Open returns a virtual pool, which calls route with each statement's context to find the statement's destination.
 func Open(pool *sql.DB, route func(context.Context) (Route, error)) *sql.DB {
 	db := sql.OpenDB(&Driver{pool: pool, route: route, prepared: make(map[string]*poolStmt)})
 	db.SetMaxIdleConns(maxIdle)
@@ -62,7 +63,7 @@ func Open(pool *sql.DB, route func(context.Context) (Route, error)) *sql.DB {
 // Connect returns a virtual connection.
 func (d *Driver) Connect(context.Context) (driver.Conn, error) { return &conn{driver: d}, nil }
 
-// Open fails. Only wrappers call it, and they may hide the end of a connection's use, which would leak real connections.
+// Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections leak.
 func (*Driver) Open(string) (driver.Conn, error) {
 	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool passed to inbox.New")
 }
@@ -73,9 +74,10 @@ func (d *Driver) Driver() driver.Driver { return d }
 var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
 	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
 
-// Route returns where a statement goes. outer is the route that began the caller's own transaction, or nil without one.
+// Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the route
+// of that transaction's BeginTx; otherwise outer is nil.
 func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
-	if outer != nil && (outer.Scope != nil || outer.Detached) {
+	if outer != nil && (outer.Scope != nil || outer.Detached) { // the transaction decides, whatever ctx says
 		route = *outer
 	} else if route, err = d.route(ctx); err != nil {
 		return Route{}, err
@@ -103,7 +105,8 @@ func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
 		return nil
 	}
 
-	begunElsewhere := outer != nil && outer.Bypass == nil
+	begunOutsideHandler := outer != nil && outer.Bypass == nil
+	deliberate := route.Detached || route.OnWrite != nil || begunOutsideHandler
 
-	return &bypass.Statement{Handler: handler, Deliberate: route.Detached || route.OnWrite != nil || begunElsewhere}
+	return &bypass.Statement{Handler: handler, Deliberate: deliberate}
 }

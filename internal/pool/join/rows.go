@@ -2,6 +2,7 @@ package join
 
 import (
 	"cmp"
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"io"
@@ -12,14 +13,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// rows passes a real result on, row by row. Under a handler another goroutine may buffer it, so the reader uses the
-// source and the buffers only through the cursor.
+// rows passes the rows of a real result, its source, on to the user's code, its reader. Under a handler, another
+// statement may need the connection and buffer the remaining rows, so the reader holds the cursor's lock while it uses the
+// source or the buffers.
 type rows struct {
 	cursor *session.Cursor // nil outside a handler
-	source *sql.Rows       // nil after its end
+	source *sql.Rows       // nil when it is closed
 
-	current *resultSet // where the reader is
-	last    *resultSet // where the source is
+	current *resultSet // the reader's position
+	last    *resultSet // the source's position
 	row     []any      // the latest row of the source
 	targets []any      // pointers into row
 }
@@ -30,13 +32,18 @@ type resultSet struct {
 	next     *resultSet
 }
 
-func (r *rows) open() error {
+// open runs the query.
+func (r *rows) open(ctx context.Context, on runner, query string, args []any) (err error) {
+	if r.source, err = on.QueryContext(ctx, query, args...); err != nil { //nolint:rowserrcheck // Discard checks it
+		return err
+	}
+
 	r.current = &resultSet{}
 
 	return r.enter(r.current)
 }
 
-// enter describes the result set that the source has reached.
+// enter reads the columns of the result set that the source has reached.
 func (r *rows) enter(set *resultSet) (err error) {
 	if set.columns, err = r.source.ColumnTypes(); err != nil {
 		return cmp.Or(r.Discard(), err)
@@ -50,7 +57,7 @@ func (r *rows) enter(set *resultSet) (err error) {
 	return nil
 }
 
-// fetch reads r.row, or moves on to the next result set, or closes the source.
+// fetch reads the next row into r.row. After the last row it enters the next result set, or closes the source.
 func (r *rows) fetch() (gotRow bool, err error) {
 	switch {
 	case r.source.Next():
@@ -103,6 +110,7 @@ func (r *rows) Discard() error {
 	return cmp.Or(source.Err(), source.Close())
 }
 
+// read calls fn with exclusive use of the source and the buffers.
 func (r *rows) read(fn func() error) error {
 	if r.cursor == nil {
 		return fn()

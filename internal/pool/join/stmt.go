@@ -15,8 +15,8 @@ type stmt struct {
 	conn       *conn
 	query      string
 	parsed     sqltext.Statement // see parse
-	onPool     *poolStmt         // or nil
-	preparedIn int               // conn.uses at that time
+	onPool     *poolStmt         // nil unless the real pool has prepared the text
+	preparedIn int               // the value of conn.uses when the statement was prepared
 }
 
 // parse parses the text on first use. A statement that goes straight to the pool is never parsed.
@@ -47,12 +47,12 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	s := &stmt{conn: c, query: query, onPool: c.driver.share(query, nil), preparedIn: c.uses}
 
 	switch {
-	case s.onPool != nil:
+	case s.onPool != nil: // already prepared
 	case c.tx != nil: // the statement may have state, as lib/pq's COPY does
 		if err := c.tx.prepare(ctx, s); err != nil {
 			return nil, err
 		}
-	case route.Scope == nil && route.Bypass == nil && c.real == nil: // otherwise the caller may hold the pool's only connection
+	case route.Scope == nil && route.Bypass == nil && c.real == nil: // the caller holds no connection, so it can wait
 		prepared, err := c.driver.pool.PrepareContext(ctx, query) // unshare closes it
 		if err != nil {
 			return nil, err
@@ -85,7 +85,8 @@ func (s *stmt) validate(ctx context.Context, route Route) error {
 	return route.Scope.Prepare(ctx, func() error { return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query)) })
 }
 
-// share adds a user to the pool's statement for query, if there is any. A non-nil prepared becomes that statement.
+// share adds a user to the pool's prepared statement for query, and returns nil if the pool has none. If prepared is not
+// nil, it first becomes the pool's statement.
 func (d *Driver) share(query string, prepared *sql.Stmt) *poolStmt {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,7 +115,8 @@ func (d *Driver) unshare(query string, shared *poolStmt) {
 		delete(d.prepared, query)
 	}
 
-	// Close waits for busy real connections, and the caller may hold the lock of the virtual pool, which all handlers need.
+	// Close waits for busy real connections. The caller must not wait, because it may hold the virtual pool's lock, which
+	// all handlers need.
 	go func() { _ = shared.stmt.Close() }()
 }
 
@@ -130,31 +132,44 @@ func (s *stmt) Close() error {
 	return nil
 }
 
-func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (result driver.Result, err error) {
+// route routes one execution, and reports it if it is a write that should not go there.
+func (s *stmt) route(ctx context.Context) (Route, error) {
 	route, err := s.conn.route(ctx)
+	if err == nil && route.ReportsWrites() && !s.parse().PlainRead {
+		route.ReportWrite()
+	}
+
+	return route, err
+}
+
+func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (result driver.Result, err error) {
+	route, err := s.route(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if route.ReportsWrites() && !s.parse().PlainRead {
-		route.ReportWrite()
-	}
-
-	send := func() error {
-		return s.run(ctx, route, func(r runner) (err error) {
+	if route.Scope == nil {
+		err = s.runOutside(ctx, route, func(r runner) (err error) {
 			result, err = r.ExecContext(ctx, s.query, arguments(args)...)
-			if err == nil && route.Scope != nil && changedNothing(result) {
-				route.Scope.NoteNoRows()
-			}
 
 			return err
 		})
+
+		return result, err
 	}
 
-	if route.Scope == nil {
-		err = send()
-	} else {
-		err = s.conn.joined(s.parse(), func() error { return route.Scope.Exec(ctx, s.parse(), send) })
+	mayUndo := s.conn.beforeJoined(s.parse())
+
+	err = route.Scope.Exec(ctx, s.parse(), func() (err error) {
+		result, err = s.runnerIn(ctx, route.Scope.Tx().SQL.Tx).ExecContext(ctx, s.query, arguments(args)...)
+		if err == nil && changedNothing(result) {
+			route.Scope.NoteNoRows()
+		}
+
+		return err
+	})
+	if mayUndo {
+		s.conn.session.noteResult(err)
 	}
 
 	return result, err
@@ -166,35 +181,25 @@ func changedNothing(result sql.Result) bool {
 	return changed == 0 && err == nil
 }
 
-func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	route, err := s.conn.route(ctx)
+func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (driver.Rows, error) {
+	route, err := s.route(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if route.ReportsWrites() && !s.parse().PlainRead {
-		route.ReportWrite()
-	}
-
-	result := &rows{}
-	send := func(ctx context.Context) error {
-		return s.run(ctx, route, func(r runner) (err error) {
-			if result.source, err = r.QueryContext(ctx, s.query, arguments(args)...); err != nil { //nolint:rowserrcheck // see rows.Discard
-				return err
-			}
-
-			return result.open()
-		})
-	}
+	result, args := &rows{}, arguments(named)
 
 	if route.Scope == nil {
-		err = send(ctx)
+		err = s.runOutside(ctx, route, func(r runner) error { return result.open(ctx, r, s.query, args) })
 	} else {
-		err = s.conn.joined(s.parse(), func() (err error) {
-			result.cursor, err = route.Scope.Query(ctx, s.parse(), arguments(args), result, send)
+		mayUndo := s.conn.beforeJoined(s.parse())
 
-			return err
+		result.cursor, err = route.Scope.Query(ctx, s.parse(), args, result, func(ctx context.Context) error {
+			return result.open(ctx, s.runnerIn(ctx, route.Scope.Tx().SQL.Tx), s.query, args)
 		})
+		if mayUndo {
+			s.conn.session.noteResult(err)
+		}
 	}
 
 	if err != nil {
@@ -204,45 +209,51 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	return result, nil
 }
 
-// run calls fn with the statement's destination.
-func (s *stmt) run(ctx context.Context, route Route, fn func(runner) error) error {
+// runOutside calls send with the destination of a statement that joins no handler's transaction.
+func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) error) error {
 	c := s.conn
 
 	if route.Bypass != nil {
-		unwatched := fn
-		fn = func(r runner) error {
+		unwatched := send
+		send = func(r runner) error {
 			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.parse().PlainRead, func() error { return unwatched(r) })
 		}
 	}
 
+	// A statement of a sql.Conn must stay on its connection. Any other statement has been back in the virtual pool since
+	// it was prepared.
+	anyConn := s.preparedIn != c.uses
+
 	switch {
-	case c.tx != nil && c.tx.prepared[s] != nil:
-		return fn(preparedRunner{c.tx.prepared[s]})
 	case c.tx != nil:
-		return fn(s.runnerIn(ctx, c.tx.real))
-	case route.Scope != nil:
-		return fn(s.runnerIn(ctx, route.Scope.Tx().SQL.Tx))
-	case s.onPool != nil && s.preparedIn != c.uses && route.Bypass == nil: // so it is not the statement of a sql.Conn, and any connection will do
-		return fn(preparedRunner{s.onPool.stmt})
+		return send(s.runnerIn(ctx, c.tx.real))
+	case s.onPool != nil && anyConn && route.Bypass == nil:
+		return send(preparedRunner{s.onPool.stmt})
 	default:
-		return c.onReal(ctx, route, func() error { return fn(c.real) })
+		return c.onReal(ctx, route, func() error { return send(c.real) })
 	}
 }
 
+// runnerIn returns the runner for the statement in a real transaction. It prefers a prepared statement.
 func (s *stmt) runnerIn(ctx context.Context, tx *sql.Tx) runner {
-	if s.onPool == nil {
+	switch t := s.conn.tx; {
+	case t != nil && t.prepared[s] != nil:
+		return preparedRunner{t.prepared[s]}
+	case s.onPool != nil:
+		return preparedRunner{tx.StmtContext(ctx, s.onPool.stmt)} // closed with the transaction
+	default:
 		return tx
 	}
-
-	return preparedRunner{tx.StmtContext(ctx, s.onPool.stmt)} // closed with the transaction
 }
 
-var errNoContext = errors.New("inbox: the driver was called without a context") // which database/sql never does
+// errNoContext is for the methods that driver.Stmt requires, but that database/sql does not call.
+var errNoContext = errors.New("inbox: the driver was called without a context")
 
 func (*stmt) NumInput() int                              { return -1 }
 func (*stmt) Exec([]driver.Value) (driver.Result, error) { return nil, errNoContext }
 func (*stmt) Query([]driver.Value) (driver.Rows, error)  { return nil, errNoContext }
 
+// preparedRunner is a [runner] that ignores the text, which its statement already has.
 type preparedRunner struct{ stmt *sql.Stmt }
 
 func (p preparedRunner) ExecContext(ctx context.Context, _ string, args ...any) (sql.Result, error) {
