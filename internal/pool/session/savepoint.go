@@ -294,3 +294,36 @@ func (s *Session) remove(sp *savepoint) {
 }
 
 func (s *Session) send(command string, sp *savepoint) error { return s.execOwn(command + sp.name()) }
+
+// Checkpoint sets a savepoint and returns a function that undoes all work since, on any goroutine. Unlike a nested
+// transaction, a checkpoint needs no end: it lasts until the transaction ends or its level is used again.
+func (s *Session) Checkpoint(level int) (restore func() error, err error) {
+	name := "inbox_checkpoint_" + strconv.Itoa(level)
+
+	send := func(command string) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		s.bufferResult()
+
+		if s.rollBackCanceled(); s.failure != nil {
+			return s.refusal()
+		}
+
+		s.tx.TakeSpare() // its release would end a later checkpoint, and the rollback to an earlier checkpoint ends it
+
+		if err := s.execOwn(command + name); err != nil {
+			return err
+		}
+
+		s.abortedBy = nil
+
+		return nil
+	}
+
+	if err := send("SAVEPOINT "); err != nil {
+		return nil, err
+	}
+
+	return func() error { return send("ROLLBACK TO SAVEPOINT ") }, nil
+}

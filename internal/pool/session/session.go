@@ -6,10 +6,8 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"sync"
@@ -161,195 +159,126 @@ func (s *Session) fail(reason error) {
 	s.wakeWaiters()
 }
 
-// Handler is one call of a handler. The handlers of a batch use a session in turn.
-type Handler interface {
-	// Open reports whether the handler is still running.
-	Open() bool
-	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
-	GuardsStatements() bool
-	// NoteEarlyUnlock is called when the handler releases a lock of the session before its writes under that lock are committed.
-	NoteEarlyUnlock()
-}
+// ErrMustRetry answers every call after a failure that only a new transaction can overcome. It neither wraps nor quotes that
+// failure, so a repository's own retry loop does not take it for retryable.
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, and the inbox calls the handler again")
 
-// Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.
-type Scope struct {
-	session   *Session
-	handler   Handler
-	savepoint *savepoint // nil for direct access
-}
-
-// Scope returns a handler's direct access.
-func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h} }
-
-// Tx returns the transaction, for use in the functions that the scope calls.
-func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
-
-// IsOpen reports whether the handler is still running.
-func (sc *Scope) IsOpen() bool { return sc.handler.Open() }
-
-// Locked calls fn while nobody else uses the session. fn may use the driver's state, but must not send anything.
-func (sc *Scope) Locked(fn func() error) error {
-	if err := sc.session.lock(); err != nil {
-		return err
+// failForRetry fails the session for a reason that a repeated attempt may not meet, and interrupts the handler.
+func (s *Session) failForRetry(reason error) {
+	if s.failure != nil {
+		return
 	}
-	defer sc.session.mu.Unlock()
 
-	return fn()
-}
+	s.fail(reason)
+	s.mustRetry = true
 
-// Use calls fn with exclusive use of the connection. fn must not write.
-func (sc *Scope) Use(ctx context.Context, fn func() error) error {
-	return sc.inTurn(ctx, func() error { return statement{ctx: ctx, scope: sc}.finish(fn()) })
-}
-
-// Prepare is Use for a call that the server may refuse, such as preparing a statement.
-func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
-	return sc.inTurn(ctx, func() error {
-		st, err := sc.guard(ctx)
-		if err != nil {
-			return err
-		}
-
-		return st.finish(send())
-	})
-}
-
-// inTurn calls fn with the session's lock, when the scope may use the connection.
-func (sc *Scope) inTurn(ctx context.Context, fn func() error) error {
-	return sc.Locked(func() error {
-		if err := sc.awaitTurn(ctx, false); err != nil {
-			return err
-		}
-
-		return fn()
-	})
-}
-
-// Exec calls send, which runs query, with exclusive use of the connection.
-func (sc *Scope) Exec(ctx context.Context, query *sqltext.Statement, send func() error) error {
-	if err := sc.session.lock(); err != nil {
-		return err
+	if interrupt := s.interrupt.Load(); interrupt != nil {
+		(*interrupt)(ErrMustRetry)
 	}
-	defer sc.session.mu.Unlock()
+}
 
-	st, err := sc.start(ctx, query, nil)
-	if err != nil {
+// refusal returns the error for the calls of a handler after a failure, or nil.
+func (s *Session) refusal() error {
+	if err := s.check(); !s.mustRetry {
 		return err
 	}
 
-	return st.finish(send())
+	return ErrMustRetry
 }
 
-// statement is a statement that occupies the connection.
-type statement struct {
-	ctx   context.Context
-	scope *Scope
-	guard *savepoint // or nil
-	sent  bool       // the server runs it, so its success shows that the transaction is not aborted
+// SetInterrupt sets the function that ends the context of the running handler.
+func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
 
-	effects  sqltext.Effects
-	mayWrite bool
+// Explain returns the error of a handler's call, given what the handler has returned. In a doomed transaction that is the
+// original failure, whatever the handler has made of it.
+func (s *Session) Explain(returned error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	switch {
+	case !s.mustRetry || errors.Is(returned, s.failure):
+		return returned
+	case returned == nil:
+		return s.failure
+	default:
+		return fmt.Errorf("%w; the handler then returned: %s", s.failure, returned.Error())
+	}
 }
 
-func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any) (st statement, err error) {
-	if err := sc.awaitTurn(ctx, false); err != nil {
-		return st, err
-	}
+// Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
+// session fails.
+func (s *Session) Expose() error {
+	s.markExposed()
 
-	if err := sc.session.noteControl(query); err != nil {
-		return st, err
-	}
-
-	if err := sc.session.admit(query.Command); err != nil {
-		return st, err
-	}
-
-	effects, mayWrite := query.Effects, !query.PlainRead
-	if err := sc.checkSnapshot(query.Text, args, effects, mayWrite); err != nil {
-		return st, err
-	}
-
-	if mayWrite {
-		sc.noteWrite()
-	}
-
-	if effects.LocksRows {
-		sc.noteTrace()
-	}
-
-	if effects.MayCommit {
-		sc.session.noteMayCommit()
-	}
-
-	if effects.ChangesSession {
-		sc.session.noteSessionChange()
-	}
-
-	sc.noteStaging(effects.Staging)
-
-	st, err = sc.guard(ctx)
-	st.effects, st.mayWrite = effects, mayWrite
-
-	return st, err
-}
-
-// guard returns a statement that is about to be sent, in a savepoint if the handler needs that.
-func (sc *Scope) guard(ctx context.Context) (st statement, err error) {
-	st = statement{ctx: ctx, scope: sc, sent: true}
-
-	if sc.savepoint == nil && sc.handler.GuardsStatements() {
-		st.guard = &savepoint{ctx: context.Background(), wrote: true}
-		err = sc.session.push(st.guard)
-	}
-
-	sc.session.tx.NoteStatement()
-
-	return st, err
-}
-
-// aborter is a dialect in which a failed statement can abort the transaction.
-type aborter interface{ AbortsTx(err error) bool }
-
-// finish records the effect of the statement's outcome on the transaction, and returns the error for the caller.
-func (st statement) finish(err error) error {
-	s := st.scope.session
-	s.noteUse()
-
-	if err == nil {
-		st.noteLocks()
-
-		if st.guard != nil {
-			return s.commit(st.guard)
-		}
-
-		if st.sent && st.scope.savepoint != nil { // the user may have rolled back to a savepoint of their own
-			st.scope.savepoint.abortedBy = nil
-		}
-
+	if s.tx.Guard == nil || s.tx.Guard.IsEngaged() {
 		return nil
 	}
 
-	s.missed.Store(true)
-	st.pinIfLocking()
-	st.scope.noteTrace()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	dialect, canAbort := s.dialect.(aborter)
+	s.bufferResult()
 
-	switch {
-	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
-		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
+	return s.failAndRollBack(s.tx.Guard.Engage(s.ctx))
+}
+
+// admit precedes each statement, see [store.Guard].
+func (s *Session) admit(command sqltext.Command) error {
+	if s.tx.Guard == nil {
+		return nil
+	}
+
+	// In a batch, the guard sets a savepoint of its own, which the release of an earlier savepoint would also release.
+	keepsTx := command == sqltext.DataCommand || command == sqltext.SavepointCommand && !s.tx.Batch
+
+	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
+}
+
+// noteFailedStatement engages the guard, because the server may have rolled back.
+func (s *Session) noteFailedStatement() {
+	if s.tx.Guard != nil {
+		_ = s.failAndRollBack(s.tx.Guard.Engage(s.ctx)) // the next statement and Check return the error
+	}
+}
+
+// failAndRollBack rolls back after an error that leaves the server's transaction in doubt, so that the handler cannot write outside it.
+func (s *Session) failAndRollBack(err error) error {
+	if err != nil {
 		s.fail(err)
-	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err): // only a new transaction can succeed
-		s.failForRetry(err)
-	case st.guard != nil:
-		_ = s.rollBack(st.guard) // a failed rollback fails the session
-	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
-		s.abortedBy = err
-	case canAbort && dialect.AbortsTx(err):
-		st.scope.savepoint.abortedBy = cmp.Or(st.scope.savepoint.abortedBy, err)
-	default:
+		_ = s.tx.SQL.Rollback()
+	}
+
+	return err
+}
+
+// execOwn runs a statement of the session itself, such as SAVEPOINT.
+func (s *Session) execOwn(statement string) error {
+	if s.tx.Guard != nil { // saves the parse
+		if err := s.admit(sqltext.Parse(statement).Command); err != nil {
+			return err
+		}
+	}
+
+	s.tx.NoteStatement()
+
+	_, err := s.tx.SQL.ExecContext(s.ctx, statement)
+	if err != nil {
 		s.noteFailedStatement()
 	}
 
 	return err
+}
+
+// noteMayCommit precedes a statement that may commit the transaction.
+func (s *Session) noteMayCommit() {
+	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
+		s.mayHaveCommitted.Store(detector.EnsureStamp(s.ctx, s.tx) == nil) // after an error the transaction cannot commit
+	}
+}
+
+// MayHaveCommitted reports whether a handler may have committed the transaction. It must precede the rollback.
+func (s *Session) MayHaveCommitted() bool {
+	detector, ok := s.dialect.(store.CommitDetector)
+
+	return ok && (s.mayHaveCommitted.Load() || s.exposed.Load() && detector.MayHaveEnded(s.tx))
 }

@@ -8,7 +8,88 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+	"github.com/watermill-inbox/inbox/internal/store"
 )
+
+// Handler is one call of a handler. The handlers of a batch use a session in turn.
+type Handler interface {
+	// Open reports whether the handler is still running.
+	Open() bool
+	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
+	GuardsStatements() bool
+	// NoteEarlyUnlock is called when the handler releases a lock of the session before its writes under that lock are committed.
+	NoteEarlyUnlock()
+}
+
+// Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.
+type Scope struct {
+	session   *Session
+	handler   Handler
+	savepoint *savepoint // nil for direct access
+}
+
+// Scope returns a handler's direct access.
+func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h} }
+
+// Tx returns the transaction, for use in the functions that the scope calls.
+func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
+
+// IsOpen reports whether the handler is still running.
+func (sc *Scope) IsOpen() bool { return sc.handler.Open() }
+
+// Locked calls fn while nobody else uses the session. fn may use the driver's state, but must not send anything.
+func (sc *Scope) Locked(fn func() error) error {
+	if err := sc.session.lock(); err != nil {
+		return err
+	}
+	defer sc.session.mu.Unlock()
+
+	return fn()
+}
+
+// Use calls fn with exclusive use of the connection. fn must not write.
+func (sc *Scope) Use(ctx context.Context, fn func() error) error {
+	return sc.inTurn(ctx, func() error { return statement{ctx: ctx, scope: sc}.finish(fn()) })
+}
+
+// Prepare is Use for a call that the server may refuse, such as preparing a statement.
+func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
+	return sc.inTurn(ctx, func() error {
+		st, err := sc.guard(ctx)
+		if err != nil {
+			return err
+		}
+
+		return st.finish(send())
+	})
+}
+
+// inTurn calls fn with the session's lock, when the scope may use the connection.
+func (sc *Scope) inTurn(ctx context.Context, fn func() error) error {
+	return sc.Locked(func() error {
+		if err := sc.awaitTurn(ctx, false); err != nil {
+			return err
+		}
+
+		return fn()
+	})
+}
+
+// Exec calls send, which runs query, with exclusive use of the connection.
+func (sc *Scope) Exec(ctx context.Context, query *sqltext.Statement, send func() error) error {
+	if err := sc.session.lock(); err != nil {
+		return err
+	}
+	defer sc.session.mu.Unlock()
+
+	st, err := sc.start(ctx, query, nil)
+	if err != nil {
+		return err
+	}
+
+	return st.finish(send())
+}
 
 // patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
 // them. They then run inside the savepoint, see Scope.noteWrite.
