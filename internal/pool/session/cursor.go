@@ -16,21 +16,22 @@ type Result interface {
 	Discard() error
 }
 
-// Cursor guards a [Result], which streams until another statement needs the connection.
+// Cursor serialises the use of a [Result], which streams until another statement needs the connection.
 type Cursor struct {
 	statement statement
 	result    Result
 	err       error
 
-	// Drivers end the transaction when the context of an open result ends. The driver's context therefore ends only while
-	// a caller waits for the server, and not, say, by a deferred cancel that runs before a deferred Close.
+	// Drivers end the transaction when the context of an open result ends. So the driver gets a context of its own, which
+	// ends only while a caller waits for the server. A deferred cancel that runs before a deferred Close is then harmless.
 	waiting   atomic.Bool
-	interrupt context.CancelFunc // nil if the statement's context cannot end
+	interrupt context.CancelFunc // ends the driver's context; nil if the statement's context cannot end
 	unwatch   func() bool
-	draining  *time.Timer // set by the first wait after the end of the context
+	draining  *time.Timer // see drainLimit
 }
 
-// Query calls send, which runs query with the context that it gets and opens result, with exclusive use of the connection.
+// Query calls send with exclusive use of the connection. send runs query with the context that it gets, and opens
+// result.
 func (sc *Scope) Query(
 	ctx context.Context, query *sqltext.Statement, args []any, result Result, send func(context.Context) error,
 ) (*Cursor, error) {
@@ -40,6 +41,10 @@ func (sc *Scope) Query(
 		return nil, err
 	}
 	defer s.mu.Unlock()
+
+	if err := sc.awaitTurn(ctx, false); err != nil {
+		return nil, err
+	}
 
 	st, err := sc.start(ctx, query, args)
 	if err != nil {
@@ -101,9 +106,11 @@ func (c *Cursor) Read(read func() (done bool, err error)) error {
 	return err
 }
 
-// drainLimit is how long the rest of a result may take after its context has ended, if that saves the transaction.
+// drainLimit is how long the rest of a result may be read after its context has ended. Interrupting the driver at once
+// would cost the whole transaction.
 const drainLimit = 5 * time.Second
 
+// startWaiting precedes a wait for the server, and makes sure that the statement's context can end the wait.
 func (c *Cursor) startWaiting() {
 	switch {
 	case c.statement.ctx.Err() == nil:
@@ -113,6 +120,7 @@ func (c *Cursor) startWaiting() {
 	}
 }
 
+// bufferResult frees the connection from an open result.
 func (s *Session) bufferResult() {
 	if c := s.cursor; c != nil {
 		c.startWaiting()
@@ -120,6 +128,7 @@ func (s *Session) bufferResult() {
 	}
 }
 
+// finish is called when the result has freed the connection.
 func (c *Cursor) finish(err error) error {
 	c.statement.scope.session.cursor = nil
 

@@ -8,15 +8,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A pool pays two round trips for a transaction, and SAVEPOINT and RELEASE would add two to those of the event's transaction.
-// The session saves them in three ways:
+// SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session saves them in three ways:
 //
-//   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the spare in
-//     one round trip, and the commit ends it. See [store.SpareKeeper].
-//   - A spare in which no statement has run is the next savepoint. The claim can set such a spare, and a rollback leaves one.
-//   - A batch omits the savepoints of BeginTx. If a savepoint is needed after all, the batch fails, and its handlers run alone.
+//   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the spare
+//     in one round trip, and the commit ends the spare. See [store.SpareKeeper].
+//   - An empty spare, in which no statement has run, serves as the next savepoint. The claim can set an empty spare, and a
+//     rollback leaves an empty spare.
+//   - A batch omits the savepoints of BeginTx. If a savepoint is needed after all, the batch fails, and its handlers run
+//     alone.
 //
-// All three end for the rest of the transaction once user code may have handled savepoints or the transaction's mode itself.
+// All three stop for the rest of the transaction once user code may have handled savepoints or the transaction's mode.
 
 var errNoSavepoint = errors.New("inbox: a transaction of the handler needs a savepoint, which its batch has omitted")
 
@@ -28,10 +29,10 @@ type SavepointUse struct {
 
 // savepointReuse is the session's state for saving round trips.
 type savepointReuse struct {
-	omits      bool  // the running call's savepoints
-	controlled bool  // a statement may have depended on savepoints or changed them
-	callBegan  int64 // statements before the running call
-	use        SavepointUse
+	omits        bool  // the running call's BeginTx sets no savepoint
+	userControls bool  // a user's statement may have depended on savepoints or changed them
+	callBegan    int64 // the transaction's count of statements before the running call
+	use          SavepointUse
 }
 
 // BeginCall precedes the call of a handler. mayOmit allows omitting savepoints, at the risk of a failed transaction.
@@ -43,7 +44,7 @@ func (s *Session) BeginCall(mayOmit bool) {
 	s.reuse.omits, s.reuse.callBegan, s.reuse.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}
 }
 
-// SavepointUse describes the latest call.
+// SavepointUse describes the latest call of a handler.
 func (s *Session) SavepointUse() SavepointUse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,11 +69,11 @@ func (s *Session) ReleaseSpare() error {
 }
 
 // knowsSavepoints reports whether the server's savepoints are certain to be those that the session has set.
-func (s *Session) knowsSavepoints() bool { return !s.exposed.Load() && !s.reuse.controlled }
+func (s *Session) knowsSavepoints() bool { return !s.exposed.Load() && !s.reuse.userControls }
 
-// spareKeeper returns nil unless sp can come from the spare, and become the spare.
+// spareKeeper returns the dialect if sp may take over the spare and become the spare again, and otherwise nil.
 func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
-	if sp.inTx || sp.number > 1 || !s.knowsSavepoints() {
+	if sp.ofInTx || sp.number > 1 || !s.knowsSavepoints() {
 		return nil
 	}
 
@@ -83,7 +84,7 @@ func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
 
 // set sets a savepoint on the server, unless it can be omitted or is already there.
 func (s *Session) set(sp *savepoint) error {
-	if sp.omitted = s.reuse.omits && sp.ofUser && s.knowsSavepoints(); sp.omitted {
+	if sp.omitted = s.reuse.omits && sp.ofBeginTx && s.knowsSavepoints(); sp.omitted {
 		return nil
 	}
 
@@ -116,35 +117,36 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 	return true
 }
 
-// noteControl precedes a statement. Any statement but a query or a change of rows gets the savepoints that it may expect: for example,
-// only RELEASE ends the effect of SET TRANSACTION READ ONLY.
-func (s *Session) noteControl(query *sqltext.Statement) error {
-	if len(s.savepoints) == 0 && s.reuse.controlled || query.DataOnly {
+// checkControl precedes a statement. A statement that does more than read or change rows may depend on real savepoints,
+// so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
+func (s *Session) checkControl(query *sqltext.Statement) error {
+	if len(s.savepoints) == 0 && s.reuse.userControls || query.DataOnly {
 		return nil
 	}
 
-	s.reuse.controlled = true
-	s.reuse.use.Needed = s.reuse.use.Needed || s.usersTransaction() != nil
+	s.reuse.userControls = true
+	s.reuse.use.Needed = s.reuse.use.Needed || s.outermostBeginTx() != nil
 
 	if slices.ContainsFunc(s.savepoints, func(sp *savepoint) bool { return sp.omitted }) {
 		s.failForRetry(errNoSavepoint)
 
-		return s.refusal()
+		return s.handlerError()
 	}
 
 	return nil
 }
 
-// noteTrace records that a statement has left something besides writes for a rollback to undo: a row lock or an error.
-func (sc *Scope) noteTrace() {
+// noteUndoable records that a rollback would have to undo a row lock or a statement's error, even if nothing was
+// written.
+func (sc *Scope) noteUndoable() {
 	for sp := sc.savepoint; sp != nil; sp = sp.parent {
-		sp.traced = true
+		sp.undoable = true
 	}
 }
 
-// noteRollback precedes the rollback of sp. It dooms the session if sp was omitted and has something to undo.
-func (s *Session) noteRollback(sp *savepoint) error {
-	if !sp.ofUser || !sp.wrote && !sp.traced && s.abortedBy == nil && !s.exposed.Load() {
+// checkRollback precedes the rollback of sp. It fails the session if sp was omitted and has something to undo.
+func (s *Session) checkRollback(sp *savepoint) error {
+	if !sp.ofBeginTx || !sp.wrote && !sp.undoable && s.abortedBy == nil && !s.exposed.Load() {
 		return nil
 	}
 
@@ -154,5 +156,5 @@ func (s *Session) noteRollback(sp *savepoint) error {
 
 	s.failForRetry(errNoSavepoint)
 
-	return s.refusal()
+	return s.handlerError()
 }

@@ -18,29 +18,30 @@ var errOverlap = errors.New("inbox: rolling back a nested transaction would also
 // ErrRolledBack is the result of committing a nested transaction that a failed statement has aborted.
 var ErrRolledBack = errors.New("inbox: a failed statement has aborted the transaction, so Commit has rolled it back")
 
+// savepoint is a nested transaction: a BeginTx of the user, an inbox.InTx, or the savepoint around a single statement.
 type savepoint struct {
 	ctx       context.Context // its end rolls the savepoint back
-	number    int
-	parent    *savepoint // whose scope began it, or nil
-	goroutine string     // that began it
-	ofUser    bool       // of BeginTx: on a pool it would be a transaction
-	inTx      bool       // of inbox.InTx: it covers all work of its goroutine, including statements that bypass the session
+	number    int             // 1 for the outermost savepoint
+	parent    *savepoint      // the savepoint in whose scope it began, or nil
+	goroutine string          // that began it
+	ofBeginTx bool            // on a pool it would be a transaction
+	ofInTx    bool            // it covers all work of its goroutine, including statements on the sql.Tx itself
 
-	omitted       bool // the server does not have it
+	omitted       bool // it was never sent to the server, see savepointReuse
 	wrote         bool // its own statements may have written
-	traced        bool // see Scope.noteTrace
-	foreignWrites bool // a rollback may also undo the writes of others
-	shared        bool // other goroutines no longer wait for it
+	undoable      bool // see Scope.noteUndoable
+	foreignWrites bool // its rollback may also undo writes from outside its scope
+	shared        bool // other goroutines no longer wait for it, see maxTurnIdle
 	ended         bool
-	abortedBy     error // after which the server accepts only a rollback; kept until the owner ends the savepoint
+	abortedBy     error // after this error the server accepts only a rollback; kept until Commit or Rollback
 	statements    int   // counted for checkSnapshot
 }
 
-// InTxPrefix and a number, 1 for the outermost savepoint, name the savepoint of an inbox.InTx.
+// InTxPrefix begins the name of an inbox.InTx's savepoint. A number follows, which is 1 for the outermost savepoint.
 const InTxPrefix = "inbox_intx_"
 
 func (sp *savepoint) name() string {
-	if sp.inTx {
+	if sp.ofInTx {
 		return InTxPrefix + strconv.Itoa(sp.number)
 	}
 
@@ -60,12 +61,12 @@ func (sc *Scope) Begin(ctx context.Context, level sql.IsolationLevel) (*Scope, e
 		}
 	}
 
-	return sc.begin(&savepoint{ctx: ctx, parent: sc.savepoint, ofUser: true})
+	return sc.begin(&savepoint{ctx: ctx, parent: sc.savepoint, ofBeginTx: true})
 }
 
 // BeginInTx begins the savepoint of an inbox.InTx.
 func (sc *Scope) BeginInTx() (*Scope, error) {
-	return sc.begin(&savepoint{ctx: context.Background(), inTx: true, wrote: true})
+	return sc.begin(&savepoint{ctx: context.Background(), ofInTx: true, wrote: true})
 }
 
 func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
@@ -76,11 +77,11 @@ func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
 	}
 	defer s.mu.Unlock()
 
-	if err := sc.awaitTurn(sp.ctx, sp.inTx); err != nil {
+	if err := sc.awaitTurn(sp.ctx, sp.ofInTx); err != nil {
 		return nil, err
 	}
 
-	if sp.inTx {
+	if sp.ofInTx {
 		sc.noteWrite()
 	}
 
@@ -132,7 +133,8 @@ func (sc *Scope) Commit() error { return sc.end(sc.session.commit, ErrRolledBack
 // Rollback undoes the writes of a nested transaction. If that is impossible, the session fails.
 func (sc *Scope) Rollback() error { return sc.end(sc.session.rollBack, nil) }
 
-// end returns ifAborted if a failed statement has left only a rollback.
+// end ends the scope's savepoint by calling end. If a failed statement has aborted the savepoint, it rolls back
+// instead, and returns ifAborted.
 func (sc *Scope) end(end func(*savepoint) error, ifAborted error) error {
 	s := sc.session
 
@@ -155,7 +157,7 @@ func (sc *Scope) end(end func(*savepoint) error, ifAborted error) error {
 	sp.abortedBy = nil
 
 	switch {
-	case aborted && sp.ended: // by awaitTurn
+	case aborted && sp.ended: // awaitTurn has rolled it back
 		return ifAborted
 	case aborted:
 		return cmp.Or(s.rollBack(sp), ifAborted)
@@ -166,7 +168,9 @@ func (sc *Scope) end(end func(*savepoint) error, ifAborted error) error {
 	}
 }
 
-// noteWrite marks the savepoints whose rollback would undo a write that a pool would keep.
+// noteWrite precedes a write. In the scope's own savepoints it is an ordinary write. In other open savepoints it is a
+// foreign write: a pool would keep it, but their rollback would undo it. The exception is an InTx around the calling
+// code.
 func (sc *Scope) noteWrite() {
 	own := sc.savepoint
 
@@ -174,7 +178,7 @@ func (sc *Scope) noteWrite() {
 		switch {
 		case sp.contains(own):
 			sp.wrote = true
-		case !sp.inTx, own != nil && own.number < sp.number, sp.goroutine != sc.session.goroutine():
+		case !sp.ofInTx, own != nil && own.number < sp.number, sp.goroutine != sc.session.goroutine():
 			sp.foreignWrites = true
 		}
 	}
@@ -188,22 +192,23 @@ func (s *Session) innermost() *savepoint {
 	return s.savepoints[len(s.savepoints)-1]
 }
 
-// usersTransaction returns the outermost open savepoint of a BeginTx, or nil.
-func (s *Session) usersTransaction() *savepoint {
-	if i := slices.IndexFunc(s.savepoints, func(sp *savepoint) bool { return sp.ofUser }); i >= 0 {
+// outermostBeginTx returns the outermost open savepoint of a BeginTx, or nil.
+func (s *Session) outermostBeginTx() *savepoint {
+	if i := slices.IndexFunc(s.savepoints, func(sp *savepoint) bool { return sp.ofBeginTx }); i >= 0 {
 		return s.savepoints[i]
 	}
 
 	return nil
 }
 
+// push opens a savepoint inside all open savepoints.
 func (s *Session) push(sp *savepoint) error {
 	sp.number, sp.goroutine = 1, s.goroutine()
 
 	for _, outer := range s.savepoints {
 		sp.number = outer.number + 1
 
-		if outer.inTx && outer.goroutine != sp.goroutine { // it can write at any time, unseen
+		if outer.ofInTx && outer.goroutine != sp.goroutine { // that goroutine can write unseen, on the sql.Tx itself
 			sp.foreignWrites = true
 		}
 	}
@@ -219,7 +224,7 @@ func (s *Session) push(sp *savepoint) error {
 }
 
 func (s *Session) commit(sp *savepoint) error {
-	err := s.refusal()
+	err := s.handlerError()
 	if err == nil {
 		err = s.clearStaging(sp)
 	}
@@ -237,8 +242,8 @@ func (s *Session) commit(sp *savepoint) error {
 	return nil
 }
 
-// release frees the savepoint's resources on the server, unless that would also end savepoints that began later. The
-// savepoint is empty after a rollback to it.
+// release frees the savepoint's resources on the server, unless that would also end savepoints that began later. empty
+// says that the savepoint has just been rolled back to.
 func (s *Session) release(sp *savepoint, empty bool) error {
 	if sp.omitted || sp != s.innermost() || s.keepAsSpare(sp, empty) {
 		return nil
@@ -250,7 +255,7 @@ func (s *Session) release(sp *savepoint, empty bool) error {
 func (s *Session) rollBack(sp *savepoint) error {
 	defer s.remove(sp)
 
-	if err := s.noteRollback(sp); err != nil || sp.omitted {
+	if err := s.checkRollback(sp); err != nil || sp.omitted {
 		return err
 	}
 
@@ -261,7 +266,7 @@ func (s *Session) rollBack(sp *savepoint) error {
 
 		s.fail(errOverlap)
 
-		return s.refusal()
+		return s.handlerError()
 	}
 
 	err := s.send("ROLLBACK TO SAVEPOINT ", sp)
@@ -307,10 +312,11 @@ func (s *Session) Checkpoint(level int) (restore func() error, err error) {
 		s.bufferResult()
 
 		if s.rollBackCanceled(); s.failure != nil {
-			return s.refusal()
+			return s.handlerError()
 		}
 
-		s.tx.TakeSpare() // its release would end a later checkpoint, and the rollback to an earlier checkpoint ends it
+		// Forget the spare: its release would end a later checkpoint, and the rollback to an earlier checkpoint ends it.
+		s.tx.TakeSpare()
 
 		if err := s.execOwn(command + name); err != nil {
 			return err

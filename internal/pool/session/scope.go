@@ -18,7 +18,8 @@ type Handler interface {
 	Open() bool
 	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
 	GuardsStatements() bool
-	// NoteEarlyUnlock is called when the handler releases a lock of the session before its writes under that lock are committed.
+	// NoteEarlyUnlock is called when the handler releases a session lock, such as an advisory lock, although its
+	// writes under that lock are not committed yet.
 	NoteEarlyUnlock()
 }
 
@@ -29,16 +30,16 @@ type Scope struct {
 	savepoint *savepoint // nil for direct access
 }
 
-// Scope returns a handler's direct access.
+// Scope returns the scope of a handler outside any savepoint.
 func (s *Session) Scope(h Handler) *Scope { return &Scope{session: s, handler: h} }
 
-// Tx returns the transaction, for use in the functions that the scope calls.
+// Tx returns the transaction. Only functions that are passed to the scope's methods may use its connection.
 func (sc *Scope) Tx() *store.Tx { return sc.session.tx }
 
 // IsOpen reports whether the handler is still running.
 func (sc *Scope) IsOpen() bool { return sc.handler.Open() }
 
-// Locked calls fn while nobody else uses the session. fn may use the driver's state, but must not send anything.
+// Locked calls fn with the session's lock. fn may use the driver's state, but must not send anything.
 func (sc *Scope) Locked(fn func() error) error {
 	if err := sc.session.lock(); err != nil {
 		return err
@@ -50,40 +51,32 @@ func (sc *Scope) Locked(fn func() error) error {
 
 // Use calls fn with exclusive use of the connection. fn must not write.
 func (sc *Scope) Use(ctx context.Context, fn func() error) error {
-	return sc.inTurn(ctx, func() error { return statement{ctx: ctx, scope: sc}.finish(fn()) })
+	return sc.run(ctx, fn, func() (statement, error) { return statement{ctx: ctx, scope: sc}, nil })
 }
 
-// Prepare is Use for a call that the server may refuse, such as preparing a statement.
+// Prepare calls send, which prepares a statement, with exclusive use of the connection. Unlike with Use, the call counts as
+// a statement, because the server may refuse it.
 func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
-	return sc.inTurn(ctx, func() error {
-		st, err := sc.guard(ctx)
-		if err != nil {
-			return err
-		}
-
-		return st.finish(send())
-	})
-}
-
-// inTurn calls fn with the session's lock, when the scope may use the connection.
-func (sc *Scope) inTurn(ctx context.Context, fn func() error) error {
-	return sc.Locked(func() error {
-		if err := sc.awaitTurn(ctx, false); err != nil {
-			return err
-		}
-
-		return fn()
-	})
+	return sc.run(ctx, send, func() (statement, error) { return sc.newStatement(ctx) })
 }
 
 // Exec calls send, which runs query, with exclusive use of the connection.
 func (sc *Scope) Exec(ctx context.Context, query *sqltext.Statement, send func() error) error {
+	return sc.run(ctx, send, func() (statement, error) { return sc.start(ctx, query, nil) })
+}
+
+// run waits for the scope's turn, calls start and then send, and records the outcome.
+func (sc *Scope) run(ctx context.Context, send func() error, start func() (statement, error)) error {
 	if err := sc.session.lock(); err != nil {
 		return err
 	}
 	defer sc.session.mu.Unlock()
 
-	st, err := sc.start(ctx, query, nil)
+	if err := sc.awaitTurn(ctx, false); err != nil {
+		return err
+	}
+
+	st, err := start()
 	if err != nil {
 		return err
 	}
@@ -91,12 +84,12 @@ func (sc *Scope) Exec(ctx context.Context, query *sqltext.Statement, send func()
 	return st.finish(send())
 }
 
-// patience is how long a savepoint may be idle before other goroutines stop waiting for it: its owner may be waiting for
-// them. They then run inside the savepoint, see Scope.noteWrite.
-const patience = time.Second
+// maxTurnIdle is how long a savepoint may be idle before other goroutines stop waiting for its end, because its
+// goroutine may be waiting for them. Their statements then run inside the savepoint, see [Scope.noteWrite].
+const maxTurnIdle = time.Second
 
-// EnterCallback declares that the running statement waits for the calling goroutine, which runs the user's code. Until leave
-// is called, that goroutine gets an error from the session instead of a deadlock.
+// EnterCallback declares that the running statement waits for user code on the calling goroutine, such as the source of
+// a COPY. Until leave is called, that goroutine gets an error from the session instead of a deadlock.
 func (sc *Scope) EnterCallback() (leave func()) {
 	id := call.Goroutine()
 	sc.session.callback.Store(&id)
@@ -104,14 +97,9 @@ func (sc *Scope) EnterCallback() (leave func()) {
 	return func() { sc.session.callback.Store(nil) }
 }
 
-// RecogniseOwner sets a function that recognises the goroutine which calls the handlers. That saves [call.Goroutine] for each of
-// their savepoints, which would take a tenth of an event's processor time.
-func (s *Session) RecogniseOwner(isOwner func() bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	s.isOwner = isOwner
-}
+// RecogniseOwner sets a function that recognises the goroutine which calls the handlers. That saves a [call.Goroutine] for
+// each of their savepoints, which would take a tenth of an event's processor time. It must precede the first handler.
+func (s *Session) RecogniseOwner(isOwner func() bool) { s.isOwner = isOwner }
 
 // goroutine identifies the calling goroutine within the session.
 func (s *Session) goroutine() string {
@@ -122,6 +110,7 @@ func (s *Session) goroutine() string {
 	return call.Goroutine()
 }
 
+// lock takes s.mu, unless the statement that holds s.mu is waiting for the calling goroutine.
 func (s *Session) lock() error {
 	if id := s.callback.Load(); id != nil && (*id == call.Goroutine() || !call.IdentifiesGoroutines()) {
 		return errors.New("inbox: the source of a COPY cannot use the handler's transaction; collect its rows first")
@@ -132,8 +121,9 @@ func (s *Session) lock() error {
 	return nil
 }
 
-// awaitTurn waits until the scope may use the connection, and frees it. Savepoints form a stack, so goroutines take turns
-// with them. The lock is released while waiting.
+// awaitTurn waits until the scope may use the connection, and buffers any open result. Savepoints form a stack, so a
+// goroutine waits for the end of another goroutine's savepoint. The caller holds the lock, which is released while
+// waiting.
 func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 	s := sc.session
 
@@ -142,7 +132,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			return ErrEnded
 		}
 
-		if s.cursor != nil && s.cursor.statement.guard != nil { // a guard ends with its result
+		if s.cursor != nil && s.cursor.statement.savepoint != nil { // that savepoint ends with the result
 			s.bufferResult()
 		}
 
@@ -150,7 +140,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 
 		switch {
 		case s.failure != nil:
-			return s.refusal()
+			return s.handlerError()
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
@@ -164,15 +154,16 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			s.bufferResult()
 
 			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
-				_ = s.rollBack(top) // its owner can only roll back, and may have deferred that; a failure fails the session
+				// The server refuses all statements until top is rolled back, and its owner may have deferred the rollback.
+				_ = s.rollBack(top) // a failed rollback fails the session
 
 				continue
 			}
 
-			return s.refusal()
+			return s.handlerError()
 		}
 
-		if remaining := patience - time.Since(s.lastUse); remaining > 0 {
+		if remaining := maxTurnIdle - time.Since(s.lastUse); remaining > 0 {
 			s.awaitRelease(ctx, remaining)
 		} else {
 			blocker.shared = true
@@ -180,17 +171,19 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 	}
 }
 
-// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. Only an InTx waits for an
-// InTx, whose function may have started the calling goroutine.
+// blocker returns the savepoint of another goroutine that the scope has to wait for, or nil. A statement does not wait
+// for an InTx, whose function may have started the calling goroutine; only another InTx does.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
-	if top == nil || top == sc.savepoint || top.shared || top.inTx && !forInTx || top.goroutine == sc.session.goroutine() {
+	if top == nil || top == sc.savepoint || top.shared || top.ofInTx && !forInTx ||
+		top.goroutine == sc.session.goroutine() {
 		return nil
 	}
 
 	return top
 }
 
+// awaitRelease releases the lock until a savepoint ends, the session fails, ctx ends or limit has passed.
 func (s *Session) awaitRelease(ctx context.Context, limit time.Duration) {
 	if s.released == nil {
 		s.released = make(chan struct{})
@@ -215,6 +208,7 @@ func (s *Session) wakeWaiters() {
 	}
 }
 
+// noteUse restarts the time of [maxTurnIdle].
 func (s *Session) noteUse() {
 	if len(s.savepoints) > 0 {
 		s.lastUse = time.Now()

@@ -1,8 +1,9 @@
-// Package session lets code that was written for a connection pool share one transaction. It runs statements one at a
-// time, buffers an open result when the next statement arrives, and turns nested transactions into savepoints. Where a
-// transaction cannot behave like a pool, the session fails, and the transaction must not be committed.
+// Package session lets code that was written for a connection pool share a handler's transaction. It runs statements one
+// at a time, buffers an open result when the next statement arrives, and turns the user's transactions into savepoints.
+// Where a transaction cannot behave like a pool, the session fails, and the transaction must not be committed.
 //
-// Session.mu guards all state in this package, and is held whenever the package uses the connection.
+// A [Session] belongs to one transaction. Statements reach it through a [Scope], which adds the handler and the savepoint
+// that they belong to. Session.mu guards all state in this package, and is held whenever the package uses the connection.
 package session
 
 import (
@@ -30,32 +31,36 @@ type Session struct {
 	tx      *store.Tx
 	dialect store.Dialect
 
-	callback         atomic.Pointer[string]                  // the goroutine that the running statement waits for, see Scope.EnterCallback
-	exposed          atomic.Bool                             // user code has the transaction itself
-	reported         atomic.Pointer[error]                   // by Fail, and not yet in failure
+	isOwner func() bool // see RecogniseOwner; may be nil
+	adapted bool        // see Adapt
+	final   bool        // see Adapt
+
+	// These fields are used without mu.
+	callback         atomic.Pointer[string]                  // see Scope.EnterCallback
+	exposed          atomic.Bool                             // user code has the sql.Tx itself, see Expose
+	reported         atomic.Pointer[error]                   // by Fail; check copies it to failure
 	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
 	mayHaveCommitted atomic.Bool                             // see noteMayCommit
-	missed           atomic.Bool                             // a statement has failed or changed no row, perhaps because of a commit after the snapshot
+	missed           atomic.Bool                             // a statement has failed or changed no row
 
-	mu             sync.Mutex
-	isOwner        func() bool        // see RecogniseOwner; may be nil
-	isolation      sql.IsolationLevel // LevelDefault until it is known
-	cursor         *Cursor            // the result that occupies the connection, or nil
-	savepoints     []*savepoint       // open, innermost last
-	savepointCount int                // set so far, including released savepoints
-	released       chan struct{}      // closed when a savepoint ends; nil if nobody waits
-	lastUse        time.Time          // of the connection, while a savepoint is open
-	abortedBy      error              // the statement error after which the server accepts only a rollback
-	failure        error              // why the transaction must not be committed
-	mustRetry      bool               // see failForRetry
+	mu     sync.Mutex
+	cursor *Cursor // the result that occupies the connection, or nil
 
-	adapted  bool // see Adapt
-	final    bool // see Adapt
-	hasRead  bool // a handler has read a table without a lock
-	snapshot snapshot
-	locks    sessionLocks
-	staging  []sqltext.Staging
-	reuse    savepointReuse
+	abortedBy error // the statement error after which the server accepts only a rollback
+	failure   error // why the transaction must not be committed
+	mustRetry bool  // see failForRetry
+
+	savepoints     []*savepoint  // open, innermost last
+	savepointCount int           // set so far, including released savepoints
+	released       chan struct{} // closed when a savepoint ends; nil if no goroutine waits for its turn
+	lastUse        time.Time     // of the connection, while a savepoint is open
+	reuse          savepointReuse
+
+	isolation sql.IsolationLevel // LevelDefault until it is known
+	hasRead   bool               // a handler has read a table without a lock
+	snapshot  snapshot
+	locks     sessionLocks
+	staging   []sqltext.Staging // see Scope.noteStaging
 }
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
@@ -68,7 +73,8 @@ func New(ctx context.Context, tx *store.Tx, dialect store.Dialect, opts *sql.TxO
 	return s
 }
 
-// Settle is called when a handler has returned. It waits for a running statement and closes a forgotten result.
+// Settle is called when a handler has returned. It waits for a running statement, closes a result that the handler has
+// left open, and fails the session if a savepoint is still open.
 func (s *Session) Settle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +93,7 @@ func (s *Session) Settle() {
 	}
 }
 
-// Check returns why no further work may be done or committed in the transaction, or nil.
+// Check returns nil if the transaction can still be used and committed, and otherwise the reason.
 func (s *Session) Check() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,7 +121,8 @@ func (s *Session) NeedsGuards() bool {
 	return errors.Is(s.failure, errIgnoredFailure)
 }
 
-// SavepointCount returns how many savepoints the session has set, without checkpoints, which batches do not use.
+// SavepointCount returns how many savepoints the session has set. It does not count checkpoints, which batches do not
+// use.
 func (s *Session) SavepointCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,10 +154,11 @@ func (s *Session) isBatchLockTimeout(err error) bool {
 	return s.tx.Batch && s.dialect.ClassifyError(err) == store.Locked
 }
 
-// Fail keeps the transaction from being committed. It does not wait for a running statement, whose arguments may have called it.
+// Fail keeps the transaction from being committed. It takes no lock, because the caller may be inside a running
+// statement, for example in the Value method of an argument.
 func (s *Session) Fail(reason error) { s.reported.CompareAndSwap(nil, &reason) }
 
-// fail keeps the first reason.
+// fail keeps the transaction from being committed. The first reason counts.
 func (s *Session) fail(reason error) {
 	if s.failure == nil {
 		s.failure = reason
@@ -159,11 +167,11 @@ func (s *Session) fail(reason error) {
 	s.wakeWaiters()
 }
 
-// ErrMustRetry answers every call after a failure that only a new transaction can overcome. It neither wraps nor quotes that
-// failure, so a repository's own retry loop does not take it for retryable.
+// ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
+// It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
 var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, and the inbox calls the handler again")
 
-// failForRetry fails the session for a reason that a repeated attempt may not meet, and interrupts the handler.
+// failForRetry fails the session for a reason that may not recur in a new transaction, and ends the handler's context.
 func (s *Session) failForRetry(reason error) {
 	if s.failure != nil {
 		return
@@ -177,8 +185,8 @@ func (s *Session) failForRetry(reason error) {
 	}
 }
 
-// refusal returns the error for the calls of a handler after a failure, or nil.
-func (s *Session) refusal() error {
+// handlerError returns the error that a handler's calls get from a failed session, or nil.
+func (s *Session) handlerError() error {
 	if err := s.check(); !s.mustRetry {
 		return err
 	}
@@ -186,11 +194,11 @@ func (s *Session) refusal() error {
 	return ErrMustRetry
 }
 
-// SetInterrupt sets the function that ends the context of the running handler.
+// SetInterrupt sets the function that ends the running handler's context when the session fails with [ErrMustRetry].
 func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
 
-// Explain returns the error of a handler's call, given what the handler has returned. In a doomed transaction that is the
-// original failure, whatever the handler has made of it.
+// Explain returns the error of a handler's call, given the error that the handler has returned. After [ErrMustRetry]
+// the result is the original failure, even if the handler has replaced or ignored that error.
 func (s *Session) Explain(returned error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,8 +213,8 @@ func (s *Session) Explain(returned error) error {
 	}
 }
 
-// Expose prepares the transaction for statements that bypass the session. If that fails, the transaction is rolled back and the
-// session fails.
+// Expose is called before user code gets the sql.Tx itself, whose statements the session cannot see. It engages the
+// transaction's [store.Guard]. If that fails, the transaction is rolled back and the session fails.
 func (s *Session) Expose() error {
 	s.markExposed()
 
@@ -222,8 +230,8 @@ func (s *Session) Expose() error {
 	return s.failAndRollBack(s.tx.Guard.Engage(s.ctx))
 }
 
-// admit precedes each statement, see [store.Guard].
-func (s *Session) admit(command sqltext.Command) error {
+// admitByGuard shows the next statement to the transaction's [store.Guard], if the engine has set any.
+func (s *Session) admitByGuard(command sqltext.Command) error {
 	if s.tx.Guard == nil {
 		return nil
 	}
@@ -241,7 +249,8 @@ func (s *Session) noteFailedStatement() {
 	}
 }
 
-// failAndRollBack rolls back after an error that leaves the server's transaction in doubt, so that the handler cannot write outside it.
+// failAndRollBack does nothing if err is nil. Otherwise the server may have ended the transaction, so it rolls back the
+// sql.Tx to keep the handler from writing outside a transaction.
 func (s *Session) failAndRollBack(err error) error {
 	if err != nil {
 		s.fail(err)
@@ -254,7 +263,7 @@ func (s *Session) failAndRollBack(err error) error {
 // execOwn runs a statement of the session itself, such as SAVEPOINT.
 func (s *Session) execOwn(statement string) error {
 	if s.tx.Guard != nil { // saves the parse
-		if err := s.admit(sqltext.Parse(statement).Command); err != nil {
+		if err := s.admitByGuard(sqltext.Parse(statement).Command); err != nil {
 			return err
 		}
 	}

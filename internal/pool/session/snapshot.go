@@ -75,7 +75,7 @@ func (s *Session) NeededIsolation() sql.IsolationLevel {
 // NoteNoRows records that a write has changed no row.
 func (sc *Scope) NoteNoRows() { sc.session.missed.Store(true) }
 
-// checkSnapshot dooms the session if a statement could give another result than on a pool.
+// checkSnapshot fails the session with an [IsolationError] if a statement could give another result than on a pool.
 func (sc *Scope) checkSnapshot(query string, args []any, effects sqltext.Effects, mayWrite bool) error {
 	s := sc.session
 	if _, ok := s.dialect.(snapshotKeeper); !ok || s.hasOwnLevel() {

@@ -12,27 +12,24 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// statement is a statement that occupies the connection.
+// statement is a call that occupies the connection.
 type statement struct {
-	ctx   context.Context
-	scope *Scope
-	guard *savepoint // or nil
-	sent  bool       // the server runs it, so its success shows that the transaction is not aborted
+	ctx       context.Context
+	scope     *Scope
+	savepoint *savepoint // around this statement alone, see Handler.GuardsStatements; or nil
+	sent      bool       // the server runs it, so its success shows that the transaction is not aborted
 
 	effects  sqltext.Effects
 	mayWrite bool
 }
 
+// start checks that a query may run, and records its effects before it is sent. The scope must have the turn.
 func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any) (st statement, err error) {
-	if err := sc.awaitTurn(ctx, false); err != nil {
+	if err := sc.session.checkControl(query); err != nil {
 		return st, err
 	}
 
-	if err := sc.session.noteControl(query); err != nil {
-		return st, err
-	}
-
-	if err := sc.session.admit(query.Command); err != nil {
+	if err := sc.session.admitByGuard(query.Command); err != nil {
 		return st, err
 	}
 
@@ -46,7 +43,7 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 	}
 
 	if effects.LocksRows {
-		sc.noteTrace()
+		sc.noteUndoable()
 	}
 
 	if effects.MayCommit {
@@ -59,19 +56,19 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 
 	sc.noteStaging(effects.Staging)
 
-	st, err = sc.guard(ctx)
+	st, err = sc.newStatement(ctx)
 	st.effects, st.mayWrite = effects, mayWrite
 
 	return st, err
 }
 
-// guard returns a statement that is about to be sent, in a savepoint if the handler needs that.
-func (sc *Scope) guard(ctx context.Context) (st statement, err error) {
+// newStatement counts a statement that is about to be sent, and sets a savepoint around it if the handler needs that.
+func (sc *Scope) newStatement(ctx context.Context) (st statement, err error) {
 	st = statement{ctx: ctx, scope: sc, sent: true}
 
 	if sc.savepoint == nil && sc.handler.GuardsStatements() {
-		st.guard = &savepoint{ctx: context.Background(), wrote: true}
-		err = sc.session.push(st.guard)
+		st.savepoint = &savepoint{ctx: context.Background(), wrote: true}
+		err = sc.session.push(st.savepoint)
 	}
 
 	sc.session.tx.NoteStatement()
@@ -87,34 +84,42 @@ func (st statement) finish(err error) error {
 	s := st.scope.session
 	s.noteUse()
 
-	if err == nil {
-		st.noteLocks()
-
-		if st.guard != nil {
-			return s.commit(st.guard)
-		}
-
-		if st.sent && st.scope.savepoint != nil { // the user may have rolled back to a savepoint of their own
-			st.scope.savepoint.abortedBy = nil
-		}
-
-		return nil
+	if err != nil {
+		return st.failed(err)
 	}
 
+	st.noteLocks()
+
+	if st.savepoint != nil {
+		return s.commit(st.savepoint)
+	}
+
+	if st.sent && st.scope.savepoint != nil { // the user may have rolled back to a savepoint of their own
+		st.scope.savepoint.abortedBy = nil
+	}
+
+	return nil
+}
+
+// failed decides how much a statement's error undoes: the transaction, a savepoint, or only the statement.
+func (st statement) failed(err error) error {
+	s := st.scope.session
+
 	s.missed.Store(true)
-	st.pinIfLocking()
-	st.scope.noteTrace()
+	st.noteFailedLock()
+	st.scope.noteUndoable()
 
 	dialect, canAbort := s.dialect.(aborter)
 
 	switch {
 	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
-		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w", st.ctx.Err(), err)
+		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w",
+			st.ctx.Err(), err)
 		s.fail(err)
-	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err): // only a new transaction can succeed
+	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err):
 		s.failForRetry(err)
-	case st.guard != nil:
-		_ = s.rollBack(st.guard) // a failed rollback fails the session
+	case st.savepoint != nil:
+		_ = s.rollBack(st.savepoint) // a failed rollback fails the session
 	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
 		s.abortedBy = err
 	case canAbort && dialect.AbortsTx(err):
@@ -126,11 +131,12 @@ func (st statement) finish(err error) error {
 	return err
 }
 
-// sessionLocks follows locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are committed before
-// its release. In a handler they are not, so the next holder can miss them.
+// sessionLocks follows locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are
+// committed before the lock is released. In a handler they are committed later, so the lock's next holder can miss
+// them.
 type sessionLocks struct {
-	writes int
-	held   []int // the value of writes at each lock, innermost last
+	writes int   // statements that may have written
+	held   []int // for each held lock, the value of writes when it was taken; innermost last
 }
 
 // note records a successful statement, and reports whether it has released a lock that covers writes.
@@ -147,8 +153,8 @@ func (l *sessionLocks) note(effects sqltext.Effects, mayWrite bool) (early bool)
 	return early
 }
 
-// noteLocks follows a successful statement. A lock that is still held at the end of the transaction pins the
-// connection, because the inbox may have refused the statement that releases it.
+// noteLocks follows a successful statement. A held lock counts as a leftover of the connection, because the inbox may
+// refuse the statement that releases the lock.
 func (st statement) noteLocks() {
 	s := st.scope.session
 	held := len(s.locks.held)
@@ -160,9 +166,9 @@ func (st statement) noteLocks() {
 	s.tx.Leftovers.Add(len(s.locks.held) - held)
 }
 
-// pinIfLocking follows a failed statement. The server may have granted its lock before the failure, for example just as a batch's
-// lock timeout expired, and only the end of the connection releases that lock.
-func (st statement) pinIfLocking() {
+// noteFailedLock follows a failed statement. The server may have granted the statement's lock before the failure, for
+// example just as a batch's lock timeout expired. Only closing the connection releases that lock.
+func (st statement) noteFailedLock() {
 	if st.effects.TakesLock {
 		st.scope.session.tx.Leftovers.Add(1)
 	}
@@ -171,7 +177,7 @@ func (st statement) pinIfLocking() {
 // sessionReverter is a dialect whose rollback also undoes changes to the session, such as settings and temporary tables.
 type sessionReverter interface{ RevertsSession() }
 
-// noteSessionChange precedes a statement that changes the session, which it may do even if it then fails.
+// noteSessionChange precedes a statement that changes the session. Even a failed statement may have made its change.
 func (s *Session) noteSessionChange() {
 	if _, reverts := s.dialect.(sessionReverter); !reverts {
 		s.tx.Leftovers.AddUnlessCommitted()
@@ -184,8 +190,8 @@ type stager interface {
 	ClearStaging(table string, drop bool) string
 }
 
-// noteStaging remembers the tables that the commit of a nested transaction must clear. The server's catalogue does not have
-// this property, so only the text of the statement tells.
+// noteStaging remembers the temporary tables that the commit of a nested transaction must clear. The server's catalogue
+// does not record ON COMMIT, so only the statement's text tells.
 func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 	s := sc.session
 
@@ -200,7 +206,7 @@ func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 // which may still need its rows.
 func (s *Session) clearStaging(sp *savepoint) error {
 	dialect, ok := s.dialect.(stager)
-	if !ok || !sp.ofUser || s.usersTransaction() != sp || sp != s.innermost() {
+	if !ok || !sp.ofBeginTx || s.outermostBeginTx() != sp || sp != s.innermost() {
 		return nil
 	}
 
