@@ -143,46 +143,51 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	}
 }
 
-// End rolls back, which does nothing after a commit, and returns the connection to the pool, unless the transaction has
-// failed with an error that makes the connection useless. It reports whether the connection was broken. Further calls do
-// nothing.
-func (tx *Tx) End(err error) (lost bool) {
-	tx.endsOnce.Do(func() {
-		tx.committing.Lock()
-		committed := tx.committed
-		ended := committed || tx.SQL.Rollback() == nil
-		tx.committing.Unlock()
+// Session is a connection of the pool.
+type Session struct {
+	Conn   *sqlx.Conn
+	Tables Tables
+	Server *atomic.Value // the engine's description of the server, shared by all sessions of the inbox
+}
 
-		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
-			_ = tx.OnConn(func(any) error {
-				tx.MayCommit.Store(true)
+// Proxied is an engine whose server may be a proxy in front of other servers.
+type Proxied interface {
+	// PrepareSession runs before a transaction begins, and returns the options to begin it with.
+	PrepareSession(ctx context.Context, tx *Tx, opts *sql.TxOptions, limits *Limits) (*sql.TxOptions, error)
+	// IsBackendLost reports whether the proxy has lost the connection that had the transaction.
+	IsBackendLost(err error) bool
+	// Redact removes the statement and its arguments, which the proxy quotes, from an error.
+	Redact(err error) error
+}
 
-				return nil
-			})
-		}
+// ErrUnsafeSetup means that the database is set up in a way that would break the guarantees. It is not an outage.
+var ErrUnsafeSetup = errors.New("unsafe database set-up")
 
-		// Some drivers close the connection at the end of a statement's context, which is no loss.
-		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
-			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
+func (db *DB) sessionOn(conn *sqlx.Conn) Session {
+	return Session{Conn: conn, Tables: db.Tables, Server: db.server}
+}
 
-		// Closing a connection of SQLite can lose a database in memory.
-		dirty := tx.Leftovers.Remain(committed) && !tx.db.Engine.OneWriter()
+func (db *DB) isBackendLost(err error) bool {
+	proxied, ok := db.Engine.(Proxied)
 
-		// After a failover, a new connection may reach the new server.
-		if dirty || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
-			tx.db.discard(tx.Conn)
-		} else {
-			_ = tx.Conn.Close()
-		}
+	return ok && proxied.IsBackendLost(err)
+}
 
-		tx.stopInterrupter() // after that, since lib/pq also waits for the server to close the statements of a useless connection
+// inSession runs statements that precede a transaction.
+func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
+	conn, err := db.connect(ctx)
+	if err == nil {
+		err = fn(db.sessionOn(conn))
+		_ = conn.Close()
+	} else if _, all := db.poolInUse(); all {
+		err = fmt.Errorf("%w: %w", ErrPoolInUse, err)
+	}
 
-		if tx.admitted {
-			tx.db.gate.leave(tx.db.Pool.DB)
-		}
-	})
+	if err == nil || errors.Is(err, ErrUnsafeSetup) {
+		return err
+	}
 
-	return tx.lost
+	return fmt.Errorf("%w: %w", errNoTransaction, err)
 }
 
 // isBroken reports whether a driver has given up its connection. Errors do not tell: they differ between drivers, and the

@@ -1,11 +1,10 @@
 package store
 
 import (
+	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,231 +69,234 @@ type Tx struct {
 	lost            bool
 }
 
-// Exec runs a statement, and returns the number of rows affected.
-func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
-	var result sql.Result
+// Guard protects the claims of a transaction on a server that can end the transaction unnoticed, and then commits each later
+// statement by itself. Engaging a guard costs round trips, so it stays idle while the inbox sees every statement succeed.
+//
+// The caller has exclusive use of the connection. After an error, it must roll the transaction back.
+type Guard interface {
+	// Admit precedes each statement of a handler. mayEndTx says that the statement could end the transaction without
+	// failing, which engages the guard.
+	Admit(ctx context.Context, mayEndTx bool) error
+	// Engage follows a failed statement, and precedes statements that the inbox does not see. Further calls do nothing.
+	Engage(ctx context.Context) error
+	// IsEngaged is safe for concurrent use.
+	IsEngaged() bool
+}
 
-	if err := tx.sendPreceding(ctx); err != nil {
-		return 0, err
-	}
+// Replicator is an engine on which a commit can be visible before a synchronous standby has it: when the commit's wait for the
+// standby is cancelled, which the server reports as success, or when the server restarts during that wait.
+type Replicator interface {
+	// TouchRecord makes the transaction's commit wait until the standby has an event's record and everything before it.
+	TouchRecord(ctx context.Context, tx *Tx, key identity.Key) error
+	// AwaitStandby waits until the synchronous standby, if there is any, has a transaction that was just committed.
+	AwaitStandby(ctx context.Context, tx *Tx) error
+}
 
-	tx.NoteStatement()
+// stuckCommit is the duration after which an operator or a watchdog may have cancelled a commit.
+const stuckCommit = time.Second
 
-	if stmt := tx.prepared(statement); stmt != nil {
-		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
-		result, err = tx.SQL.ExecContext(ctx, statement, args...)
+// Commit commits. It returns nil only if the transaction is as durable as the database is configured to make it. ctx is the
+// context with which the transaction began.
+func (tx *Tx) Commit(ctx context.Context) error {
+	tx.committing.Lock()
+	defer tx.committing.Unlock()
+
+	tx.MayCommit.Store(true)
+
+	start := time.Now()
+
+	err := tx.SQL.Commit()
+	if err == nil {
+		tx.committed = true
+		err = tx.confirmCommit(ctx, start)
 	}
 
 	if err != nil {
-		return 0, tx.db.explain(err)
-	}
-
-	return result.RowsAffected()
-}
-
-// ExecEach runs several statements with the same arguments.
-func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) error {
-	for _, statement := range statements {
-		if _, err := tx.Exec(ctx, statement, args...); err != nil {
-			return err
-		}
+		return statementError{err}
 	}
 
 	return nil
 }
 
-// Each calls row for each row that a statement returns.
-func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
-	var rows *sql.Rows
-
-	tx.HasRead.Store(true)
-	tx.NoteStatement()
-
-	tx.openResults.Add(1)
-	defer tx.openResults.Add(-1)
-
-	if stmt := tx.prepared(statement); stmt != nil {
-		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
-		rows, err = tx.SQL.QueryContext(ctx, statement, args...)
-	}
-
-	if err != nil {
-		return tx.db.explain(err)
-	}
-	defer rows.Close()
-
-	for rows.Next() {
-		if err := row(rows); err != nil {
-			return err
-		}
-	}
-
-	return tx.db.explain(rows.Err())
-}
-
-// Get returns the value that a statement returns, or the zero value if that has no row.
-func Get[T any](ctx context.Context, tx *Tx, statement string, args ...any) (value T, err error) {
-	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&value) }, statement, args...)
-
-	return value, err
-}
-
-// Rows returns the rows of a statement, each scanned into a T.
-func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) error, statement string, args ...any) (found []T, err error) {
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		var row T
-
-		err := scan(rows, &row)
-		found = append(found, row)
-
-		return err
-	}, statement, args...)
-
-	return found, err
-}
-
-// ScanValue reads one column. Functions for rows with more are beside their types.
-func ScanValue[T any](rows *sql.Rows, value *T) error { return rows.Scan(value) }
-
-// Keys returns the keys that a statement returns, 16 bytes each. Each row may have several, one after another.
-func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, error) {
-	found := make(Keys)
-
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
-		var row []byte
-		if err := rows.Scan(&row); err != nil {
-			return err
-		}
-
-		return found.Add(row)
-	}, statement, args...)
-}
-
-// Record reads what is on record about an event: whether it is processed, its fingerprint and its outputs.
-func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Record, err error) {
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		r.Known = true
-
-		return rows.Scan(&r.Processed, &r.Fingerprint, &r.Outputs)
-	}, statement, args...)
-
-	return r, err
-}
-
-// OldKeys runs a statement that returns the keys after a key, each with whether its event is old. It returns the old ones, the last
-// key, and how many there were.
-func (tx *Tx) OldKeys(ctx context.Context, after identity.Key, statement string, args ...any) (old []identity.Key, last identity.Key, read int, err error) {
-	last = after
-
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		var isOld bool
-		if err := rows.Scan(&last, &isOld); err != nil {
-			return err
-		}
-
-		read++
-
-		if isOld {
-			old = append(old, last)
-		}
-
+// confirmCommit returns an error if the wait for a standby may have been cut short.
+func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
+	replicator, ok := tx.db.Engine.(Replicator)
+	if !ok {
 		return nil
-	}, statement, args...)
-
-	return old, last, read, err
-}
-
-// Add adds the keys in a row.
-func (k Keys) Add(row []byte) error {
-	if len(row)%len(identity.Key{}) != 0 {
-		return fmt.Errorf("%w: %d bytes", identity.ErrNotAKey, len(row))
 	}
 
-	for key := range slices.Chunk(row, len(identity.Key{})) {
-		k[identity.Key(key)] = true
+	// The confirmation can be cancelled too. The limit doubles, so that a standby which is merely slow passes.
+	for limit := stuckCommit; err == nil && ctx.Err() == nil && time.Since(start) > limit; limit *= 2 {
+		start = time.Now()
+		err = replicator.AwaitStandby(ctx, tx)
+	}
+
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return fmt.Errorf("the commit was interrupted, and a synchronous standby may not have it: %w", err)
 	}
 
 	return nil
 }
 
-var errRawInUse = errors.New("inbox: Raw: the connection is in use by another call")
-
-// Raw calls fn with the driver's connection, which database/sql does not use meanwhile. It does not wait for another Raw: that
-// may be the one which has called this one.
-func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
-	if !tx.raw.TryLock() {
-		return errRawInUse
+// ConfirmRecord prepares the ack of an event that the transaction has found on record. If [Tx].Replicated is set, the record
+// may be missing on the standby, and the message must not be acked before this transaction is committed.
+func (tx *Tx) ConfirmRecord(ctx context.Context, key identity.Key) error {
+	if replicator, ok := tx.db.Engine.(Replicator); ok && tx.Replicated {
+		return replicator.TouchRecord(ctx, tx, key)
 	}
-	defer tx.raw.Unlock()
 
-	notCalled := onConn(tx.Conn, func(driverConn any) error {
-		returned := false
+	return nil
+}
 
-		defer func() {
-			if !returned { // After a panic, database/sql closes the connection, and waits for the end of the transaction before.
-				go func() { _ = tx.SQL.Rollback() }()
-			}
-		}()
+// End rolls back, which does nothing after a commit, and returns the connection to the pool, unless the transaction has
+// failed with an error that makes the connection useless. It reports whether the connection was broken. Further calls do
+// nothing.
+func (tx *Tx) End(err error) (lost bool) {
+	tx.endsOnce.Do(func() {
+		tx.committing.Lock()
+		committed := tx.committed
+		ended := committed || tx.SQL.Rollback() == nil
+		tx.committing.Unlock()
 
-		err = fn(driverConn)
-		returned = true
+		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
+			_ = tx.OnConn(func(any) error {
+				tx.MayCommit.Store(true)
 
-		return nil // If err is a driver.ErrBadConn, which may come from another database, it would do the same.
+				return nil
+			})
+		}
+
+		// Some drivers close the connection at the end of a statement's context, which is no loss.
+		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
+			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
+
+		// Closing a connection of SQLite can lose a database in memory.
+		dirty := tx.Leftovers.Remain(committed) && !tx.db.Engine.OneWriter()
+
+		// After a failover, a new connection may reach the new server.
+		if dirty || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
+			tx.db.discard(tx.Conn)
+		} else {
+			_ = tx.Conn.Close()
+		}
+
+		tx.stopInterrupter() // after that, since lib/pq also waits for the server to close the statements of a useless connection
+
+		if tx.admitted {
+			tx.db.gate.leave(tx.db.Pool.DB)
+		}
 	})
-	if notCalled != nil {
-		return notCalled
+
+	return tx.lost
+}
+
+// Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next user
+// must not inherit them, so [Tx.End] closes a connection that has leftovers. It is safe for concurrent use.
+type Leftovers struct {
+	count           atomic.Int32
+	unlessCommitted atomic.Bool
+}
+
+// Add counts n more leftovers. A negative n reports leftovers that have been removed from the session.
+func (l *Leftovers) Add(n int) { l.count.Add(int32(n)) }
+
+// AddUnlessCommitted records a change that the handler is trusted to undo if its transaction commits. In a failed
+// transaction, the inbox may have refused the statement that undoes the change.
+func (l *Leftovers) AddUnlessCommitted() { l.unlessCommitted.Store(true) }
+
+// Remain reports whether the session may still have leftovers after the transaction.
+func (l *Leftovers) Remain(committed bool) bool {
+	return l.count.Load() > 0 || !committed && l.unlessCommitted.Load()
+}
+
+// restoration is a list of statements that undo session settings, the latest first.
+type restoration struct {
+	statement string
+	next      *restoration
+}
+
+// RestoreWith makes End run a statement after the transaction, to undo a session setting.
+func (tx *Tx) RestoreWith(statement string) {
+	tx.restore.Store(&restoration{statement, tx.restore.Load()})
+}
+
+const restoreTimeout = 2 * time.Second
+
+// restoreSession runs the statements of RestoreWith, and reports whether the connection can be reused. A statement may commit, so
+// they only run if the transaction is known to have ended: database/sql's own rollback may not have been sent yet.
+func (tx *Tx) restoreSession(ended bool) bool {
+	r := tx.restore.Load()
+	if r == nil || !ended {
+		return r == nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
+	defer cancel()
+
+	for ; r != nil; r = r.next {
+		if _, err := tx.Conn.ExecContext(ctx, r.statement); err != nil {
+			return false
+		}
+	}
+
+	return true
+}
+
+// SpareName names the spare savepoint, and the outermost savepoint of a handler's own transactions.
+const SpareName = "inbox_1"
+
+// SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: a savepoint that nobody uses,
+// because it was set in advance or was not released. The commit ends the spare at no cost.
+type SpareKeeper interface {
+	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
+	CanKeepSpare(tx *Tx) bool
+	// RenewSpare returns one statement that ends the spare, keeps its writes, and sets a new savepoint of the same name.
+	RenewSpare() string
+	// ReleaseSpare returns the statement that ends the spare, or "" if writes cost the same inside a savepoint.
+	ReleaseSpare() string
+}
+
+// spare is the state of a transaction's spare savepoint. It belongs to the goroutine that has the use of the connection.
+type spare struct {
+	exists  bool
+	emptyAt int64 // the value of Tx.sent while no statement has run in the spare; otherwise 0
+}
+
+// NoteStatement counts a statement that does not go through Exec or Each.
+func (tx *Tx) NoteStatement() { tx.sent.Add(1) }
+
+// Statements returns how many statements the transaction has counted.
+func (tx *Tx) Statements() int64 { return tx.sent.Load() }
+
+// KeepSpare records that the innermost savepoint is a spare. In an empty spare, a rollback would undo nothing.
+func (tx *Tx) KeepSpare(empty bool) {
+	if tx.spare = (spare{exists: true}); empty {
+		tx.spare.emptyAt = tx.sent.Load()
+	}
+}
+
+// TakeSpare hands the spare to the caller. A spare that the caller ignores lasts until the transaction ends, which is harmless.
+func (tx *Tx) TakeSpare() (exists, empty bool) {
+	taken := tx.spare
+	tx.spare = spare{}
+
+	return taken.exists, taken.emptyAt > 0 && taken.emptyAt == tx.sent.Load()
+}
+
+// SendOnConn calls send with the driver's connection and the SQL of a statement, for requests that database/sql cannot make.
+func (tx *Tx) SendOnConn(statement string, send func(driverConn any, sql string) error) error {
+	tx.NoteStatement()
+
+	return tx.db.explain(tx.Raw(func(driverConn any) error { return send(driverConn, tx.db.sqlOf(statement)) }))
+}
+
+// PrecedeNextExec makes the next Exec, if there is any, send a statement first.
+func (tx *Tx) PrecedeNextExec(statement string) { tx.beforeExec.Store(&statement) }
+
+func (tx *Tx) sendPreceding(ctx context.Context) (err error) {
+	if statement := tx.beforeExec.Swap(nil); statement != nil {
+		_, err = tx.Exec(ctx, *statement)
 	}
 
 	return err
-}
-
-// OnConn calls fn with the driver's own connection, without wrappers.
-func (tx *Tx) OnConn(fn func(driverConn any) error) error { return tx.db.onDriverConn(tx.Conn, fn) }
-
-// onConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the connection is closed at the same moment, because the
-// transaction ends with its context. Here that is an error.
-func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
-	called := false
-
-	defer func() {
-		if !called && recover() != nil {
-			err = sql.ErrConnDone
-		}
-	}()
-
-	return conn.Raw(func(driverConn any) error {
-		called = true
-
-		return fn(driverConn)
-	})
-}
-
-func (tx *Tx) prepared(statement string) *sql.Stmt {
-	if stmts := tx.db.prepared.Load(); stmts != nil && (tx.Inline == nil || tx.ShardKey != nil) {
-		return (*stmts)[statement]
-	}
-
-	return nil
-}
-
-// unprepared returns the SQL and the arguments to send for a statement that is not prepared.
-func (tx *Tx) unprepared(statement string, args []any) (string, []any, error) {
-	if tx.Inline == nil {
-		return tx.db.sqlOf(statement), args, nil
-	}
-
-	inlined, err := tx.Inline(tx.db.sqlOf(statement), args)
-
-	return inlined, nil, err
-}
-
-// statementContext returns the context for a prepared statement. That of the transaction limits it, too.
-func (tx *Tx) statementContext(ctx context.Context) context.Context {
-	if tx.db.driver.Load().WaitsForServer {
-		return context.WithoutCancel(ctx)
-	}
-
-	return ctx
 }

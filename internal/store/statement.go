@@ -1,0 +1,332 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Exec runs a statement, and returns the number of rows affected.
+func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
+	var result sql.Result
+
+	if err := tx.sendPreceding(ctx); err != nil {
+		return 0, err
+	}
+
+	tx.NoteStatement()
+
+	if stmt := tx.prepared(statement); stmt != nil {
+		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
+	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		result, err = tx.SQL.ExecContext(ctx, statement, args...)
+	}
+
+	if err != nil {
+		return 0, tx.db.explain(err)
+	}
+
+	return result.RowsAffected()
+}
+
+// ExecEach runs several statements with the same arguments.
+func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) error {
+	for _, statement := range statements {
+		if _, err := tx.Exec(ctx, statement, args...); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// Each calls row for each row that a statement returns.
+func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
+	var rows *sql.Rows
+
+	tx.HasRead.Store(true)
+	tx.NoteStatement()
+
+	tx.openResults.Add(1)
+	defer tx.openResults.Add(-1)
+
+	if stmt := tx.prepared(statement); stmt != nil {
+		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
+	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		rows, err = tx.SQL.QueryContext(ctx, statement, args...)
+	}
+
+	if err != nil {
+		return tx.db.explain(err)
+	}
+	defer rows.Close()
+
+	for rows.Next() {
+		if err := row(rows); err != nil {
+			return err
+		}
+	}
+
+	return tx.db.explain(rows.Err())
+}
+
+// Get returns the value that a statement returns, or the zero value if that has no row.
+func Get[T any](ctx context.Context, tx *Tx, statement string, args ...any) (value T, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&value) }, statement, args...)
+
+	return value, err
+}
+
+// Rows returns the rows of a statement, each scanned into a T.
+func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) error, statement string, args ...any) (found []T, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		var row T
+
+		err := scan(rows, &row)
+		found = append(found, row)
+
+		return err
+	}, statement, args...)
+
+	return found, err
+}
+
+// ScanValue reads one column. Functions for rows with more are beside their types.
+func ScanValue[T any](rows *sql.Rows, value *T) error { return rows.Scan(value) }
+
+// Keys returns the keys that a statement returns, 16 bytes each. Each row may have several, one after another.
+func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, error) {
+	found := make(Keys)
+
+	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+		var row []byte
+		if err := rows.Scan(&row); err != nil {
+			return err
+		}
+
+		return found.Add(row)
+	}, statement, args...)
+}
+
+// Record reads what is on record about an event: whether it is processed, its fingerprint and its outputs.
+func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Record, err error) {
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		r.Known = true
+
+		return rows.Scan(&r.Processed, &r.Fingerprint, &r.Outputs)
+	}, statement, args...)
+
+	return r, err
+}
+
+// OldKeys runs a statement that returns the keys after a key, each with whether its event is old. It returns the old ones, the last
+// key, and how many there were.
+func (tx *Tx) OldKeys(ctx context.Context, after identity.Key, statement string, args ...any) (old []identity.Key, last identity.Key, read int, err error) {
+	last = after
+
+	err = tx.Each(ctx, func(rows *sql.Rows) error {
+		var isOld bool
+		if err := rows.Scan(&last, &isOld); err != nil {
+			return err
+		}
+
+		read++
+
+		if isOld {
+			old = append(old, last)
+		}
+
+		return nil
+	}, statement, args...)
+
+	return old, last, read, err
+}
+
+// Add adds the keys in a row.
+func (k Keys) Add(row []byte) error {
+	if len(row)%len(identity.Key{}) != 0 {
+		return fmt.Errorf("%w: %d bytes", identity.ErrNotAKey, len(row))
+	}
+
+	for key := range slices.Chunk(row, len(identity.Key{})) {
+		k[identity.Key(key)] = true
+	}
+
+	return nil
+}
+
+var errRawInUse = errors.New("inbox: Raw: the connection is in use by another call")
+
+// Raw calls fn with the driver's connection, which database/sql does not use meanwhile. It does not wait for another Raw: that
+// may be the one which has called this one.
+func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
+	if !tx.raw.TryLock() {
+		return errRawInUse
+	}
+	defer tx.raw.Unlock()
+
+	notCalled := onConn(tx.Conn, func(driverConn any) error {
+		returned := false
+
+		defer func() {
+			if !returned { // After a panic, database/sql closes the connection, and waits for the end of the transaction before.
+				go func() { _ = tx.SQL.Rollback() }()
+			}
+		}()
+
+		err = fn(driverConn)
+		returned = true
+
+		return nil // If err is a driver.ErrBadConn, which may come from another database, it would do the same.
+	})
+	if notCalled != nil {
+		return notCalled
+	}
+
+	return err
+}
+
+// OnConn calls fn with the driver's own connection, without wrappers.
+func (tx *Tx) OnConn(fn func(driverConn any) error) error { return tx.db.onDriverConn(tx.Conn, fn) }
+
+// onConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the connection is closed at the same moment, because the
+// transaction ends with its context. Here that is an error.
+func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
+	called := false
+
+	defer func() {
+		if !called && recover() != nil {
+			err = sql.ErrConnDone
+		}
+	}()
+
+	return conn.Raw(func(driverConn any) error {
+		called = true
+
+		return fn(driverConn)
+	})
+}
+
+func (tx *Tx) prepared(statement string) *sql.Stmt {
+	if stmts := tx.db.prepared.Load(); stmts != nil && (tx.Inline == nil || tx.ShardKey != nil) {
+		return (*stmts)[statement]
+	}
+
+	return nil
+}
+
+// unprepared returns the SQL and the arguments to send for a statement that is not prepared.
+func (tx *Tx) unprepared(statement string, args []any) (string, []any, error) {
+	if tx.Inline == nil {
+		return tx.db.sqlOf(statement), args, nil
+	}
+
+	inlined, err := tx.Inline(tx.db.sqlOf(statement), args)
+
+	return inlined, nil, err
+}
+
+// statementContext returns the context for a prepared statement. That of the transaction limits it, too.
+func (tx *Tx) statementContext(ctx context.Context) context.Context {
+	if tx.db.driver.Load().WaitsForServer {
+		return context.WithoutCancel(ctx)
+	}
+
+	return ctx
+}
+
+// prepareTimeout limits preparing. All callers wait for the same attempt, so it cannot follow the deadline of one. An
+// attempt that takes longer is left alone, since its driver may wait for a silent server.
+const prepareTimeout = 10 * time.Second
+
+// prepare prepares the statements that run often, once for the pool; database/sql then prepares each on a connection when
+// it is first used there. Concurrent calls share one attempt, so that a burst of messages on a new pool does not prepare
+// everything once per message. If it fails, for example because there are no tables yet, the next call tries again, and
+// the statements run unprepared.
+func (db *DB) prepare(ctx context.Context) {
+	if db.Settings.Unprepared || db.prepared.Load() != nil {
+		return
+	}
+
+	done := db.preparing.DoChan("", func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), prepareTimeout)
+		defer cancel()
+
+		return nil, db.prepareAll(ctx)
+	})
+
+	waiting, cancel := context.WithTimeout(ctx, prepareTimeout+lateness)
+	defer cancel()
+
+	select {
+	case <-done:
+	case <-waiting.Done():
+		db.preparing.Forget("")
+	}
+}
+
+func (db *DB) prepareAll(ctx context.Context) error {
+	if db.prepared.Load() != nil { // by an attempt that has just ended
+		return nil
+	}
+
+	stmts := make(map[string]*sql.Stmt)
+
+	for _, statement := range db.Engine.Prepared() {
+		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
+		if err != nil {
+			closeStatements(stmts)
+
+			return err
+		}
+
+		stmts[statement] = stmt
+	}
+
+	db.prepared.Store(&stmts)
+
+	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must not.
+	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, stmts)
+
+	return nil
+}
+
+// prepareAlso adds a statement that only some servers accept. Until that has succeeded, the statement runs unprepared.
+func (db *DB) prepareAlso(ctx context.Context, statement string) {
+	before := db.prepared.Load()
+	if before == nil || (*before)[statement] != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+
+	stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
+	if err != nil {
+		return
+	}
+
+	added, all := map[string]*sql.Stmt{statement: stmt}, maps.Clone(*before)
+	if all[statement] = stmt; !db.prepared.CompareAndSwap(before, &all) {
+		closeStatements(added)
+
+		return
+	}
+
+	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, added)
+}
+
+func closeStatements(stmts map[string]*sql.Stmt) {
+	for _, stmt := range stmts {
+		_ = stmt.Close()
+	}
+}
