@@ -13,27 +13,27 @@ import (
 	"github.com/jmoiron/sqlx"
 )
 
-// Begin begins a transaction for handlers.
+// Begin begins a transaction without the [Limits] of the inbox's own transactions.
 func (db *DB) Begin(ctx context.Context, opts *sql.TxOptions) (*Tx, error) {
 	return db.begin(ctx, opts, nil)
 }
 
-// errNoTransaction is why a transaction did not begin. Whatever the reason is, it has nothing to do with an event.
+// errNoTransaction wraps the reason why a transaction did not begin. That is never the fault of an event.
 var errNoTransaction = errors.New("cannot begin a transaction")
 
-// ErrPoolInUse is why there is no connection. It may be the handler's fault: if it uses the database besides its transaction, it
-// needs a second one.
+// ErrPoolInUse means that the pool has no free connection. Handlers may be the cause: a handler that uses the pool
+// besides its transaction needs a second connection.
 var ErrPoolInUse = errors.New("all connections of the pool are in use, perhaps by handlers that do not use their transaction")
 
 // poolInUse returns how many connections the pool may have, and whether all of them are in use.
-func (db *DB) poolInUse() (most int, all bool) {
+func (db *DB) poolInUse() (size int, all bool) {
 	pool := db.Pool.Stats()
 
 	return pool.MaxOpenConnections, pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections
 }
 
-// begin begins a transaction on a connection of its own. After a restart of the server or a failover, all idle connections
-// of the pool may be useless. They are discarded one by one.
+// begin takes a connection and begins a transaction on it. After a restart of the server or a failover, all idle
+// connections of the pool may be broken, so begin tries as many connections as were idle, and then a new connection.
 func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*Tx, error) {
 	shard, err := db.pinnedShard(ctx, limits)
 	if err != nil {
@@ -45,23 +45,29 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 	for tries := db.Pool.Stats().Idle; ; tries-- {
 		conn, err := db.connect(ctx)
 		if err != nil {
-			if most, all := db.poolInUse(); all {
-				err = fmt.Errorf("%w, which has %d: %w", ErrPoolInUse, most, err)
+			if size, all := db.poolInUse(); all {
+				err = fmt.Errorf("%w, which has %d: %w", ErrPoolInUse, size, err)
 			}
 
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
 		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
-		if !errors.Is(err, errNoTransaction) || errors.Is(err, errUnprepared) || db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
+
+		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
+		if !blameConn || tries <= 0 || ctx.Err() != nil {
 			return tx, err
 		}
 	}
 }
 
-// beginOn begins a transaction on a connection. If that fails, it gives the connection up.
-func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits) (tx *Tx, err error) {
-	tx = &Tx{Session: db.sessionOn(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db, stopInterrupter: db.interruptIfLate(ctx, conn)}
+// beginOn begins a transaction on a connection. If that fails, it returns the connection to the pool or closes it.
+func (db *DB) beginOn(
+	ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits,
+) (tx *Tx, err error) {
+	tx = &Tx{Session: db.sessionOn(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db}
+	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
+
 	if limits != nil {
 		tx.ShardKey = limits.ShardKey
 	}
@@ -79,23 +85,32 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, shard string, opts *
 		err = db.Engine.SetUpTx(ctx, tx, limits)
 	}
 
+	if err != nil {
+		return nil, tx.abandon(ctx, err)
+	}
+
+	return tx, nil
+}
+
+// abandon gives up the connection of a transaction that could not be begun or set up, and explains the error.
+func (tx *Tx) abandon(ctx context.Context, err error) error {
+	db, conn := tx.db, tx.Conn
+
 	switch meaning := db.Engine.ClassifyError(err); {
-	case err == nil:
-		return tx, nil
 	case errors.Is(err, ErrUnsafeSetup) && tx.SQL == nil:
 		_ = conn.Close()
 
 		tx.stopInterrupter()
 
-		return nil, err
+		return err
 	case errors.Is(err, ErrNotMigrated), errors.Is(err, ErrUnsafeSetup):
 		tx.End(err)
 
-		return nil, err
+		return err
 	case tx.SQL != nil && (meaning == Conflict || meaning == Locked):
 		tx.End(err)
 
-		return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
+		return fmt.Errorf("%w: %w", errNoTransaction, err)
 	case tx.SQL != nil:
 		_ = tx.SQL.Rollback()
 
@@ -107,10 +122,10 @@ func (db *DB) beginOn(ctx context.Context, conn *sqlx.Conn, shard string, opts *
 	db.discard(conn)
 	tx.stopInterrupter()
 
-	return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
+	return fmt.Errorf("%w: %w", errNoTransaction, err)
 }
 
-// connect returns a connection of the pool. It does not wait for a driver that connects for longer than ctx allows.
+// connect returns a connection of the pool. It returns when ctx ends, even if the driver ignores ctx while it connects.
 func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	if d := db.driver.Load(); ctx.Done() == nil || d != nil && d.Known && !d.WaitsForServer {
 		return db.Pool.Connx(ctx)
@@ -143,7 +158,7 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	}
 }
 
-// Session is a connection of the pool.
+// Session is a connection of the pool, with the inbox's data that an engine needs to run statements on it.
 type Session struct {
 	Conn   *sqlx.Conn
 	Tables Tables
@@ -173,7 +188,7 @@ func (db *DB) isBackendLost(err error) bool {
 	return ok && proxied.IsBackendLost(err)
 }
 
-// inSession runs statements that precede a transaction.
+// inSession calls fn with a connection outside any transaction. Its errors count as failures to begin a transaction.
 func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
 	conn, err := db.connect(ctx)
 	if err == nil {
@@ -190,8 +205,8 @@ func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
 	return fmt.Errorf("%w: %w", errNoTransaction, err)
 }
 
-// isBroken reports whether a driver has given up its connection. Errors do not tell: they differ between drivers, and the
-// handler may have replaced the one that did.
+// isBroken asks the driver whether it has given up a connection. The transaction's error does not tell: errors differ
+// between drivers, and the handler may have replaced the driver's error.
 func (db *DB) isBroken(conn *sqlx.Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lateness)
 	defer cancel()
@@ -225,9 +240,9 @@ func (db *DB) discard(conn *sqlx.Conn) {
 // lateness is how long a driver may take to return after the end of its context.
 const lateness = 250 * time.Millisecond
 
-// interruptIfLate ends a statement that still waits for the server when ctx has ended. Drivers only know the context that a handler has
-// given to its statement, which may have no end. lib/pq even waits after that, until TCP gives up, which never happens if only the
-// server process stands still.
+// interruptIfLate closes the connection if it is still in use shortly after ctx has ended, which ends a waiting
+// statement. A driver knows only the statement's own context, which may never end. lib/pq even ignores that context's
+// end and waits until TCP gives up, which never happens if only the server process is frozen.
 func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()) {
 	if ctx.Done() == nil {
 		return func() {}
@@ -262,7 +277,7 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 	return func() {
 		close(returned)
 
-		if !forget() { // it must not close the connection when somebody else uses it
+		if !forget() { // wait, so that the interrupter cannot close the connection under its next user
 			<-interrupted
 		}
 	}

@@ -79,7 +79,7 @@ func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 	return tx.db.explain(rows.Err())
 }
 
-// Get returns the value that a statement returns, or the zero value if that has no row.
+// Get returns the value that a statement returns, or the zero value if the result has no row.
 func Get[T any](ctx context.Context, tx *Tx, statement string, args ...any) (value T, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&value) }, statement, args...)
 
@@ -100,10 +100,10 @@ func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) 
 	return found, err
 }
 
-// ScanValue reads one column. Functions for rows with more are beside their types.
+// ScanValue is the scan function of [Rows] for a single column.
 func ScanValue[T any](rows *sql.Rows, value *T) error { return rows.Scan(value) }
 
-// Keys returns the keys that a statement returns, 16 bytes each. Each row may have several, one after another.
+// Keys returns the keys that a statement returns. Each row has one or more keys of 16 bytes, concatenated.
 func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, error) {
 	found := make(Keys)
 
@@ -117,7 +117,8 @@ func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, er
 	}, statement, args...)
 }
 
-// Record reads what is on record about an event: whether it is processed, its fingerprint and its outputs.
+// Record runs a statement that returns an event's record: whether the event is processed, its fingerprint and its
+// outputs.
 func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Record, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		r.Known = true
@@ -128,8 +129,8 @@ func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Reco
 	return r, err
 }
 
-// OldKeys runs a statement that returns the keys after a key, each with whether its event is old. It returns the old ones, the last
-// key, and how many there were.
+// OldKeys runs a statement that returns a page of keys, each with a flag for an old event. It returns the keys of old
+// events, the page's last key and the page's length. For an empty page, last is after.
 func (tx *Tx) OldKeys(ctx context.Context, after identity.Key, statement string, args ...any) (old []identity.Key, last identity.Key, read int, err error) {
 	last = after
 
@@ -151,7 +152,7 @@ func (tx *Tx) OldKeys(ctx context.Context, after identity.Key, statement string,
 	return old, last, read, err
 }
 
-// Add adds the keys in a row.
+// Add adds the concatenated keys of a row.
 func (k Keys) Add(row []byte) error {
 	if len(row)%len(identity.Key{}) != 0 {
 		return fmt.Errorf("%w: %d bytes", identity.ErrNotAKey, len(row))
@@ -166,8 +167,8 @@ func (k Keys) Add(row []byte) error {
 
 var errRawInUse = errors.New("inbox: Raw: the connection is in use by another call")
 
-// Raw calls fn with the driver's connection, which database/sql does not use meanwhile. It does not wait for another Raw: that
-// may be the one which has called this one.
+// Raw calls fn with the driver's connection, which database/sql does not use meanwhile. It fails instead of waiting for
+// another call of Raw, because that call may be its own caller.
 func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 	if !tx.raw.TryLock() {
 		return errRawInUse
@@ -178,7 +179,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 		returned := false
 
 		defer func() {
-			if !returned { // After a panic, database/sql closes the connection, and waits for the end of the transaction before.
+			// After a panic, database/sql closes the connection, but first waits for the transaction to end.
+			if !returned {
 				go func() { _ = tx.SQL.Rollback() }()
 			}
 		}()
@@ -186,7 +188,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 		err = fn(driverConn)
 		returned = true
 
-		return nil // If err is a driver.ErrBadConn, which may come from another database, it would do the same.
+		// Hide err: database/sql would do the same after a driver.ErrBadConn, which may come from another database.
+		return nil
 	})
 	if notCalled != nil {
 		return notCalled
@@ -198,8 +201,8 @@ func (tx *Tx) Raw(fn func(driverConn any) error) (err error) {
 // OnConn calls fn with the driver's own connection, without wrappers.
 func (tx *Tx) OnConn(fn func(driverConn any) error) error { return tx.db.onDriverConn(tx.Conn, fn) }
 
-// onConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the connection is closed at the same moment, because the
-// transaction ends with its context. Here that is an error.
+// onConn calls fn with the driver's connection. [sql.Conn.Raw] panics if the transaction's context closes the
+// connection at the same moment; onConn returns an error instead.
 func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 	called := false
 
@@ -216,6 +219,7 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 	})
 }
 
+// prepared returns nil if the statement has to be sent as text.
 func (tx *Tx) prepared(statement string) *sql.Stmt {
 	if stmts := tx.db.prepared.Load(); stmts != nil && (tx.Inline == nil || tx.ShardKey != nil) {
 		return (*stmts)[statement]
@@ -235,7 +239,8 @@ func (tx *Tx) unprepared(statement string, args []any) (string, []any, error) {
 	return inlined, nil, err
 }
 
-// statementContext returns the context for a prepared statement. That of the transaction limits it, too.
+// statementContext returns the context for a prepared statement. It removes the cancellation for a driver that waits
+// for the server anyway; the transaction's context still limits the statement.
 func (tx *Tx) statementContext(ctx context.Context) context.Context {
 	if tx.db.driver.Load().WaitsForServer {
 		return context.WithoutCancel(ctx)
@@ -244,8 +249,9 @@ func (tx *Tx) statementContext(ctx context.Context) context.Context {
 	return ctx
 }
 
-// prepareTimeout limits preparing. All callers wait for the same attempt, so it cannot follow the deadline of one. An
-// attempt that takes longer is left alone, since its driver may wait for a silent server.
+// prepareTimeout limits an attempt to prepare the statements. All callers share the attempt, so it cannot use a
+// caller's deadline. An attempt that outlasts the limit is abandoned, because its driver may be waiting for a silent
+// server.
 const prepareTimeout = 10 * time.Second
 
 // prepare prepares the statements that run often, once for the pool; database/sql then prepares each on a connection when

@@ -14,29 +14,29 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Tx is a transaction on a connection of its own.
+// Tx is a transaction and the connection that it runs on. The caller must call [Tx.End], also after a commit.
 type Tx struct {
 	Session
 
 	SQL *sqlx.Tx
 
-	Batch    bool     // it is for several events
-	ShardKey ShardKey // of a routed transaction, or nil
-	Shard    string   // of a pinned transaction, or ""
+	Batch    bool     // the transaction handles several events
+	ShardKey ShardKey // routes the statements to a shard; nil without routing
+	Shard    string   // the shard to which the transaction is pinned, or ""
 
-	// Only the engine sets these.
+	// Only the engine sets Stamp, Status and Guard.
 
-	Stamp  string      // by which Unclaim finds the rows that this transaction has claimed; "" if it needs none
-	Status func() byte // returns the transaction's status, as the driver knows it; nil if that is unknown
+	Stamp  string      // identifies the rows that this transaction has claimed, for Unclaim; may be ""
+	Status func() byte // returns the driver's transaction status; nil if the driver does not tell
 	Guard  Guard       // set with the first claim; nil if the server needs none
 
 	// Leftovers are the reasons to close the connection after the transaction.
 	Leftovers Leftovers
-	// HasRead is set by the inbox's own queries, which can fix the transaction's snapshot.
+	// HasRead is set by the inbox's own queries, which may have taken the transaction's snapshot.
 	HasRead atomic.Bool
 
-	// LockTimeout limits each wait for a lock after a batch's claim; 0: the database's setting. The caller requests it before
-	// the claim, which may lower it.
+	// LockTimeout limits each wait for a lock after a batch's claim; 0 keeps the database's setting. The caller sets it
+	// before the claim, and the claim may lower it.
 	LockTimeout time.Duration
 
 	// WantsSpare asks the claim to set a spare savepoint, if that costs no round trip. See [SpareKeeper].
@@ -49,30 +49,31 @@ type Tx struct {
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
 	Replicated bool
 
-	// MayCommit is set by Commit and End. Before, an engine may refuse to commit what a handler writes or commits itself.
+	// MayCommit is set by Commit and End. Until then, an engine may refuse a commit, because it comes from the handler.
 	// It is a separate allocation, so that a driver's commit hook does not keep the inbox alive.
 	MayCommit *atomic.Bool
 
 	db              *DB
-	sent            atomic.Int64 // statements
-	openResults     atomic.Int32 // of Each; see IfIdle
-	backendID       atomic.Int64 // see LearnBackendID; 0 if unknown
-	spare           spare
-	beforeExec      atomic.Pointer[string]
-	restore         atomic.Pointer[restoration]
-	raw             sync.Mutex // held by Raw
-	stopInterrupter func()
-	admitted        bool       // by the gate
-	committing      sync.Mutex // held by Commit, which may use the connection after the transaction; guards committed
-	committed       bool
-	endsOnce        sync.Once
-	lost            bool
+	admitted        bool   // by the gate
+	stopInterrupter func() // see interruptIfLate
+
+	sent        atomic.Int64 // counts statements
+	openResults atomic.Int32 // of Each; see IfIdle
+	backendID   atomic.Int64 // see LearnBackendID; 0 if unknown
+	raw         sync.Mutex   // held by Raw
+	spare       spare
+	beforeExec  atomic.Pointer[string]      // see PrecedeNextExec
+	restore     atomic.Pointer[restoration] // see RestoreWith
+
+	committing sync.Mutex // held by Commit, which may still use the connection after the transaction; guards committed
+	committed  bool
+	endsOnce   sync.Once
+	lost       bool // the result of End
 }
 
-// Guard protects the claims of a transaction on a server that can end the transaction unnoticed, and then commits each later
-// statement by itself. Engaging a guard costs round trips, so it stays idle while the inbox sees every statement succeed.
-//
-// The caller has exclusive use of the connection. After an error, it must roll the transaction back.
+// Guard protects the claims of a transaction on a server that can end the transaction unnoticed, and then commits each
+// later statement by itself. Engaging a guard costs round trips, so it stays disengaged while the inbox sees every
+// statement succeed. The caller of its methods has exclusive use of the connection, and must roll back after an error.
 type Guard interface {
 	// Admit precedes each statement of a handler. mayEndTx says that the statement could end the transaction without
 	// failing, which engages the guard.
@@ -92,11 +93,11 @@ type Replicator interface {
 	AwaitStandby(ctx context.Context, tx *Tx) error
 }
 
-// stuckCommit is the duration after which an operator or a watchdog may have cancelled a commit.
+// stuckCommit is the duration after which a commit is suspect, because an operator or a watchdog may have cancelled it.
 const stuckCommit = time.Second
 
-// Commit commits. It returns nil only if the transaction is as durable as the database is configured to make it. ctx is the
-// context with which the transaction began.
+// Commit commits the transaction. It returns nil only if the transaction is as durable as the database is configured to
+// make it. ctx must be the context with which the transaction began.
 func (tx *Tx) Commit(ctx context.Context) error {
 	tx.committing.Lock()
 	defer tx.committing.Unlock()
@@ -148,46 +149,51 @@ func (tx *Tx) ConfirmRecord(ctx context.Context, key identity.Key) error {
 	return nil
 }
 
-// End rolls back, which does nothing after a commit, and returns the connection to the pool, unless the transaction has
-// failed with an error that makes the connection useless. It reports whether the connection was broken. Further calls do
-// nothing.
+// End rolls the transaction back unless it is committed, and gives up the connection. err is the error with which the
+// transaction has failed, or nil. End reports whether the connection was broken. It is safe for concurrent use, and
+// further calls only return the first result.
 func (tx *Tx) End(err error) (lost bool) {
-	tx.endsOnce.Do(func() {
-		tx.committing.Lock()
-		committed := tx.committed
-		ended := committed || tx.SQL.Rollback() == nil
-		tx.committing.Unlock()
-
-		if tx.db.Engine.OneWriter() { // SQLite refuses commits until then. A statement of the handler may still run: OnConn waits for it.
-			_ = tx.OnConn(func(any) error {
-				tx.MayCommit.Store(true)
-
-				return nil
-			})
-		}
-
-		// Some drivers close the connection at the end of a statement's context, which is no loss.
-		tx.lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
-			(tx.db.isBroken(tx.Conn) || tx.db.isBackendLost(err))
-
-		// Closing a connection of SQLite can lose a database in memory.
-		dirty := tx.Leftovers.Remain(committed) && !tx.db.Engine.OneWriter()
-
-		// After a failover, a new connection may reach the new server.
-		if dirty || err != nil && tx.db.Engine.ClassifyError(err) == Outage || !tx.restoreSession(ended) {
-			tx.db.discard(tx.Conn)
-		} else {
-			_ = tx.Conn.Close()
-		}
-
-		tx.stopInterrupter() // after that, since lib/pq also waits for the server to close the statements of a useless connection
-
-		if tx.admitted {
-			tx.db.gate.leave(tx.db.Pool.DB)
-		}
-	})
+	tx.endsOnce.Do(func() { tx.lost = tx.end(err) })
 
 	return tx.lost
+}
+
+func (tx *Tx) end(err error) (lost bool) {
+	db := tx.db
+
+	tx.committing.Lock()
+	committed := tx.committed
+	ended := committed || tx.SQL.Rollback() == nil
+	tx.committing.Unlock()
+
+	if db.Engine.OneWriter() { // let the connection's next user commit; OnConn waits for a running statement of the handler
+		_ = tx.OnConn(func(any) error {
+			tx.MayCommit.Store(true)
+
+			return nil
+		})
+	}
+
+	// Some drivers close the connection when a statement's context ends. That does not count as a broken connection.
+	lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
+		(db.isBroken(tx.Conn) || db.isBackendLost(err))
+
+	switch {
+	case tx.Leftovers.Remain(committed) && !db.Engine.OneWriter(), // closing can lose SQLite's in-memory database
+		err != nil && db.Engine.ClassifyError(err) == Outage, // after a failover, a new connection may reach the new server
+		!tx.restoreSession(ended):
+		db.discard(tx.Conn)
+	default:
+		_ = tx.Conn.Close() // returns it to the pool
+	}
+
+	tx.stopInterrupter() // only now, because lib/pq also waits for the server while it closes a connection's statements
+
+	if tx.admitted {
+		db.gate.leave(db.Pool.DB)
+	}
+
+	return lost
 }
 
 // Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next user
@@ -222,8 +228,9 @@ func (tx *Tx) RestoreWith(statement string) {
 
 const restoreTimeout = 2 * time.Second
 
-// restoreSession runs the statements of RestoreWith, and reports whether the connection can be reused. A statement may commit, so
-// they only run if the transaction is known to have ended: database/sql's own rollback may not have been sent yet.
+// restoreSession runs the statements of RestoreWith, and reports whether the connection can be reused. Such a statement
+// may commit, so it runs only if the transaction is known to have ended: database/sql's own rollback may not have been
+// sent yet.
 func (tx *Tx) restoreSession(ended bool) bool {
 	r := tx.restore.Load()
 	if r == nil || !ended {
@@ -245,8 +252,8 @@ func (tx *Tx) restoreSession(ended bool) bool {
 // SpareName names the spare savepoint, and the outermost savepoint of a handler's own transactions.
 const SpareName = "inbox_1"
 
-// SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: a savepoint that nobody uses,
-// because it was set in advance or was not released. The commit ends the spare at no cost.
+// SpareKeeper is a dialect whose statements cost round trips. Its transactions can keep a spare: an unused savepoint
+// that was set in advance or was not released. The commit ends the spare at no cost.
 type SpareKeeper interface {
 	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
 	CanKeepSpare(tx *Tx) bool
@@ -256,7 +263,7 @@ type SpareKeeper interface {
 	ReleaseSpare() string
 }
 
-// spare is the state of a transaction's spare savepoint. It belongs to the goroutine that has the use of the connection.
+// spare is the state of a transaction's spare savepoint. Only the goroutine that is using the connection accesses it.
 type spare struct {
 	exists  bool
 	emptyAt int64 // the value of Tx.sent while no statement has run in the spare; otherwise 0
@@ -268,14 +275,15 @@ func (tx *Tx) NoteStatement() { tx.sent.Add(1) }
 // Statements returns how many statements the transaction has counted.
 func (tx *Tx) Statements() int64 { return tx.sent.Load() }
 
-// KeepSpare records that the innermost savepoint is a spare. In an empty spare, a rollback would undo nothing.
+// KeepSpare records that the innermost savepoint is a spare. empty says that a rollback to it would undo nothing.
 func (tx *Tx) KeepSpare(empty bool) {
 	if tx.spare = (spare{exists: true}); empty {
 		tx.spare.emptyAt = tx.sent.Load()
 	}
 }
 
-// TakeSpare hands the spare to the caller. A spare that the caller ignores lasts until the transaction ends, which is harmless.
+// TakeSpare reports whether there is a spare, and forgets it. If the caller does not use the spare, it lasts until the
+// transaction ends, which is harmless.
 func (tx *Tx) TakeSpare() (exists, empty bool) {
 	taken := tx.spare
 	tx.spare = spare{}
@@ -290,7 +298,7 @@ func (tx *Tx) SendOnConn(statement string, send func(driverConn any, sql string)
 	return tx.db.explain(tx.Raw(func(driverConn any) error { return send(driverConn, tx.db.sqlOf(statement)) }))
 }
 
-// PrecedeNextExec makes the next Exec, if there is any, send a statement first.
+// PrecedeNextExec makes the next Exec send a statement first. Without another Exec, the statement is never sent.
 func (tx *Tx) PrecedeNextExec(statement string) { tx.beforeExec.Store(&statement) }
 
 func (tx *Tx) sendPreceding(ctx context.Context) (err error) {

@@ -1,4 +1,5 @@
-// Package call runs the user's functions, and tells a return, a panic and [runtime.Goexit] apart.
+// Package call runs and observes the user's functions. It tells a return, a panic and [runtime.Goexit] apart, identifies
+// the calling goroutine, and schedules checks at intervals or for a sample of the calls.
 package call
 
 import "errors"

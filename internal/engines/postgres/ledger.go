@@ -53,16 +53,19 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (st
 		return claimBatch(ctx, tx, claimMany, lists(events, 6, columns))
 	}
 
-	c := columns(events[0])
-	statement, args := claimOne, []any{c[0], c[1], c[2], c[3], c[4], int64(events[0].Fingerprint)}
+	e := &events[0]
+	statement, args := claimOne, []any{
+		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID),
+		identity.Printable(e.Type), int64(e.Fingerprint),
+	}
 
 	if ordered {
-		statement, args = claimOneUnlessHeld, append(args, int64(events[0].UnlessHeld))
+		statement, args = claimOneUnlessHeld, append(args, int64(e.UnlessHeld))
 	}
 
 	n, err := execClaim(ctx, tx, statement, args...)
 
-	return store.Keys{events[0].Key: n == 1}, err
+	return store.Keys{e.Key: n == 1}, err
 }
 
 func columns(e store.Event) []string {

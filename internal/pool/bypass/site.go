@@ -24,8 +24,8 @@ func (h *Handler) WarnOfCallSite(w advice.Warning) {
 	}
 }
 
-// callSite returns the file and line of the innermost call in the service's own code. Dependencies, such as an ORM, are
-// passed over, unless the whole handler is in a dependency.
+// callSite returns the file and line of the innermost call in the service's own code. It skips dependencies, such as an
+// ORM, unless the whole handler is in a dependency.
 func callSite() string {
 	var (
 		stack        [128]uintptr
@@ -43,7 +43,7 @@ func callSite() string {
 		frame, more = frames.Next()
 
 		switch site := frame.File + ":" + strconv.Itoa(frame.Line); {
-		case isPlumbing(frame.Function):
+		case isLibrary(frame.Function):
 		case strings.Contains(frame.File, "@v"), strings.Contains(frame.File, "/vendor/"):
 			inDependency = cmp.Or(inDependency, site)
 		default:
@@ -56,8 +56,13 @@ func callSite() string {
 
 const module = "github.com/watermill-inbox/inbox"
 
-var plumbing = []string{"database/sql.", "reflect.", "runtime.", "sync.", module + ".", module + "/internal/", module + "/pgxinbox.", module + "/cqrsinbox."}
+// libraryPrefixes begin the names of the functions that are never a call site: the inbox, and the standard
+// packages between the inbox and the user's code.
+var libraryPrefixes = []string{
+	"database/sql.", "reflect.", "runtime.", "sync.",
+	module + ".", module + "/internal/", module + "/pgxinbox.", module + "/cqrsinbox.",
+}
 
-func isPlumbing(function string) bool {
-	return slices.ContainsFunc(plumbing, func(prefix string) bool { return strings.HasPrefix(function, prefix) })
+func isLibrary(function string) bool {
+	return slices.ContainsFunc(libraryPrefixes, func(prefix string) bool { return strings.HasPrefix(function, prefix) })
 }

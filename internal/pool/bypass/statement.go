@@ -12,11 +12,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Statement is a statement that a handler sends to the pool. The handler waits for it, so it must not wait for the handler.
+// Statement is a statement that a handler sends to the pool. The handler waits for the statement, so the statement
+// would wait for ever for a lock or a connection that the handler holds.
 type Statement struct {
 	*Handler
 
-	Deliberate bool // its context is not simply missing
+	Deliberate bool // the handler has chosen the pool, for example with inbox.WithoutTx
 }
 
 // ReportWrite logs a statement that may write, if it has lost its context.
@@ -26,8 +27,9 @@ func (s *Statement) ReportWrite() {
 	}
 }
 
-// fail returns the error for a statement that cannot finish. The error wraps no other error, so the attempt counts. A handler
-// may ignore the failure of a deliberate statement, except in a batch, where its neighbours may be the cause.
+// fail returns the error for a statement that cannot finish, and fails the session. The error wraps no other error, so
+// it counts as the handler's failure and not as an outage. A handler may ignore the failure of a deliberate statement,
+// except in a batch, where the batch's other handlers may be the cause.
 func (s *Statement) fail(problem, fix string) error {
 	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s", callSite(), problem, fix)
 	if !s.Deliberate || s.Tx.Batch {
@@ -42,8 +44,8 @@ var errStarved = errors.New("handlers hold all connections")
 // starvedChecks is how many checks in a row must find that handlers hold the whole pool.
 const starvedChecks = 3
 
-// Borrow calls connect, which takes a connection from a pool of the given size. It fails if handlers keep holding all of
-// them. The caller calls giveBack when it has returned the connection.
+// Borrow calls connect, which takes a connection from a pool of the given size. It fails if handlers keep holding the
+// whole pool. The caller calls giveBack when it has returned the connection.
 func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -96,7 +98,7 @@ func (h *Handler) heldByHandlers() (held int) {
 	return held
 }
 
-// BackendID returns the id by which [Statement.Watch] knows a connection, or 0.
+// BackendID returns the server's id of a connection for [Statement.Watch], or 0 if the server has no such ids.
 func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error) {
 	if inspector, ok := s.DB.Engine.(store.LockInspector); ok {
 		return inspector.BackendID(ctx, s.Tx, conn)
@@ -105,9 +107,11 @@ func (s *Statement) BackendID(ctx context.Context, conn *sql.Conn) (int64, error
 	return 0, nil
 }
 
+// lockAdvice is the fix for a statement that waits for its handler's locks.
 const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommit"
 
-// WatchConn is [Statement.Watch] for a connection of database/sql.
+// WatchConn is [Statement.Watch] for a connection of database/sql. On an engine that cannot inspect locks, it limits a
+// write's wait instead.
 func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error) error {
 	limiter, ok := s.DB.Engine.(store.WaitLimiter)
 	if !ok || plainRead {
@@ -167,7 +171,7 @@ type lockWatch struct {
 	rolledBack   bool
 }
 
-// Checks in a row after which a statement is cancelled. A chain of waits can dissolve, so one check is too few.
+// Checks in a row after which a statement is cancelled. A single check may see a wait that is about to end.
 const (
 	ownChecks     = 2
 	unknownChecks = 6
@@ -205,7 +209,8 @@ func (w *lockWatch) inspect(conn store.IdleConn) {
 		w.problem = "waits for a lock that this transaction holds"
 	case blocker == store.UnknownBlocker && w.seen >= unknownChecks:
 		w.problem = "seems to wait for a lock that this transaction holds"
-	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.db.Timing.Bypass >= w.db.Timing.Idle: // a deadlock that no server can see
+	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.db.Timing.Bypass >= w.db.Timing.Idle:
+		// Two handlers may be waiting for each other's transactions, in a deadlock that the server cannot see.
 		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way", w.db.Timing.Idle)
 	default:
 		return
