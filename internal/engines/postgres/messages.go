@@ -70,6 +70,7 @@ func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identit
 	return store.Get[int64](ctx, tx, storeMessages, append([]any{queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), data}, args...)...)
 }
 
+// StoreProbeMessage stores one message in a queue of its own.
 func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
 	_, err := e.StoreMessages(ctx, tx, key, queue.Lease{}, data, []queue.Message{{Key: key, Size: len(data)}})
 

@@ -24,7 +24,6 @@ type Writer struct {
 
 	turn chan struct{} // holds a value while a call of Run writes
 	last Beat          // as it was committed; guarded by turn
-
 }
 
 // NewWriter returns a writer without connecting.
