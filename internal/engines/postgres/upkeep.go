@@ -3,6 +3,8 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -81,4 +83,82 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE (key, step) IN (
 		SELECT s.key, s.step FROM {steps} AS s WHERE s.made_at < `+at("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
+}
+
+// EmptyPartition looks for events that were processed lately with an index, which has to know the last pages. Otherwise only VACUUM
+// tells it.
+func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partition, before store.Time) (emptied bool, err error) {
+	var empty bool
+
+	emptied, err = onceDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
+		if err = do(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`); err == nil {
+			empty, err = is(ctx, tx, p.Range, isEmpty)
+		}
+
+		if err == nil && !empty {
+			due, err = isForgettable(ctx, tx, p.Range, before)
+		}
+
+		return due, err
+	}, `TRUNCATE ONLY {partition}`, lockPartition)
+	if err != nil || !emptied && !empty {
+		return false, err
+	}
+
+	return emptied, deleteLeftOver(ctx, run, p.Range)
+}
+
+// DropPartition needs a moment in which the ledger can be locked.
+func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partition) error {
+	_, err := onceDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) { return is(ctx, tx, p.Range, isEmpty) },
+		`DROP TABLE {partition}`, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition)
+
+	return err
+}
+
+// isForgettable reports whether all events of a partition were processed before the cutoff: a backlog of old events that was
+// processed today must stay on record.
+func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
+	keeps, err := is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
+		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)`)
+	if err == nil && !keeps {
+		err = useBRIN(ctx, tx)
+	}
+
+	if err == nil && !keeps {
+		keeps, err = is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+at("$1")+`)`, int64(before))
+	}
+
+	return err == nil && !keeps, err
+}
+
+// deleteLeftOver deletes outputs of events that are no longer on record. If an event was processed again meanwhile it is on
+// record, and its new row stays. A transaction deletes those that are adjacent in the index, so that whole pages become empty and
+// can be reused. [Engine.PurgeSteps] deletes what is left of steps.
+func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
+	const batch = 1000
+
+	for cursor, done := r.From, false; !done; {
+		err := run(ctx, unhurried, func(tx *store.Tx) error {
+			found, err := tx.Keys(ctx, fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
+				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
+			if done = len(found) == 0; err != nil || done {
+				return err
+			}
+
+			list := slices.Collect(maps.Keys(found))
+			cursor = slices.MaxFunc(list, identity.Key.Compare)
+
+			// A statement of its own, so that it sees events committed before these rows were locked.
+			_, err = tx.Exec(ctx, fillRange(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
+				AND key NOT IN (SELECT key FROM {partition} WHERE key = ANY($1::uuid[]))`), keyList(list))
+
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
