@@ -49,3 +49,27 @@ func Recover(fn func() error) (err error) {
 
 	return fn()
 }
+
+// IfAborted is [Observe] without a frame on the stack. Defer it, and set *returned before the function returns. It calls
+// aborted if the function panics or exits instead. A panic continues afterwards.
+func IfAborted(returned *bool, aborted func(how Ending, err error)) {
+	if *returned {
+		return
+	}
+
+	if value := recover(); value != nil {
+		aborted(Panicked, AbortError(value))
+		panic(value)
+	}
+
+	aborted(Exited, ErrExited)
+}
+
+// AbortError describes why a function has not returned, given the result of recover. Call it from the deferred function.
+func AbortError(recovered any) error {
+	if recovered == nil {
+		return ErrExited
+	}
+
+	return newPanicError("handler panicked", recovered)
+}
