@@ -122,9 +122,16 @@ func (t *Ticket) MustWait() bool {
 // PredecessorFailed reports whether an earlier message has failed.
 func (t *Ticket) PredecessorFailed() bool { return !t.MustWait() && t.predecessor.failed }
 
+// AwaitPredecessor waits until the previous message has succeeded or failed.
+func (t *Ticket) AwaitPredecessor() {
+	if t.MustWait() { // a blocking receive takes the channel's lock, and all unordered messages share one channel
+		<-t.predecessor.done
+	}
+}
+
 // AwaitTurn waits for the previous message. If that has failed, AwaitTurn nacks this message and returns false.
 func (t *Ticket) AwaitTurn() bool {
-	if <-t.predecessor.done; t.predecessor.failed {
+	if t.AwaitPredecessor(); t.predecessor.failed {
 		t.NackAfterPredecessor()
 	}
 
