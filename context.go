@@ -1,12 +1,10 @@
 package inbox
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
-	"maps"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jmoiron/sqlx"
@@ -153,7 +151,7 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 		}
 
 		ctx := msg.Context()
-		collect := func(tx *process.Tx) error { return tx.Collect(ctx, &batchFunc, msg) }
+		collect := func(tx *process.Tx) error { return tx.CallBatchFunc(ctx, &batchFunc, msg) }
 
 		if tx := openTx(ctx); tx != nil {
 			return collect(tx)
@@ -171,45 +169,4 @@ func openTx(ctx context.Context) *process.Tx {
 	}
 
 	return tx
-}
-
-// lend puts the transaction into the message's context while a handler runs, and returns a function that restores the
-// message. Handlers may change a message, and that must not reach the next attempt, the middlewares outside, or a
-// broker that delivers the same message value again, as watermill-kafka and watermill-sql do. takeBack returns the
-// context that the handler has set, or nil.
-func lend(ctx context.Context, tx *process.Tx) (takeBack func() (handlerSet context.Context)) {
-	msg := tx.Work.Message
-	original, uuid, metadata, payload := msg.Context(), msg.UUID, msg.Metadata, msg.Payload
-
-	parent, cancel := original, context.CancelFunc(func() {})
-
-	switch deadline, ok := ctx.Deadline(); {
-	case tx.StoreTx().Batch: // ends with the batch, and has the values of the message
-		parent = ctx
-	case ok: // drivers interrupt a statement when its own context ends, not when that of the transaction does
-		parent, cancel = context.WithDeadline(original, deadline)
-	}
-
-	handlerCtx := tx.Work.Attempt.CallContext(tx.Interruptible(parent), tx, msg)
-
-	msg.SetContext(handlerCtx)
-	msg.Metadata, msg.Payload = maps.Clone(metadata), bytes.Clone(payload)
-
-	return func() (handlerSet context.Context) {
-		tx.Revoke()
-		cancel()
-
-		if msg.Context() != handlerCtx {
-			handlerSet = msg.Context()
-		}
-
-		msg.SetContext(original)
-		msg.Metadata, msg.Payload = metadata, payload
-
-		if msg.UUID != uuid { // a subscriber may be reading it, to log its wait for the ack
-			msg.UUID = uuid
-		}
-
-		return handlerSet
-	}
 }

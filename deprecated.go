@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox/internal/core/admit"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -230,7 +231,7 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 		ctx := msg.Context()
 		_, dispatched := attempt.From(ctx).Dispatched()
 
-		if dispatched || ib.runningCall(msg) != nil {
+		if dispatched || admit.RunningCall(attempt.From(ctx), ib.db) != nil {
 			return next(msg) // the subscriber or the outer middleware counts
 		}
 
@@ -313,7 +314,7 @@ func (a countedAttempt) storeDeadLetter(ctx context.Context, attempts int, cause
 	stored, err := a.counter.StoreDeadLetter(ctx, a.msg, attempts, cause)
 	if stored {
 		a.ib.logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", cause, fieldsOf(a.event))
-		a.ib.callErrorHook(ctx, a.ib.hooks.Dead, a.event, cause)
+		a.ib.reporter.Dead(ctx, identity.Event(a.event), cause)
 	}
 
 	switch {

@@ -3,6 +3,7 @@ package inbox
 import (
 	"errors"
 
+	"github.com/watermill-inbox/inbox/internal/core/admit"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -21,7 +22,7 @@ var (
 
 	// ErrAlreadyAcked is returned for a message that was acked or nacked before it reached the middleware, for example
 	// by Watermill's InstantAck. The inbox cannot keep its guarantees for such a message.
-	ErrAlreadyAcked = errors.New("message was acked or nacked before the inbox")
+	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
 	// ErrInFlight is returned when another transaction is still processing the same event after the lock_timeout of the
 	// connection, and for a copy of an event that is handled inside the event's own handler. The message is nacked; when

@@ -2,16 +2,13 @@ package inbox
 
 import (
 	"context"
-	"fmt"
-	"runtime/debug"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
-	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
 // Hooks are callbacks that observe the processing of events, for metrics and tests. All of them are optional. They are
@@ -158,41 +155,36 @@ func both3[A, B, C any](first, second func(A, B, C)) func(A, B, C) {
 	}
 }
 
-func (ib *Inbox) callHook(ctx context.Context, hook func(context.Context, Event), ev Event) {
-	if hook != nil {
-		ib.guard(ev, "hook", func() { hook(WithoutTx(context.WithoutCancel(ctx)), ev) })
-	}
-}
-
-func (ib *Inbox) callErrorHook(ctx context.Context, hook func(context.Context, Event, error), ev Event, err error) {
-	if hook != nil {
-		ib.guard(ev, "hook", func() { hook(WithoutTx(context.WithoutCancel(ctx)), ev, err) })
-	}
-}
-
 func (ib *Inbox) rowsHook(hook func(context.Context, int64)) func(context.Context, int64) {
 	return func(ctx context.Context, rows int64) {
 		if hook != nil {
-			ib.guard(Event{}, "hook", func() { hook(ctx, rows) })
+			ib.reporter.CallHook(func() { hook(ctx, rows) })
 		}
 	}
 }
 
-// workerHooks returns the hooks in the form that internal/worker takes.
-func (ib *Inbox) workerHooks() worker.Hooks {
-	return worker.Hooks{
-		Processed: func(ctx context.Context, ev identity.Event) {
-			ib.activity.Of(ev.Consumer).Succeeded.Add(1)
-			ib.callHook(ctx, ib.hooks.Processed, Event(ev))
-		},
-		Duplicate: func(ctx context.Context, ev identity.Event) { ib.reportDuplicate(ctx, Event(ev)) },
-		Collision: func(ctx context.Context, ev identity.Event) { ib.reportCollision(ctx, Event(ev)) },
-		Failed:    func(ctx context.Context, ev identity.Event, err error) { ib.reportFailure(ctx, Event(ev), err) },
-		Dead: func(ctx context.Context, ev identity.Event, err error) {
-			ib.callErrorHook(ctx, ib.hooks.Dead, Event(ev), err)
-		},
-		LeaseLost: func(ctx context.Context, ev identity.Event) { ib.callHook(ctx, ib.hooks.LeaseLost, Event(ev)) },
+// internal converts the hooks that concern one event.
+func (h Hooks) internal() report.Hooks {
+	return report.Hooks{
+		Processed: eventHook(h.Processed), Duplicate: eventHook(h.Duplicate), Collision: eventHook(h.Collision),
+		LeaseLost: eventHook(h.LeaseLost), Failed: errorHook(h.Failed), Retried: errorHook(h.Retried), Dead: errorHook(h.Dead),
 	}
+}
+
+func eventHook(hook func(context.Context, Event)) report.Hook {
+	if hook == nil {
+		return nil
+	}
+
+	return func(ctx context.Context, ev identity.Event) { hook(ctx, Event(ev)) }
+}
+
+func errorHook(hook func(context.Context, Event, error)) report.ErrorHook {
+	if hook == nil {
+		return nil
+	}
+
+	return func(ctx context.Context, ev identity.Event, err error) { hook(ctx, Event(ev), err) }
 }
 
 // timed passes measured steps on to the hook.
@@ -205,76 +197,8 @@ func (ib *Inbox) timed(steps ...process.Step) {
 			step.Events[i] = Event(ev)
 		}
 
-		ib.guard(Event{}, "hook", func() { ib.hooks.Timed(step) })
+		ib.reporter.CallHook(func() { ib.hooks.Timed(step) })
 	}
-}
-
-// afterCommit calls the AfterCommit functions and the Processed hook.
-func (ib *Inbox) afterCommit(tx *process.Tx) {
-	ev, fns := Event(tx.Work.Event.Event), tx.AfterCommitFuncs()
-	ib.activity.Of(ev.Consumer).Succeeded.Add(1)
-
-	if len(fns) == 0 && ib.hooks.Processed == nil {
-		return
-	}
-
-	ctx := WithoutTx(context.WithoutCancel(tx.Work.Attempt.CallContext(tx.Work.Context, tx, tx.Work.Message)))
-	for _, fn := range fns {
-		ib.guard(ev, "AfterCommit function", func() { fn(ctx) })
-	}
-
-	ib.callHook(ctx, ib.hooks.Processed, ev)
-}
-
-// reportDuplicate tells that an event had been processed or stored before.
-func (ib *Inbox) reportDuplicate(ctx context.Context, ev Event) {
-	ib.activity.Of(ev.Consumer).Duplicates.Add(1)
-	ib.logger.Debug("Inbox skipped a duplicate", fieldsOf(ev))
-	ib.callHook(ctx, ib.hooks.Duplicate, ev)
-}
-
-// reportFailure tells that an attempt has failed.
-func (ib *Inbox) reportFailure(ctx context.Context, ev Event, err error) {
-	ib.activity.Of(ev.Consumer).Failed.Add(1)
-	ib.callErrorHook(ctx, ib.hooks.Failed, ev, err)
-}
-
-// guard calls a function of the user after the transaction has ended, when a panic must not fail the message any more.
-func (ib *Inbox) guard(ev Event, what string, fn func()) {
-	returned := false
-
-	defer func() {
-		if returned { // recover has a large frame, and would grow the stack of every message's goroutine
-			return
-		}
-
-		if r := recover(); r != nil {
-			ib.logger.Error("Inbox "+what+" panicked; fix it. The event is not affected", fmt.Errorf("panic: %v", r), fieldsOf(ev).Add(watermill.LogFields{
-				"stack": string(debug.Stack()),
-			}))
-		}
-	}()
-
-	fn()
-
-	returned = true
 }
 
 func fieldsOf(ev Event) watermill.LogFields { return identity.Event(ev).LogFields() }
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
-}
-
-// collisionLogInterval limits each consumer's warnings, because a producer may change the payload of every duplicate.
-const collisionLogInterval = time.Minute
-
-func (ib *Inbox) reportCollision(ctx context.Context, ev Event) {
-	ib.advice.WarnEvery(collisionLogInterval, advice.Collision, identity.Event(ev), worker.ErrCollision)
-	ib.callHook(ctx, ib.hooks.Collision, ev)
-}

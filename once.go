@@ -58,7 +58,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 
 	a, dispatched := attempt.From(ctx).Dispatched()
 	if !dispatched && tx != nil {
-		a = tx.Work.Attempt
+		a = tx.Call.Attempt
 	} else if !dispatched {
 		return failed(errNoTx)
 	}
@@ -71,7 +71,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	if tx != nil {
-		db, event, isNew = tx.DB(), tx.Work.Event, tx.AddOnceName(step)
+		db, event, isNew = tx.DB(), tx.Call.Event, tx.AddOnceName(step)
 		ctx = attempt.EnterOnce(ctx)
 		err = tx.Scope().Use(ctx, func() (err error) {
 			kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)

@@ -117,6 +117,11 @@ func WithoutHandlers(names ...string) Option {
 		"WithoutHandlers(%q): a name is empty", names))
 }
 
+// isExcluded reports whether [WithoutHandlers] names the message's handler.
+func (c *config) isExcluded(msg *message.Message) bool {
+	return len(c.excluded) > 0 && slices.Contains(c.excluded, message.HandlerNameFromCtx(msg.Context()))
+}
+
 // WithEventTime sets a function that finds the time of events whose id does not contain one, as a UUIDv7 or ULID does.
 // Events with a time are stored in order of time, which keeps the index small, and are partitioned by it, see
 // [WithPartitioning]. By default, other ids have no time.

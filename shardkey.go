@@ -3,7 +3,6 @@ package inbox
 import (
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -30,7 +29,8 @@ func WithShardKey[K int64 | string](fn func(*message.Message) (K, error)) Option
 			return fmt.Errorf("WithShardKey needs the dialect mysql, not %s: use Pick for several databases", c.engine.Name())
 		}
 
-		c.engine = mysql.Sharded{TextKeys: reflect.TypeFor[K]().Kind() == reflect.String}
+		_, isText := any(*new(K)).(string)
+		c.engine = mysql.Sharded{TextKeys: isText}
 		c.shardKey = func(msg *message.Message) (store.ShardKey, error) { return fn(msg) }
 
 		return nil
@@ -56,6 +56,18 @@ func (c *config) configureSharding() error {
 	c.batching = 1 // a routed transaction has one shard key
 
 	return nil
+}
+
+// withShardKey makes identify add the event's shard key.
+func (c *config) withShardKey(identify identifyFunc) identifyFunc {
+	return func(msg *message.Message) (store.Event, error) {
+		event, err := identify(msg)
+		if err == nil {
+			err = c.setShardKey(&event, msg)
+		}
+
+		return event, err
+	}
 }
 
 // setShardKey does nothing without WithShardKey.

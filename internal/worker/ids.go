@@ -10,14 +10,12 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/brokerdata"
+	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
-
-// ErrCollision describes a duplicate whose payload differs from the first delivery's.
-var ErrCollision = errors.New("inbox: an event with the same id and another payload is on record")
 
 // ackStored acks the messages of an event that has been stored, now or earlier.
 func (s *subscription) ackStored(a queue.Arrival) {
@@ -63,7 +61,7 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 
 	hash := sha256.Sum256(msg.Payload)
 	ev.ID += "#" + hex.EncodeToString(hash[:8])
-	a := queue.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: ErrCollision}
+	a := queue.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: report.ErrCollision}
 
 	isNew, err := s.storeDead(a)
 	if isNew {

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -20,26 +21,6 @@ var (
 // ErrIllegal is returned for a change that is impossible in the current state.
 var ErrIllegal = errors.New("illegal change of an attempt")
 
-// Result is how a transaction has ended.
-type Result struct {
-	Ending    Ending
-	Err       error // if RolledBack
-	Publishes bool  // outputs are published next
-	Collides  bool  // if Known: the record has another payload
-}
-
-// Ending is the kind of a [Result].
-type Ending uint8
-
-// The endings of a transaction.
-const (
-	RolledBack Ending = iota
-	Committed         // with the handler's writes
-	Known             // the event was on record, so the handler was not called
-	Ignored           // the handler has returned ErrSkip
-	Refused           // an earlier message of the ordering key has failed or is stored, so the handler was not called
-)
-
 // update changes the state under the attempt's lock.
 func (a *Attempt) update(change func(s *State)) {
 	a.mu.Lock()
@@ -49,11 +30,11 @@ func (a *Attempt) update(change func(s *State)) {
 }
 
 // updateIf is update for a change that is not legal in every state.
-func (a *Attempt) updateIf(name string, legal func(s State) bool, change func(s *State)) error {
+func (a *Attempt) updateIf(name string, legal func(s *State) bool, change func(s *State)) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if !legal(a.state) {
+	if !legal(&a.state) {
 		return fmt.Errorf("%w: %s in stage %d", ErrIllegal, name, a.state.Stage)
 	}
 
@@ -66,11 +47,11 @@ func (a *Attempt) updateIf(name string, legal func(s State) bool, change func(s 
 func (a *Attempt) NoteEntry() { a.update(func(s *State) { s.Entered = true }) }
 
 // NoteCall starts a call of the handler. The result and the verdict of an earlier call no longer count.
-func (a *Attempt) NoteCall() {
-	a.update(func(s *State) {
-		s.Call = Call{}
-		s.resume()
-	})
+func (a *Attempt) NoteCall() { a.update((*State).beginCall) }
+
+func (s *State) beginCall() {
+	s.Call = Call{}
+	s.resume()
 }
 
 func (s *State) resume() {
@@ -102,21 +83,28 @@ func (s *State) open(by Opener) error {
 	return nil
 }
 
-// End records the result of the transaction that Begin has reserved.
-func (a *Attempt) End(r Result) error {
-	a.Unbind()
+// End records the result of the transaction that Begin has reserved, and returns the transaction's claim.
+func (a *Attempt) End(r *Result) (claim Claim, err error) {
+	if r.Outcome == Held {
+		cmp.Or(a.Whole, a).noteHeldKey()
+	}
 
-	return a.updateIf("End", func(s State) bool { return s.Open != Nobody }, func(s *State) { s.close(r) })
+	err = a.updateIf("End", func(s *State) bool { return s.Open != Nobody }, func(s *State) {
+		a.tx, claim = nil, s.Claim
+		s.close(r)
+	})
+
+	return claim, err
 }
 
-func (s *State) close(r Result) {
+func (s *State) close(r *Result) {
 	by := s.Open
 	s.Open = Nobody
 
-	switch r.Ending {
-	case Refused:
+	switch r.Outcome {
+	case Refused, Held:
 		return
-	case RolledBack:
+	case Failed:
 		if s.noteError(r.Err); by != InTx { // after InTx, the handler may still recover
 			s.Call.Failed, s.Reported = true, true
 		}
@@ -126,13 +114,13 @@ func (s *State) close(r Result) {
 		s.CommittedBy = by
 	}
 
-	s.Call.Completed, s.Collides = r.Ending != Ignored, r.Collides
+	s.Call.Completed, s.Collides = r.Outcome != Ignored, r.Collides
 
 	switch {
 	case s.Stage == Deleted, s.Stage == Settled:
-	case r.Ending == Ignored:
+	case r.Outcome == Ignored:
 		s.Stage = Skipped
-	case r.Publishes:
+	case r.Publishes():
 		s.Stage = Publishing
 	default:
 		s.Stage = Processed
@@ -141,12 +129,12 @@ func (s *State) close(r Result) {
 
 // BeginDeletion precedes the commit of a transaction that deletes the stored message.
 func (a *Attempt) BeginDeletion() error {
-	return a.updateIf("BeginDeletion", func(s State) bool { return s.Open != Nobody && s.Claim.IsLeased() }, func(s *State) { s.Stage = Deleted })
+	return a.updateIf("BeginDeletion", func(s *State) bool { return s.Open != Nobody && s.Claim.IsLeased() }, func(s *State) { s.Stage = Deleted })
 }
 
 // UndoDeletion follows BeginDeletion if the transaction has failed.
 func (a *Attempt) UndoDeletion() error {
-	return a.updateIf("UndoDeletion", func(s State) bool { return s.Stage == Deleted }, func(s *State) { s.Stage = Handling })
+	return a.updateIf("UndoDeletion", func(s *State) bool { return s.Stage == Deleted }, func(s *State) { s.Stage = Handling })
 }
 
 // NoteFailedCall records the error that a call of the handler has returned.
@@ -175,12 +163,8 @@ func (a *Attempt) NoteVerdict(v Verdict, err error) {
 	})
 }
 
-// noteDeferred records that an inner inbox will call the handler in a later attempt. This attempt must leave no record, which
-// would make that attempt a duplicate.
-func (a *Attempt) noteDeferred() { a.update(func(s *State) { s.Call.Deferred = true }) }
-
-// NoteHeldKey records that the message's ordering key is held. The attempt does not count, whatever the handler answers.
-func (a *Attempt) NoteHeldKey() { a.update(func(s *State) { s.Held = true }) }
+// noteHeldKey records that the message's ordering key is held. The attempt does not count, whatever the handler answers.
+func (a *Attempt) noteHeldKey() { a.update(func(s *State) { s.Held = true }) }
 
 // NotePartialCommit records that a failed handler has committed a part of its work. No further transaction may repeat that part,
 // and the message becomes a dead letter.
@@ -210,16 +194,16 @@ func (a *Attempt) NotePublishing(err error) {
 
 // DropOutputs finishes a processed event whose handler can no longer publish its outputs.
 func (a *Attempt) DropOutputs() error {
-	return a.updateIf("DropOutputs", func(s State) bool { return s.Claim.Unpublished && s.Stage != Settled }, func(s *State) { s.Stage = Processed })
+	return a.updateIf("DropOutputs", func(s *State) bool { return s.Claim.Unpublished && s.Stage != Settled }, func(s *State) { s.Stage = Processed })
 }
 
 // NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still unstored if the
 // event was on record.
 func (a *Attempt) NoteStored(claim Claim, collides bool) error {
-	return a.updateIf("NoteStored", func(s State) bool { return s.Claim.Kind == Unstored }, func(s *State) { s.Claim, s.Collides = claim, collides })
+	return a.updateIf("NoteStored", func(s *State) bool { return s.Claim.Kind == Unstored }, func(s *State) { s.Claim, s.Collides = claim, collides })
 }
 
 // LoseLease records that another worker may have the message. An event that is complete cannot be lost.
 func (a *Attempt) LoseLease() error {
-	return a.updateIf("LoseLease", func(s State) bool { return s.Stage.IsActive() && s.Claim.IsLeased() }, func(s *State) { s.Stage = Lost })
+	return a.updateIf("LoseLease", func(s *State) bool { return s.Stage.IsActive() && s.Claim.IsLeased() }, func(s *State) { s.Stage = Lost })
 }

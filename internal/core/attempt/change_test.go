@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -25,35 +27,35 @@ func TestLegalChanges(t *testing.T) {
 		want   State
 	}{
 		"a call forgets the previous call": {
-			State{Stage: Skipped, Err: errHandler, Call: Call{Failed: true, Deferred: true, Verdict: reject}}, always((*Attempt).NoteCall), State{Err: errHandler},
+			State{Stage: Skipped, Err: errHandler, Call: Call{Failed: true, Verdict: reject}}, always((*Attempt).NoteCall), State{Err: errHandler},
 		},
 		"the middleware opens a transaction": {State{Call: Call{Failed: true}}, opening(Middleware), State{Open: Middleware, UnderMiddleware: true}},
 		"InTx keeps the handler's verdict":   {State{Stage: Skipped, Call: Call{Verdict: reject}}, opening(InTx), State{Open: InTx, Call: Call{Verdict: reject}}},
 		"a commit": {
-			State{Open: InTx}, ending(Result{Ending: Committed}), State{Stage: Processed, CommittedBy: InTx, Call: Call{Completed: true}},
+			State{Open: InTx}, ending(Result{Outcome: Committed}), State{Stage: Processed, CommittedBy: InTx, Call: Call{Completed: true}},
 		},
 		"a commit of outputs": {
 			State{Open: Middleware},
-			ending(Result{Ending: Committed, Publishes: true}),
+			ending(Result{Outcome: Committed, Outputs: make([]*message.Message, 1)}),
 			State{Stage: Publishing, CommittedBy: Middleware, Call: Call{Completed: true}},
 		},
 		"a commit that deletes the message": {
-			State{Stage: Deleted, Open: InTx}, ending(Result{Ending: Committed}), State{Stage: Deleted, CommittedBy: InTx, Call: Call{Completed: true}},
+			State{Stage: Deleted, Open: InTx}, ending(Result{Outcome: Committed}), State{Stage: Deleted, CommittedBy: InTx, Call: Call{Completed: true}},
 		},
 		"a colliding duplicate": {
-			State{Open: InTx}, ending(Result{Ending: Known, Collides: true}), State{Stage: Processed, Collides: true, Call: Call{Completed: true}},
+			State{Open: InTx}, ending(Result{Outcome: Duplicate, Collides: true}), State{Stage: Processed, Collides: true, Call: Call{Completed: true}},
 		},
-		"a late result leaves the attempt settled": {State{Stage: Settled, Open: InTx}, ending(Result{Ending: Ignored}), State{Stage: Settled}},
-		"ErrSkip in a transaction":                 {State{Open: InTx}, ending(Result{Ending: Ignored}), State{Stage: Skipped}},
-		"a failed predecessor":                     {State{Open: Middleware}, ending(Result{Ending: Refused}), State{}},
-		"a handler can recover from InTx":          {State{Open: InTx}, ending(Result{Err: errHandler}), State{Err: errHandler}},
+		"a late result leaves the attempt settled": {State{Stage: Settled, Open: InTx}, ending(Result{Outcome: Ignored}), State{Stage: Settled}},
+		"ErrSkip in a transaction":                 {State{Open: InTx}, ending(Result{Outcome: Ignored}), State{Stage: Skipped}},
+		"a failed predecessor":                     {State{Open: Middleware}, ending(Result{Outcome: Refused}), State{}},
+		"a handler can recover from InTx":          {State{Open: InTx}, ending(Failure(errHandler)), State{Err: errHandler}},
 		"a rollback fails the middleware's call": {
-			State{Open: Middleware}, ending(Result{Err: errHandler}), State{Err: errHandler, Reported: true, Call: Call{Failed: true}},
+			State{Open: Middleware}, ending(Failure(errHandler)), State{Err: errHandler, Reported: true, Call: Call{Failed: true}},
 		},
 		"a deletion":                       {State{Open: InTx, Claim: leased}, (*Attempt).BeginDeletion, State{Stage: Deleted, Open: InTx, Claim: leased}},
 		"a failed deletion":                {State{Stage: Deleted}, (*Attempt).UndoDeletion, State{}},
 		"a verdict keeps the last error":   {State{Err: errHandler}, always(func(a *Attempt) { a.NoteVerdict(reject, nil) }), State{Err: errHandler, Call: Call{Verdict: reject}}},
-		"a held key":                       {State{Claim: unstored}, always((*Attempt).NoteHeldKey), State{Claim: unstored, Held: true}},
+		"a held key":                       {State{Open: InTx, Claim: unstored}, ending(Result{Outcome: Held}), State{Claim: unstored, Held: true}},
 		"the message reaches the inbox":    {State{}, always((*Attempt).NoteEntry), State{Entered: true}},
 		"a skip":                           {State{}, always((*Attempt).Skip), State{Stage: Skipped}},
 		"a skip does not undo a commit":    {State{Stage: Publishing}, always((*Attempt).Skip), State{Stage: Publishing}},
@@ -63,7 +65,6 @@ func TestLegalChanges(t *testing.T) {
 		"a later publish":                  {State{Unsent: true}, always(func(a *Attempt) { a.NotePublishing(nil) }), State{}},
 		"an answer":                        {State{Stage: Lost}, settling, State{Stage: Settled}},
 		"a deleted message stays deleted":  {State{Stage: Deleted}, settling, State{Stage: Deleted}},
-		"an inner inbox defers the call":   {State{}, always((*Attempt).noteDeferred), State{Call: Call{Deferred: true}}},
 		"outputs without a publisher drop": {State{Claim: Claim{Unpublished: true}}, (*Attempt).DropOutputs, State{Stage: Processed, Claim: Claim{Unpublished: true}}},
 	} {
 		if got, err := apply(c.from, c.change); err != nil || got != c.want {
@@ -86,7 +87,7 @@ func TestRefusedChanges_leave_the_state_alone(t *testing.T) {
 		"InTx after InTx":                     {State{Call: Call{Completed: true}}, opening(InTx), ErrSecondInTx},
 		"the middleware inside InTx":          {State{Open: InTx}, opening(Middleware), store.ErrInFlight},
 		"the middleware after InTx":           {State{CommittedBy: InTx}, opening(Middleware), ErrPreempted},
-		"a result without a transaction":      {State{}, ending(Result{}), ErrIllegal},
+		"a result without a transaction":      {State{}, ending(Failure(errHandler)), ErrIllegal},
 		"a deletion without a transaction":    {State{Claim: leased}, (*Attempt).BeginDeletion, ErrIllegal},
 		"a deletion of an unstored message":   {State{Open: InTx, Claim: unstored}, (*Attempt).BeginDeletion, ErrIllegal},
 		"a failed deletion that never began":  {State{}, (*Attempt).UndoDeletion, ErrIllegal},
@@ -117,6 +118,12 @@ func opening(by Opener) func(a *Attempt) error {
 	return func(a *Attempt) error { _, err := a.Begin(by); return err }
 }
 
-func ending(r Result) func(a *Attempt) error { return func(a *Attempt) error { return a.End(r) } }
+func ending(r Result) func(a *Attempt) error {
+	return func(a *Attempt) error {
+		_, err := a.End(&r)
+
+		return err
+	}
+}
 
 func settling(a *Attempt) error { _, err := a.Settle(Answer{}); return err }

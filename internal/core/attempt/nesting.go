@@ -37,8 +37,12 @@ func (a *Attempt) BeginNesting(ctx context.Context, msg *message.Message) (n *Ne
 
 // DeferHosts tells the attempts around a that their handler has not run, because a's inbox has the event in its queue.
 func (a *Attempt) DeferHosts(ctx context.Context, msg *message.Message) {
-	a.forEachHost(ctx, msg, (*Attempt).noteDeferred)
+	a.forEachHost(ctx, msg, func(host *Attempt) { host.deferred.Store(true) })
 }
+
+// IsDeferred reports whether an inbox inside the current handler call has left the event to its queue. This attempt must then
+// leave no record, which would turn the later attempt of that queue into a duplicate.
+func (a *Attempt) IsDeferred() bool { return a.deferred.Load() }
 
 // forEachHost calls fn for the hosts of a: the other attempts in whose handler call for msg the context was made.
 func (a *Attempt) forEachHost(ctx context.Context, msg *message.Message, fn func(host *Attempt)) {

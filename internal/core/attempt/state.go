@@ -35,7 +35,6 @@ type State struct {
 type Call struct {
 	Failed    bool // the handler has returned an error
 	Completed bool // a transaction has completed the event, or has found it complete
-	Deferred  bool // an inbox inside the call has left the event to its queue
 	Verdict   Verdict
 }
 
@@ -87,6 +86,10 @@ const (
 type Claim struct {
 	Kind       Kind
 	UnlessHeld store.OrderingKey // of an unstored message, which must not overtake the stored messages of this key
+
+	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil. That
+	// inbox may use the same tables.
+	ForeignLease *store.Token
 
 	// The remaining fields describe a leased message.
 	Token       store.Token

@@ -34,6 +34,9 @@ type PoisonedError struct{ reason string }
 
 func (e PoisonedError) Error() string { return "moved to the poison queue: " + e.reason }
 
+// IsPoisoned reports whether err is a [PoisonedError].
+func IsPoisoned(err error) bool { return errors.As(err, new(PoisonedError)) }
+
 // maxInspections limits the stack walks of one call, which cost microseconds each.
 const maxInspections = 64
 
@@ -162,7 +165,7 @@ func (o *observer) onRetry(step func(level int) error) bool {
 	if o.aborted == nil {
 		// A Retry has two frames during an attempt, and one frame while it waits.
 		if err := step((s.retryFrames + 1) / 2); err != nil {
-			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.tx.Work.Event.Event, err)
+			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.tx.Call.Event.Event, err)
 		}
 	}
 

@@ -43,7 +43,7 @@ func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 	}
 
 	if found.Has(CircuitBreaker) {
-		tx.Work.Attempt.Source.NoteMiddlewares(attempt.InnerBreaker)
+		tx.Call.Source.NoteMiddlewares(attempt.InnerBreaker)
 	}
 
 	if found.Has(RequestHandler) && err == nil && len(outputs) == 0 && len(tx.Kept()) == 0 {
@@ -75,4 +75,31 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 
 func (g *Guard) warn(msg *message.Message, w advice.Warning) {
 	g.Advice.Warn(w, message.HandlerNameFromCtx(msg.Context()))
+}
+
+// ReportCalls tells the subscriber that has dispatched a message about each call of h, and about the middlewares in front of h.
+func ReportCalls(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) (outputs []*message.Message, err error) {
+		a, ok := attempt.From(msg.Context()).Dispatched()
+		if !ok {
+			return h(msg)
+		}
+
+		if a.NoteEntry(); a.Source.IsSampled() {
+			a.Source.NoteMiddlewares(Outside() | attempt.Inspected)
+		}
+
+		succeeded := false
+
+		defer func() { // a breaker also counts panics
+			if !succeeded {
+				a.Source.NoteFailure()
+			}
+		}()
+
+		outputs, err = h(msg)
+		succeeded = err == nil
+
+		return outputs, err
+	}
 }

@@ -11,111 +11,131 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
+// Code that was written for a connection pool can fail only because it runs in one transaction. The inbox then repeats the
+// transaction with other settings, and remembers them for the consumer's next events.
+
 // consumer is what the inbox has learned about a handler. Each finding saves a later event a repeated transaction or a round
 // trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
-	guarded   atomic.Bool                        // it continues after failed statements, so each statement gets a savepoint
-	isolation atomic.Pointer[sql.IsolationLevel] // nil until a snapshot was too old for it; then it also avoids batches
+	guarded   atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
+	isolation atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot; then it also avoids batches
 
-	outlastsIdleLimit   atomic.Bool // see learnIdleLimit
-	beginsWithSavepoint atomic.Bool
-	cautiousCallsLeft   atomic.Int32
+	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
+	beginsWithSavepoint atomic.Bool  // so the claim sets a savepoint in advance
+	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
 }
 
-func (p *Processor) consumerOf(w *Work) *consumer {
-	c, ok := p.consumers.Load(w.Consumer)
+// settings are the transaction settings that the inbox has chosen for one event.
+type settings struct {
+	guarded   bool                 // each statement gets a savepoint
+	isolation sql.IsolationLevel   // sql.LevelDefault if none was chosen
+	final     bool                 // no other isolation level is left to try
+	refused   []sql.IsolationLevel // the levels that have failed since the last conflict
+}
+
+func (p *Processor) consumerOf(c *Call) *consumer {
+	found, ok := p.consumers.Load(c.Event.Consumer)
 	if !ok {
-		c, _ = p.consumers.LoadOrStore(w.Consumer, new(consumer))
+		found, _ = p.consumers.LoadOrStore(c.Event.Consumer, new(consumer))
 	}
 
-	return c.(*consumer)
+	return found.(*consumer)
 }
 
-// adapt changes the next transaction of an event whose handler has failed only because it is not on a pool, and reports whether
-// it has changed anything. refused has the isolation levels that were tried.
+// adapt changes the settings of a call after its transaction t has failed, and reports whether other settings may help.
 //
-// Such a handler may catch an error, such as a unique violation, and continue although PostgreSQL has aborted the transaction. Or it
-// may read from a snapshot that is too old, see [session.IsolationError].
-func (p *Processor) adapt(w *Work, refused *[]sql.IsolationLevel) bool {
-	s := w.transaction.session
-	if s == nil {
+// The handler may have caught an error, such as a unique violation, and continued although PostgreSQL had aborted the
+// transaction. Or it may have read from a snapshot that is too old, see [session.IsolationError].
+func (p *Processor) adapt(c *Call, t *Transaction) bool {
+	if t.Session == nil {
 		return false
 	}
 
-	if w.transaction.hitIdleLimit() {
+	if t.hitIdleLimit() {
 		return true
 	}
 
-	if s.NeedsGuards() && !w.guarded {
-		w.guarded = true
+	s := &c.settings
+
+	if t.Session.NeedsGuards() && !s.guarded {
+		s.guarded = true
 
 		return true
 	}
 
-	needed := s.NeededIsolation()
+	needed := t.Session.NeededIsolation()
 	if needed == sql.LevelDefault {
 		return false
 	}
 
-	if *refused = append(*refused, w.transaction.isolation); slices.Contains(*refused, needed) {
-		needed, w.isolationIsFinal = sql.LevelSerializable, true
-		p.Advice.WarnAt(advice.Polling, w.Event.Event, nil)
+	if s.refused = append(s.refused, t.isolation); slices.Contains(s.refused, needed) {
+		needed, s.final = sql.LevelSerializable, true
+		p.Advice.WarnAt(advice.Polling, c.Event.Event, nil)
 	}
 
-	w.isolation = needed
-	p.learnIsolation(w, needed)
+	s.isolation = needed
+	p.learnIsolation(c, needed)
 
 	return true
 }
 
-// learnGuards follows a commit. Guards cost two round trips for each statement, so a consumer keeps them only if they have helped.
-func (p *Processor) learnGuards(w *Work) {
-	if w.guarded && !w.consumer.guarded.Swap(true) {
+// learnGuards follows a successful transaction. Guards cost two round trips for each statement, so a consumer keeps them only
+// if they have helped.
+func (p *Processor) learnGuards(c *Call) {
+	if c.settings.guarded && !c.consumer.guarded.Swap(true) {
 		p.DB.Settings.Logger.Info("Inbox now sets a savepoint for each statement of a handler that continues after failed statements; "+
-			"avoiding the failure, for example with ON CONFLICT, is faster", w.LogFields())
+			"avoiding the failure, for example with ON CONFLICT, is faster", c.Event.LogFields())
 	}
 }
 
-// learnIsolation sets the level for a consumer's next events. sql.LevelDefault only takes the consumer out of batches.
-func (p *Processor) learnIsolation(w *Work, level sql.IsolationLevel) {
-	if before := w.consumer.isolation.Load(); before != nil && (level == sql.LevelDefault || level == *before) ||
-		!w.consumer.isolation.CompareAndSwap(before, &level) {
+// AvoidBatches makes the consumer of a call run its events alone, at their usual isolation level.
+func (p *Processor) AvoidBatches(c *Call) { p.learnIsolation(c, sql.LevelDefault) }
+
+// AvoidsBatches reports whether the call's consumer has needed a newer snapshot than a batch can give it.
+func (c *Call) AvoidsBatches() bool { return c.consumer.isolation.Load() != nil }
+
+// learnIsolation sets the level for a consumer's next events. sql.LevelDefault does not replace another level.
+func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
+	if before := c.consumer.isolation.Load(); before != nil && (level == sql.LevelDefault || level == *before) ||
+		!c.consumer.isolation.CompareAndSwap(before, &level) {
 		return
 	}
 
 	p.DB.Settings.Logger.Info("Inbox now runs a handler without batches and at this isolation level, because it would read from an outdated "+
-		"snapshot; WithConsumerTxOptions sets a level from the start", w.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
+		"snapshot; WithConsumerTxOptions sets a level from the start", c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
 }
 
-// txOptions returns the options of an event's transaction, and whether the inbox has chosen them.
-func (p *Processor) txOptions(w *Work) (opts *sql.TxOptions, adapted bool) {
-	level := w.isolation
-	if learned := w.consumer.isolation.Load(); learned != nil && level == sql.LevelDefault {
-		level = *learned
+// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and
+// otherwise sql.LevelDefault.
+func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
+	chosen = c.settings.isolation
+	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
+		chosen = *learned
 	}
 
-	if level != sql.LevelDefault {
-		return &sql.TxOptions{Isolation: level}, true
+	if chosen != sql.LevelDefault {
+		return &sql.TxOptions{Isolation: chosen}, chosen
 	}
 
-	return p.configuredOptions(w), false
+	return p.ConfiguredOptions(c), chosen
 }
 
-func (p *Processor) configuredOptions(w *Work) *sql.TxOptions {
-	if opts, ok := p.ConsumerOptions[w.Consumer]; ok {
+// ConfiguredOptions returns the transaction options that the user has set for a call's consumer, or nil.
+func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
+	if opts, ok := p.ConsumerOptions[c.Event.Consumer]; ok {
 		return opts
 	}
 
 	return p.Options
 }
 
-// cautiousCalls is for how many calls a consumer's batches set savepoints after its handler has needed a savepoint. Omitting them
-// again risks one failed batch, which wastes far fewer calls.
+// cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a savepoint.
+// Omitting savepoints again risks one failed batch, which wastes far fewer calls.
 const cautiousCalls = 1000
 
-// learnSavepoints follows a call that has succeeded. A failing handler ends its batch with or without savepoints.
+// learnSavepoints follows a successful call. A failing handler ends its batch with or without savepoints.
 func (c *consumer) learnSavepoints(use session.SavepointUse, inBatch bool) {
-	if !inBatch {
+	if !inBatch && c.beginsWithSavepoint.Load() != use.First { // a store would make the processors compete for the cache line
 		c.beginsWithSavepoint.Store(use.First)
 	}
 

@@ -14,33 +14,25 @@ import (
 // with a part of the handler's work. If the handler then fails, the next delivery would pass for a duplicate, and repeating
 // the handler would repeat the committed part. Only a person can decide, so the event becomes a dead letter.
 
-// endAndCheckClaim is end, followed by the search for a claim that a failed handler has committed.
-func (t *transaction) endAndCheckClaim(ctx context.Context, cause error) error {
-	w := t.unfinished
-	suspect := w != nil && cause != nil && !errors.Is(cause, ErrSkip) && t.session.MayHaveCommitted()
-
-	err := t.end(ctx, cause)
-	if !suspect || !t.keepPartlyCommitted(w, cause) || t.tx.Batch {
-		return err
+// rejectPartialCommit follows a failed transaction. It reports whether a handler has committed a part of its work, and its
+// event will therefore become a dead letter.
+func (t *Transaction) rejectPartialCommit(cause error) bool {
+	if t.unfinished == nil || errors.Is(cause, ErrSkip) || !t.Session.MayHaveCommitted() {
+		return false
 	}
 
-	return nil // the event's result is final, so nothing may repeat it
-}
-
-// keepPartlyCommitted reports whether the event was partly committed, and will be a dead letter.
-func (t *transaction) keepPartlyCommitted(w *Work, cause error) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), unclaimTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
 	defer cancel()
 
-	db, committed := t.p.DB, false
-	canKeep := w.Claim.Kind != attempt.Plain && t.tx.Stamp != ""
+	db, c, committed := t.p.DB, t.unfinished.Call, false
+	canKeep := c.IsDispatched() && t.Store.Stamp != ""
 
-	err := db.Within(ctx, store.Limits{ShardKey: w.ShardKey}, func(tx *store.Tx) (err error) {
-		if committed, err = db.Engine.(store.CommitDetector).IsClaimedBy(ctx, tx, t.tx.Stamp, w.Key); !committed || !canKeep {
+	err := db.Within(ctx, store.Limits{ShardKey: c.Event.ShardKey}, func(tx *store.Tx) (err error) {
+		if committed, err = db.Engine.(store.CommitDetector).IsClaimedBy(ctx, tx, t.Store.Stamp, c.Event.Key); !committed || !canKeep {
 			return err
 		}
 
-		return db.Ledger.Unclaim(ctx, tx, t.tx.Stamp, []identity.Key{w.Key})
+		return db.Ledger.Unclaim(ctx, tx, t.Store.Stamp, []identity.Key{c.Event.Key})
 	})
 
 	switch {
@@ -48,14 +40,15 @@ func (t *transaction) keepPartlyCommitted(w *Work, cause error) bool {
 		return false
 	case !canKeep || err != nil:
 		db.Settings.Logger.Error("Inbox has lost the rest of an event, because its handler committed the transaction and then failed; "+
-			"complete the event by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler", errors.Join(cause, err), w.LogFields())
+			"complete the event by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler", errors.Join(cause, err), c.Event.LogFields())
 
 		return false
 	}
 
-	w.result = Result{State: Failed, Err: fmt.Errorf("inbox: the handler committed a part of its work (by COMMIT, DDL or a stored procedure), "+
-		"which a requeue would repeat, and then failed: %w", cause)}
-	w.Attempt.NotePartialCommit(w.result.Err)
+	err = fmt.Errorf("inbox: the handler committed a part of its work (by COMMIT, DDL or a stored procedure), "+
+		"which a requeue would repeat, and then failed: %w", cause)
+	t.unfinished.Outcome, t.unfinished.err = attempt.Failed, err
+	c.NotePartialCommit(err)
 
 	return true
 }

@@ -1,8 +1,16 @@
-// Package process claims events in a transaction, runs a function for each, and commits. It is the same for the middleware and
-// for InTx, for one event and for a batch, and whether a message was stored or not.
+// Package process runs the inbox pattern for one event: claim the event's id, run the handler, and commit. It serves both the
+// middleware and InTx.
 //
-// This file reads from the outside in: Process repeats after an outage, alone repeats after a conflict, runTransaction begins and
-// ends one transaction, and claimRunCommit is the work in between.
+// This file is the main path, and reads from the outside in:
+//
+//	Process           runs a call, and reports its result
+//	Run               repeats after a database outage
+//	RunAlone          repeats after a conflict with another transaction
+//	Transaction.Run   begins and ends one transaction
+//	claimRunCommit    claims the event, runs the handler, and commits
+//
+// Optional features attach themselves to a [Call] as its [Scheduler] (batches, timeouts) or its [Claimer] (leases, held
+// ordering keys, former identities). They are in the packages batch, claims and admit, which a plain message does not need.
 package process
 
 import (
@@ -15,9 +23,9 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -26,185 +34,182 @@ var ErrSkip = errors.New("skip event")
 
 // Processor processes the events of one inbox. It is safe for concurrent use.
 type Processor struct {
-	DB              *store.DB
-	Advice          *advice.Log
-	Options         *sql.TxOptions            // nil: the database's defaults
-	ConsumerOptions map[string]*sql.TxOptions // replace Options
-	Timeout         time.Duration             // from begin to commit; 0: no limit
-	Timed           Timed                     // gets the durations of steps, after the transaction
-	// Retried is called before a transaction is run again after a conflict with another one.
-	Retried func(ctx context.Context, ev identity.Event, err error)
+	DB         *store.DB
+	Publishers *publish.Publishers
+	Reporter   *report.Reporter
+	Advice     *advice.Log
+	Broadcasts *advice.Broadcasts
 
-	budget    connectionBudget
+	Options         *sql.TxOptions            // nil: the database's defaults
+	ConsumerOptions map[string]*sql.TxOptions // replace Options for some consumers
+	Timeout         time.Duration             // from begin to commit; 0: no limit
+	Timed           Timed                     // gets the durations of a transaction's steps; may be nil
+
 	consumers sync.Map // *consumer by name
 }
 
-// Process processes an event, in a batch if there is one. Meanwhile it waits for the database if that is
-// unavailable, and for another transaction that is processing the event. A panic of Run continues in the caller.
-func (p *Processor) Process(w *Work, b *Batches) Result {
-	if w.Attempt.State().Stage == attempt.Deleted { // an earlier call of the handler has completed the message
-		return Result{State: Duplicate}
+// Process processes the event of a call, and reports the result. If the handler panics or ends its goroutine, Process reports a
+// failure, and the panic or exit continues.
+func (p *Processor) Process(c *Call) (result attempt.Result) {
+	if !c.IsDispatched() { // otherwise the subscriber tracks the whole attempt
+		defer p.Reporter.Activity.Of(c.Event.Consumer).Begin(c.Event.ID).End()
 	}
 
-	if w.Attempt.Watchdog != nil {
-		defer w.watch(b)()
+	returned := false
+	defer call.IfAborted(&returned, func(how call.Ending, err error) { p.reportAbort(c, &result, how, err) })
+
+	c.consumer = p.consumerOf(c)
+	result = c.Scheduler.Run(c)
+
+	// InTx has succeeded once it has committed, because its subscriber publishes the messages again.
+	if err := p.report(c, &result); err != nil && !c.InTx {
+		result = attempt.Failure(err)
 	}
 
-	w.consumer = p.consumerOf(w)
+	returned = true
 
-	err := p.DB.Outages.For(w.ShardKey).Hold(w.Context, func() error {
-		if b == nil || w.Nested || w.TimeoutErr() != nil { // a handler inside another one must not wait for a slot that the other holds
-			return p.alone(w)
-		}
-
-		return b.process(w)
-	})
-	if err != nil {
-		return Result{State: Failed, Err: err}
-	}
-
-	if w.result.State != Duplicate {
-		return w.result
-	}
-
-	outputs, err := wire.DecodeOutputs(w.record.Outputs)
-	if err != nil {
-		return Result{State: Failed, Err: fmt.Errorf("inbox: decoding the outputs of event %s: %w", w.Event.Event, err)}
-	}
-
-	if !w.MayHaveOutputs { // an earlier version of the handler may have returned messages
-		outputs.Returned = nil
-	}
-
-	return Result{State: Duplicate, Outputs: outputs.Returned, Kept: outputs.Kept}
+	return result
 }
 
-// alone processes one event in a transaction of its own, and again after a conflict.
-func (p *Processor) alone(w *Work) error {
-	return p.DB.Retry(func() error {
-		if err := w.TimeoutErr(); err != nil { // the fence for a message that has no lease
-			return &store.Failure{Err: err, Origin: store.FromHandler}
+// Run implements the default [Scheduler]. While the database is unavailable, it waits and then tries again.
+func (p *Processor) Run(c *Call) attempt.Result {
+	var tx *Tx
+
+	err := p.DB.Outages.For(c.Event.ShardKey).Hold(c.Context, func() (err error) {
+		tx, err = p.RunAlone(c)
+
+		return err
+	})
+	if err != nil {
+		return attempt.Failure(err)
+	}
+
+	return tx.Result()
+}
+
+// RunAlone processes an event in a transaction of its own. It repeats the transaction after a deadlock or a serialization
+// failure, and when the handler needs other transaction settings.
+func (p *Processor) RunAlone(c *Call) (tx *Tx, err error) {
+	retried := func(err error) { p.Reporter.Retried(c.Context, c.Event.Event, err) }
+
+	err = p.DB.Retry(func() error {
+		if err := c.CheckTimeout(); err != nil {
+			return err
 		}
 
-		ctx, cancel := p.bound(w.txContext())
+		ctx, cancel := p.WithTimeout(c.txContext())
 		defer cancel()
 
-		var refused []sql.IsolationLevel
+		for c.settings.refused = nil; ; {
+			t := p.NewTransaction(c)
+			tx = t.Members[0]
 
-		for {
-			err := p.runTransaction(ctx, []*Work{w}, unbatched{})
+			err := t.Run(ctx, c.Claimer.Prepare, tx.claimRunCommit)
 			if err == nil {
-				p.learnGuards(w)
+				p.learnGuards(c)
 			}
 
-			if err == nil || !p.adapt(w, &refused) {
+			if err == nil || !p.adapt(c, t) {
 				return err
 			}
 
-			p.Retried(w.Context, w.Event.Event, err)
+			retried(err)
 		}
-	}, func(err error) { p.Retried(w.Context, w.Event.Event, err) })
+	}, retried)
+
+	return tx, err
 }
 
-// runTransaction is one transaction: claim the events, run the function of each that is new, and commit.
-//
-// If it returns an error, or panics, nothing has happened to the events that were claimed.
-func (p *Processor) runTransaction(ctx context.Context, works []*Work, progress progress) (err error) {
-	for _, w := range works {
-		w.result, w.wrote = Result{}, false
-	}
-
-	t, err := p.begin(ctx, works)
-	if err != nil {
+// Run calls prepare, begins the transaction, and calls body, which commits. If body fails or panics, Run rolls back, and so
+// removes the claims. An error is a [store.Failure].
+func (t *Transaction) Run(ctx context.Context, prepare, body func(ctx context.Context) error) error {
+	if err := t.begin(ctx, prepare); err != nil {
 		return err
 	}
 
-	_ = call.Observe(
-		func() error { return t.attend(ctx, func() error { return t.claimRunCommit(ctx, progress) }) },
-		func(_ call.Ending, cause error) { err = t.endAndCheckClaim(ctx, cause) },
-	)
+	returned := false
+	defer call.IfAborted(&returned, func(_ call.Ending, cause error) { _ = t.end(ctx, cause) })
 
-	return err
+	err := t.attend(ctx, func() error { return body(ctx) })
+	returned = true
+
+	return t.end(ctx, err)
 }
 
 // claimRunCommit is the inbox pattern.
-func (t *transaction) claimRunCommit(ctx context.Context, progress progress) error {
-	t.tx.LockTimeout = progress.lockTimeout()
-
-	if err := t.claim(ctx); err != nil {
+func (tx *Tx) claimRunCommit(ctx context.Context) error {
+	if err := tx.claim(ctx); err != nil {
 		return err
 	}
 
-	switch ran, err := t.runClaimed(ctx, progress); {
-	case err != nil:
-		return err
-	case ran == 0:
-		return t.confirmDuplicates(ctx, progress)
-	case t.works[0].result.State == Skipped: // the rollback removes the claim
+	if tx.Outcome != attempt.Claimed {
+		return tx.transaction.ConfirmDuplicates(ctx)
+	}
+
+	switch err := tx.RunHandler(ctx); {
+	case errors.Is(err, ErrSkip): // the rollback removes the claim
+		tx.Outcome, tx.err = attempt.Ignored, err
+
 		return nil
+	case err != nil:
+		return tx.Call.explainTimeout(ctx, err)
 	}
 
-	if err := t.prepareCommit(ctx, progress); err != nil {
+	if err := tx.PrepareCommit(ctx); err != nil {
 		return err
 	}
 
-	return t.commit(ctx)
+	return tx.transaction.Commit(ctx, tx, tx.CheckOpen)
 }
 
-var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
+// claim sets the outcome to Claimed, or to the reason why the handler must not run. It waits for any other transaction that
+// has claimed the event.
+func (tx *Tx) claim(ctx context.Context) error {
+	tx.transaction.Store.WantsSpare = tx.Call.consumer.beginsWithSavepoint.Load()
 
-// runClaimed calls the function of each claimed event, and returns how many it has called.
-func (t *transaction) runClaimed(ctx context.Context, progress progress) (ran int, err error) {
-	for _, w := range t.works {
-		if w.result.State == unclaimed && t.ordered {
-			return ran, errUnclaimed
-		}
+	outcome, err := tx.Call.Claimer.Claim(ctx, tx)
 
-		if w.result.State != claimed {
-			continue
-		}
-
-		if err = progress.beforeRun(w); err != nil {
-			return ran, err
-		}
-
-		if err = t.runMetered(ctx, w); err != nil {
-			return ran, err
-		}
-
-		ran++
-	}
-
-	return ran, nil
-}
-
-// run calls the function of a claimed event.
-func (t *transaction) run(ctx context.Context, w *Work) (err error) {
-	t.setWrote(w, true)
-
-	w.result.Tx = &Tx{Work: w, transaction: t, open: true, steps: t.p.Timed.stopwatch(w)}
-	t.ranFunction, t.unfinished = true, w
-	t.running.Store(w)
-
-	t.session.BeginCall(t.tx.Batch && w.consumer.cautiousCallsLeft.Load() <= 0) // any failure repeats a batch, so it may omit savepoints
-	w.Attempt.Bind(w.Context, w.result.Tx)
-	defer w.result.Tx.Revoke()
-
-	if t.tx.Batch {
-		return t.runInBatch(ctx, w)
-	}
-
-	w.result.Outputs, err = w.Run(ctx, w.result.Tx)
-
-	switch err = t.session.Explain(identity.Usable(err)); {
+	switch {
 	case err == nil:
-		t.unfinished = nil
-		w.consumer.learnSavepoints(t.session.SavepointUse(), false)
-	case errors.Is(err, ErrSkip):
-		w.result.State, w.result.Err, w.result.Outputs, err = Skipped, err, nil, nil
-	case hasEnded(ctx) && w.TimeoutErr() == nil: // the error may only say that the connection is closed
-		err = fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		tx.Outcome = outcome
+	case tx.DB().Engine.ClassifyError(err) == store.Locked:
+		err = tx.Call.Wrap(ctx, "claiming", fmt.Errorf("%w: %w", store.ErrInFlight, err))
+	default:
+		err = tx.Call.Wrap(ctx, "claiming", err)
 	}
+
+	tx.transaction.NoteClaimStep(err)
 
 	return err
+}
+
+// Insert is the default [Claimer]. It claims an event by inserting the event's record.
+type Insert struct{}
+
+// Prepare implements [Claimer].
+func (Insert) Prepare(context.Context) error { return nil }
+
+// Claim implements [Claimer].
+func (Insert) Claim(ctx context.Context, tx *Tx) (attempt.Outcome, error) {
+	outcome, err := tx.InsertOrLookUp(ctx)
+	if err == nil && outcome == attempt.Stored {
+		return tx.ClaimOrphan(ctx, tx.Call.Event.Key)
+	}
+
+	return outcome, err
+}
+
+// InsertOrLookUp inserts the event's record and returns Claimed. If the record exists, it returns Duplicate or Stored.
+func (tx *Tx) InsertOrLookUp(ctx context.Context) (attempt.Outcome, error) {
+	for range ClaimTries {
+		if inserted, err := tx.InsertRecord(ctx, tx.Call.Event); err != nil || inserted {
+			return attempt.Claimed, err
+		}
+
+		if outcome, err := tx.LookUp(ctx, tx.Call.Event.Key); err != nil || outcome != attempt.Unclaimed {
+			return outcome, err
+		}
+	}
+
+	return attempt.Unclaimed, ErrUnreadable
 }

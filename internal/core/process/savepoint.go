@@ -4,57 +4,69 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-
-	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"maps"
 )
-
-// Scope returns the handler's serialised access to the transaction.
-func (t *Tx) Scope() *session.Scope { return t.transaction.session.Scope(t) }
-
-// Check returns why the transaction must not be committed, or nil.
-func (t *Tx) Check() error { return t.transaction.session.Check() }
 
 // InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
 // and AfterCommit functions are dropped.
-func (t *Tx) InSavepoint(fn func(tx *sql.Tx) error) (err error) {
-	savepoint, err := t.Scope().BeginInTx()
+func (tx *Tx) InSavepoint(fn func(*sql.Tx) error) (err error) {
+	savepoint, err := tx.Scope().BeginInTx()
 	if err != nil {
 		return fmt.Errorf("inbox: InTx: %w", err)
 	}
 
-	registered, kept := len(t.AfterCommitFuncs()), false
-	endMessages := t.scopeMessages()
+	registered, kept := len(tx.afterCommitFuncs()), false
+	endMessages := tx.scopeMessages()
 
 	defer func() {
 		if endMessages(kept); kept {
 			return
 		}
 
-		t.mu.Lock()
-		t.afterCommit = t.afterCommit[:min(registered, len(t.afterCommit))]
-		t.mu.Unlock()
+		tx.mu.Lock()
+		tx.afterCommit = tx.afterCommit[:min(registered, len(tx.afterCommit))]
+		tx.mu.Unlock()
 
 		if undoErr := savepoint.Rollback(); undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
 			err = errors.Join(err, undoErr)
 		}
 	}()
 
-	if err = fn(t.SQL()); err == nil {
+	if err = fn(tx.SQL()); err == nil {
 		err = savepoint.Commit()
 	}
 
-	t.transaction.session.NoteError(err)
+	tx.transaction.Session.NoteError(err)
 
 	kept = err == nil
 
 	return err
 }
 
-// GuardsStatements implements [session.Handler].
-func (t *Tx) GuardsStatements() bool { return t.Work.guarded || t.Work.consumer.guarded.Load() }
+// Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the messages, AfterCommit
+// functions and Once names added since. The savepoint lasts until the transaction ends or its level is used again.
+func (tx *Tx) Checkpoint(level int) (restore func() error, err error) {
+	rollBack, err := tx.transaction.Session.Checkpoint(level)
+	if err != nil {
+		return nil, err
+	}
 
-// NoteEarlyUnlock implements [session.Handler].
-func (t *Tx) NoteEarlyUnlock() {
-	t.transaction.p.Advice.WarnAt(advice.EarlyUnlock, t.Work.Event.Event, nil)
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+
+	registered, published, onceNames := len(tx.afterCommit), len(tx.kept.publications), maps.Clone(tx.onceNames)
+
+	return func() error {
+		if err := rollBack(); err != nil {
+			return err
+		}
+
+		tx.mu.Lock()
+		defer tx.mu.Unlock()
+
+		tx.afterCommit, tx.onceNames = tx.afterCommit[:min(registered, len(tx.afterCommit))], onceNames
+		tx.kept.truncate(published)
+
+		return nil
+	}, nil
 }

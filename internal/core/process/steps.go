@@ -27,10 +27,10 @@ const (
 	StepComplete = "complete"
 )
 
-// Timed is called with steps. If it is nil, nothing is measured.
+// Timed gets the steps of a transaction after its end. If it is nil, nothing is measured.
 type Timed func(steps ...Step)
 
-// Now returns the time at which a step begins.
+// Now returns the time at which a step begins, or the zero time if nothing is measured.
 func (t Timed) Now() time.Time {
 	if t == nil {
 		return time.Time{}
@@ -39,7 +39,7 @@ func (t Timed) Now() time.Time {
 	return time.Now()
 }
 
-// stopwatch collects the steps of a transaction, to report them when it has ended.
+// stopwatch collects the steps of some events. A nil stopwatch measures nothing.
 type stopwatch struct {
 	timed    Timed
 	begun    time.Time
@@ -48,36 +48,57 @@ type stopwatch struct {
 	steps    []Step
 }
 
-func (t Timed) stopwatch(works ...*Work) stopwatch {
-	w := stopwatch{timed: t, begun: t.Now()}
+func (t Timed) stopwatch(calls ...*Call) *stopwatch {
 	if t == nil {
-		return w
+		return nil
 	}
 
-	for _, work := range works {
-		w.events = append(w.events, work.Event.Event)
-		w.contexts = append(w.contexts, context.WithoutCancel(work.Context))
+	w := &stopwatch{timed: t, begun: time.Now()}
+	for _, c := range calls {
+		w.events = append(w.events, c.Event.Event)
+		w.contexts = append(w.contexts, context.WithoutCancel(c.Context))
 	}
 
 	return w
 }
 
-// Now returns the time at which a step begins.
-func (w *stopwatch) Now() time.Time { return w.timed.Now() }
+func (w *stopwatch) now() time.Time {
+	if w == nil {
+		return time.Time{}
+	}
 
-// StepEnded adds a step that has just ended, for all its events.
-func (w *stopwatch) StepEnded(name string, start time.Time, err error) {
-	if w.timed != nil {
+	return time.Now()
+}
+
+// add adds a step that has just ended.
+func (w *stopwatch) add(name string, start time.Time, err error) {
+	if w != nil {
 		w.steps = append(w.steps, Step{name, start, time.Since(start), err, w.events, w.contexts})
 	}
 }
 
-// add adds the steps of one event.
-func (w *stopwatch) add(other stopwatch) { w.steps = append(w.steps, other.steps...) }
+// merge adds the steps of one member of the transaction.
+func (w *stopwatch) merge(member *stopwatch) {
+	if member != nil {
+		w.steps = append(w.steps, member.steps...)
+	}
+}
 
-func (w *stopwatch) tell() {
-	if len(w.steps) > 0 {
+func (w *stopwatch) report() {
+	if w != nil && len(w.steps) > 0 {
 		slices.SortFunc(w.steps, func(a, b Step) int { return a.Start.Compare(b.Start) })
 		w.timed(w.steps...)
 	}
+}
+
+// NoteClaimStep ends the claim step, which includes the wait for a connection.
+func (t *Transaction) NoteClaimStep(err error) {
+	if t.steps != nil {
+		t.steps.add(StepClaim, t.steps.begun, err)
+	}
+}
+
+// NoteHandlerStep ends a handler step that all members share.
+func (t *Transaction) NoteHandlerStep(start time.Time, err error) {
+	t.steps.add(StepHandler, start, err)
 }

@@ -1,120 +1,248 @@
 package process
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
+	"fmt"
 	"sync"
-	"time"
+	"sync/atomic"
 
+	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jmoiron/sqlx"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Tx is one handler's view of a possibly shared transaction. The handler's context leads to it.
+// Tx is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can reach are safe for
+// concurrent use.
 type Tx struct {
-	Work *Work
+	Call *Call
 
-	transaction *transaction
-	steps       stopwatch
+	// These fields belong to the transaction's goroutine.
+	Outcome      attempt.Outcome
+	Record       store.Record                    // the event's existing record, if the claim has found one
+	BeforeCommit func(ctx context.Context) error // set by a claimer that has more to write; may be nil
+	Collector    Collector                       // may be nil
+	err          error                           // if the outcome is Ignored or Failed
+	outputs      wire.Outputs
+	ran          bool
 
-	mu          sync.Mutex // guards what follows
-	open        bool       // the function is running
+	transaction *Transaction
+	guarded     bool // see settings
+	steps       *stopwatch
+
+	mu          sync.Mutex  // guards the fields below, and changes of open
+	open        atomic.Bool // the handler is running
 	afterCommit []func(context.Context)
 	kept        keptMessages
-	onceNames   attempt.Names // of inbox.Once
+	onceNames   attempt.Names // of the steps of inbox.Once
 }
 
-// TxAt returns the transaction that code at a position uses, even if it has ended, or nil.
+// TxAt returns the transaction that code at a position uses, or nil. The transaction may have ended.
 func TxAt(p *attempt.Position) *Tx {
 	tx, _ := p.Tx().(*Tx)
 
 	return tx
 }
 
-// Abort implements [attempt.Tx].
-func (t *Tx) Abort() { t.transaction.tx.End(nil) }
+// RunHandler runs the user's code for a claimed event.
+func (tx *Tx) RunHandler(ctx context.Context) (err error) {
+	t, c := tx.transaction, tx.Call
 
-// Open reports whether the function is still running.
-func (t *Tx) Open() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	tx.ran, tx.steps = true, t.p.Timed.stopwatch(c)
+	t.unfinished = tx
+	t.running.Store(tx)
+	t.Session.BeginCall(t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0) // any failure repeats a batch, so it may omit savepoints
 
-	return t.open
+	tx.Grant()
+	c.Bind(c.Context, tx)
+	defer tx.Revoke()
+
+	tx.outputs.Returned, err = c.Run(ctx, tx)
+	if err = t.Session.Explain(identity.Usable(err)); err == nil {
+		t.unfinished = nil
+		c.consumer.learnSavepoints(t.Session.SavepointUse(), t.Store.Batch)
+	}
+
+	return err
 }
 
-// Revoke takes the transaction away from the function, which has returned. It waits for a running statement, but does not
-// end the transaction.
-func (t *Tx) Revoke() {
-	t.setOpen(false)
-	t.transaction.session.Settle()
+// HasRun reports whether RunHandler was called.
+func (tx *Tx) HasRun() bool { return tx.ran }
+
+// CheckOpen returns an error if the handler has ended the transaction, or has left it in a state that must not be committed.
+func (tx *Tx) CheckOpen(ctx context.Context) error {
+	return tx.CheckClaim(ctx, false)
 }
 
-func (t *Tx) setOpen(open bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	t.open = open
-}
-
-// SQL returns the transaction itself, for the user's code.
-func (t *Tx) SQL() *sql.Tx { return t.SQLX().Tx }
-
-// SQLX is SQL for sqlx.
-func (t *Tx) SQLX() *sqlx.Tx {
-	_ = t.transaction.session.Expose() // statements fail after that error, and Check returns it
-
-	return t.transaction.tx.SQL
-}
-
-// Raw calls the user's function with the driver's connection.
-func (t *Tx) Raw(fn func(driverConn any) error) error {
-	if err := t.transaction.session.Expose(); err != nil {
+// CheckClaim is CheckOpen. If thorough, it also detects that the handler has begun another transaction.
+func (tx *Tx) CheckClaim(ctx context.Context, thorough bool) error {
+	if err := tx.Check(); err != nil {
 		return err
 	}
 
-	return t.transaction.tx.Raw(fn)
+	open, err := tx.DB().Ledger.IsOpen(ctx, tx.StoreTx(), tx.Call.Event.Key, thorough)
+	if err == nil && !open {
+		return sql.ErrTxDone
+	}
+
+	return err
 }
 
+// ErrHeld is the error of an event with the outcome [attempt.Held].
+var ErrHeld = fmt.Errorf("inbox: the message waits behind a stored message of its ordering key: %w", ErrSkip)
+
+// Result returns the event's result once the transaction has ended.
+func (tx *Tx) Result() attempt.Result {
+	r := attempt.Result{Outcome: tx.Outcome, Err: tx.err}
+
+	switch tx.Outcome {
+	case attempt.Committed:
+		r.Tx, r.Outputs, r.Kept = tx, tx.outputs.Returned, tx.outputs.Kept
+	case attempt.Held:
+		r.Err = ErrHeld
+	case attempt.Stored:
+		r.Collides = tx.collides()
+	case attempt.Duplicate:
+		outputs, err := wire.DecodeOutputs(tx.Record.Outputs)
+		if err != nil {
+			return attempt.Failure(fmt.Errorf("inbox: decoding the outputs of event %s: %w", tx.Call.Event.Event, err))
+		}
+
+		r.Collides, r.Kept = tx.collides(), outputs.Kept
+		if tx.Call.MayHaveOutputs() { // otherwise an earlier version of the handler has returned them
+			r.Outputs = outputs.Returned
+		}
+	}
+
+	return r
+}
+
+// collides reports whether the recorded event has another payload. With a foreign lease, the other inbox reports that.
+func (tx *Tx) collides() bool {
+	return tx.Call.Event.Fingerprint.Differs(tx.Record.Fingerprint) && tx.Call.State().Claim.ForeignLease == nil
+}
+
+// Grant lets user code use the transaction.
+func (tx *Tx) Grant() { tx.open.Store(true) }
+
+// Revoke takes the transaction away from the user's code. It waits for a running statement, but does not end the transaction.
+func (tx *Tx) Revoke() {
+	if !tx.Open() {
+		return
+	}
+
+	tx.mu.Lock()
+	tx.open.Store(false)
+	tx.mu.Unlock()
+
+	tx.transaction.Session.Settle()
+}
+
+// Open reports whether the handler is still running.
+func (tx *Tx) Open() bool { return tx.open.Load() }
+
+// Abort implements [attempt.Tx].
+func (tx *Tx) Abort() { tx.transaction.Store.End(nil) }
+
+// Check returns why the transaction must not be committed, or nil.
+func (tx *Tx) Check() error { return tx.transaction.Session.Check() }
+
+// SQL returns the transaction for the user's code.
+func (tx *Tx) SQL() *sql.Tx { return tx.SQLX().Tx }
+
+// SQLX is SQL for sqlx.
+func (tx *Tx) SQLX() *sqlx.Tx {
+	_ = tx.transaction.Session.Expose() // statements fail after that error, and Check returns it
+
+	return tx.transaction.Store.SQL
+}
+
+// Raw calls the user's function with the driver's connection.
+func (tx *Tx) Raw(fn func(driverConn any) error) error {
+	if err := tx.transaction.Session.Expose(); err != nil {
+		return err
+	}
+
+	return tx.transaction.Store.Raw(fn)
+}
+
+// Scope returns the handler's serialised access to the transaction.
+func (tx *Tx) Scope() *session.Scope { return tx.transaction.Session.Scope(tx) }
+
 // DB returns the database of the inbox.
-func (t *Tx) DB() *store.DB { return t.transaction.p.DB }
+func (tx *Tx) DB() *store.DB { return tx.transaction.p.DB }
 
-// StoreTx returns the transaction for operations of the inbox.
-func (t *Tx) StoreTx() *store.Tx { return t.transaction.tx }
+// StoreTx returns the transaction for the inbox's own statements.
+func (tx *Tx) StoreTx() *store.Tx { return tx.transaction.Store }
 
-// Now returns the time at which a step begins.
-func (t *Tx) Now() time.Time { return t.steps.Now() }
+// Transaction returns the transaction of which tx is a member.
+func (tx *Tx) Transaction() *Transaction { return tx.transaction }
 
-// StepEnded adds a step that has just ended.
-func (t *Tx) StepEnded(name string, start time.Time, err error) { t.steps.StepEnded(name, start, err) }
+// GuardsStatements implements [session.Handler].
+func (tx *Tx) GuardsStatements() bool { return tx.guarded || tx.Call.consumer.guarded.Load() }
 
-// AfterCommit registers a function, unless the one that has the transaction has returned.
-func (t *Tx) AfterCommit(fn func(context.Context)) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// NoteEarlyUnlock implements [session.Handler].
+func (tx *Tx) NoteEarlyUnlock() {
+	tx.transaction.p.Advice.WarnAt(advice.EarlyUnlock, tx.Call.Event.Event, nil)
+}
 
-	if !t.open {
+// AfterCommit registers a function, and returns false if the handler has already returned.
+func (tx *Tx) AfterCommit(fn func(context.Context)) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+
+	if !tx.Open() {
 		return false
 	}
 
-	t.afterCommit = append(t.afterCommit, fn)
+	tx.afterCommit = append(tx.afterCommit, fn)
 
 	return true
 }
 
-// AddOnceName adds the name of a step of inbox.Once, and reports whether the function has no other step of that name yet.
-func (t *Tx) AddOnceName(name string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (tx *Tx) afterCommitFuncs() []func(context.Context) {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
 
-	return t.onceNames.Add(name)
+	return tx.afterCommit
 }
 
-// AfterCommitFuncs returns the registered functions in their order.
-func (t *Tx) AfterCommitFuncs() []func(context.Context) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// AddOnceName adds the name of a step of inbox.Once, and reports whether the name is new.
+func (tx *Tx) AddOnceName(name string) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
 
-	return t.afterCommit
+	return tx.onceNames.Add(name)
+}
+
+// BatchFunc is a function for many messages of one transaction, see inbox.Batch.
+type BatchFunc func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) error
+
+// Collector gathers the messages of a shared transaction for a [BatchFunc].
+type Collector interface {
+	// Collect reports whether it has taken msg, and will call fn before the commit.
+	Collect(tx *Tx, fn *BatchFunc, msg *message.Message) bool
+}
+
+// CallBatchFunc calls fn with a copy of msg, unless the collector takes the message for a later call.
+func (tx *Tx) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.Message) error {
+	if tx.Call.InTx { // under the middleware, the handler already has a copy of the payload
+		msg = msg.CopyWithContext()
+		msg.Payload = bytes.Clone(msg.Payload)
+	}
+
+	if tx.Collector != nil && tx.Collector.Collect(tx, fn, msg) {
+		tx.steps = nil // the shared call is the handler's step
+
+		return nil
+	}
+
+	return (*fn)(ctx, tx.SQL(), []*message.Message{msg.CopyWithContext()})
 }

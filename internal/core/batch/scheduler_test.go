@@ -1,4 +1,4 @@
-package process
+package batch
 
 import (
 	"math/rand/v2"

@@ -1,10 +1,12 @@
-package process
+package batch
 
 import (
 	"context"
 	"database/sql"
 	"errors"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/core/process"
 )
 
 // Batches lock rows in arbitrary order, and PostgreSQL looks for a deadlock only after a second, so batches get a lock timeout.
@@ -78,11 +80,11 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 }
 
 // withinLockTimeout calls a function that runs the user's code, and fails if the lock timeout may have expired meanwhile.
-func (t *transaction) withinLockTimeout(fn func() error) error {
+func (r *batch) withinLockTimeout(fn func() error) error {
 	start := time.Now()
 
 	err := fn()
-	if err == nil && t.tx.LockTimeout > 0 && time.Since(start) >= t.tx.LockTimeout {
+	if err == nil && r.Store.LockTimeout > 0 && time.Since(start) >= r.Store.LockTimeout {
 		return errMayHaveTimedOut
 	}
 
@@ -91,18 +93,18 @@ func (t *transaction) withinLockTimeout(fn func() error) error {
 
 // checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because timing them in
 // the commit would be too late.
-func (t *transaction) checkBeforeCommit(ctx context.Context, w *Work) error {
-	limiter, ok := t.p.DB.Engine.(batchLimiter)
-	if !ok || t.tx.LockTimeout == 0 {
-		return t.check(ctx, w, t.tx.Batch)
+func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Tx) error {
+	limiter, ok := r.batches.p.DB.Engine.(batchLimiter)
+	if !ok || r.Store.LockTimeout == 0 {
+		return tx.CheckClaim(ctx, true)
 	}
 
-	if err := w.result.Tx.Check(); err != nil {
+	if err := tx.Check(); err != nil {
 		return err
 	}
 
-	return t.withinLockTimeout(func() error {
-		open, err := limiter.RunDeferred(ctx, t.tx)
+	return r.withinLockTimeout(func() error {
+		open, err := limiter.RunDeferred(ctx, r.Store)
 		if err == nil && !open {
 			return sql.ErrTxDone
 		}

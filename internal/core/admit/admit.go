@@ -1,0 +1,65 @@
+// Package admit turns a message into a [process.Call]: it finds the message's event and attempt, waits for the message's turn, and
+// attaches the features that the message needs.
+//
+// A plain message, which comes straight from a broker's subscriber, needs only this file. related.go admits the messages that a
+// subscriber of the inbox has dispatched, or that come from inside another handler.
+package admit
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// ErrAlreadyAcked is inbox.ErrAlreadyAcked.
+var ErrAlreadyAcked = errors.New("message was acked or nacked before the inbox")
+
+// Admission admits the messages of one handler. It is safe for concurrent use.
+type Admission struct {
+	DB     *store.DB
+	Advice *advice.Log
+
+	Identify  func(msg *message.Message) (store.Event, error)
+	Run       process.Func
+	Scheduler process.Scheduler
+	Claimer   process.Claimer // for plain messages
+}
+
+// Admit returns the call for a message. The caller must pass the call to [process.Processor.Process]. If both results are nil, the
+// message's subscriber stores or nacks the message.
+func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
+	if process.IsAcked(msg) || process.IsNacked(msg) {
+		a.Advice.Warn(advice.AlreadyAcked, message.HandlerNameFromCtx(msg.Context()))
+
+		return nil, fmt.Errorf("inbox: %w: message %q", ErrAlreadyAcked, identity.Printable(msg.UUID))
+	}
+
+	c := &process.Call{
+		Context: msg.Context(), Message: msg, Run: a.Run, Scheduler: a.Scheduler, Claimer: a.Claimer, Ticket: ordering.Unordered,
+	}
+
+	if position := attempt.From(c.Context); position.Origin(isAny) != nil {
+		return a.admitRelated(c, position)
+	}
+
+	event, err := a.Identify(msg)
+	if err != nil {
+		return nil, err
+	}
+
+	if c.Attempt = attempt.NewPlain(a.DB, event); !c.Scheduler.AwaitTurn(c) {
+		return nil, nil
+	}
+
+	return c, nil
+}
+
+func isAny(*attempt.Position) bool { return true }

@@ -1,0 +1,404 @@
+// Package batch lets several events of one handler share a transaction, see inbox.WithBatching. [Batches] is a
+// [process.Scheduler], which the inbox attaches to a handler only if that option is set.
+//
+// batches.go queues the events and fills the slots. transaction.go runs one shared transaction. scheduler.go and sizer.go choose
+// the number of slots and the batch size, and budget.go divides the connection pool among the handlers.
+//
+// Batches.mu guards the queue, the scheduler and the progress of each batch.
+package batch
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// Batches decides which events of one handler share a transaction. There is no timer. While there is a free slot, an event
+// is processed at once. Otherwise it waits until a slot becomes free, which then takes a batch of waiting events. So at low
+// load each event has its own transaction. The scheduler sets the number of slots and the batch size.
+// Batches is safe for concurrent use, and has goroutines only while batches run.
+//
+// Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
+// Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
+type Batches struct {
+	p        *process.Processor
+	budget   *connectionBudget
+	collects atomic.Bool // the handler is an inbox.Batch
+
+	mu         sync.Mutex
+	slotsInUse int
+	running    map[identity.Key]*member // events that have been taken, and not ended
+	waiting    []*member
+	scheduler  *scheduler
+	contention contention
+	suspects   map[identity.Key]struct{} // events that failed alone, and would therefore fail a batch
+}
+
+// maxSuspects limits the memory for events that failed. At the limit, all suspects are forgotten. The next batch with such an
+// event fails, and finds it again.
+const maxSuspects = 10_000
+
+// Schedulers returns a function that creates the scheduler of a handler, with batches of up to maxSize events. The schedulers
+// share the connections of p's pool.
+func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
+	budget := new(connectionBudget)
+
+	return func() process.Scheduler {
+		return &Batches{
+			p: p, budget: budget, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*member),
+		}
+	}
+}
+
+// AwaitTurn implements [process.Scheduler]. It leaves the waiting to the queue, so that the messages of an ordering key can share a
+// transaction. A part that a middleware has split from a message has no ticket of its own.
+func (b *Batches) AwaitTurn(c *process.Call) bool {
+	ticket := ordering.FromContext(c.Context)
+	if !c.IsDispatched() && !ticket.BelongsTo(c.Message) {
+		return ticket.AwaitTurn()
+	}
+
+	c.Ticket = ticket
+
+	return true
+}
+
+// Run implements [process.Scheduler]. Like [process.Processor.Run], it waits while the database is unavailable.
+func (b *Batches) Run(c *process.Call) (result attempt.Result) {
+	if c.Nested { // it must not wait for a slot that the outer handler holds
+		return b.p.Run(c)
+	}
+
+	if c.Watchdog != nil {
+		defer context.AfterFunc(c.Watchdog.Context(), func() { b.abandon(c) })()
+	}
+
+	used := b.meterAlone(c)
+	c.Collector = b
+
+	err := b.p.DB.Outages.For(c.Event.ShardKey).Hold(c.Context, func() (err error) {
+		result, err = b.process(c, used)
+
+		return err
+	})
+	if err != nil {
+		return attempt.Failure(err)
+	}
+
+	return result
+}
+
+// plan returns the number of slots and the batch size. The caller holds the mutex.
+func (b *Batches) plan() (slots, size int) {
+	if b.p.DB.Engine.OneWriter() {
+		return b.scheduler.plan(1, b.inFlight())
+	}
+
+	connections, spare := b.budget.allowance(b.p.DB.Pool.Stats(), b.slotsInUse)
+
+	slots, size = b.scheduler.plan(connections, b.inFlight())
+	if slots == connections && b.scheduler.savesLittle(size) { // an idle reserve would make this slower than no batching
+		slots += spare
+	}
+
+	return slots, size
+}
+
+func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }
+
+// member is an event that waits for its turn.
+type member struct {
+	call     *process.Call
+	slot     *slot     // while it is running
+	alone    bool      // the event has failed in a batch, or would fail a batch
+	repeated bool      // its handler has run before, and the scheduler has counted that call
+	turn     chan turn // has room for the only turn that the member gets
+}
+
+// turn ends a member's wait. If both fields are nil, the member is refused because of its predecessor.
+type turn struct {
+	tx   *process.Tx // the member's part of the batch that has processed it
+	slot *slot       // otherwise, the slot in which the member is to run alone
+}
+
+// process processes an event in a batch, or alone once it has got a slot. used is the result of meterAlone.
+func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) {
+	if err := c.CheckTimeout(); err != nil {
+		return attempt.Result{}, err
+	}
+
+	t, err := b.join(c)
+	c.Unbind() // the transaction of the batch has ended
+
+	if t.slot != nil {
+		t.tx, err = b.runAlone(c, t.slot, used)
+	}
+
+	switch {
+	case err != nil:
+		return attempt.Result{}, err
+	case t.tx == nil:
+		return attempt.Result{Outcome: attempt.Refused}, nil
+	default:
+		return t.tx.Result(), nil
+	}
+}
+
+// join waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the context
+// ends the waiting, unless the batch has started.
+func (b *Batches) join(c *process.Call) (turn, error) {
+	m := &member{call: c, turn: make(chan turn, 1)}
+
+	b.mu.Lock()
+
+	_, m.alone = b.suspects[c.Event.Key]
+	m.repeated = m.alone
+	m.alone = m.alone || c.AvoidsBatches()
+	b.waiting = append(b.waiting, m)
+	b.mu.Unlock()
+
+	if !c.MayHaveOutputs() && !b.collects.Load() { // otherwise the next message could publish or write first
+		c.Ticket.DispatchNext()
+	}
+
+	var before, ended <-chan struct{}
+	if c.Ticket.MustWait() {
+		before = c.Ticket.PredecessorDone()
+	}
+
+	if !c.InTx {
+		ended = c.Context.Done()
+	}
+
+	// After a batch, the next messages arrive all at once. Let them join before the first of them starts alone. If there are
+	// none, this takes no time.
+	runtime.Gosched()
+	b.fillSlots()
+
+	for {
+		select {
+		case t := <-m.turn:
+			return t, nil
+		case <-before:
+			before = nil
+
+			b.fillSlots()
+		case <-ended:
+			ended = nil
+
+			switch {
+			case !b.withdraw(m):
+			case c.Ticket.MustWait(), c.Ticket.PredecessorFailed(): // its predecessors have used up its time
+				return turn{}, nil
+			default:
+				return turn{}, fmt.Errorf("inbox: waiting for a transaction for event %s: %w", c.Event.Event, context.Cause(c.Context))
+			}
+		}
+	}
+}
+
+// fillSlots starts waiting events in the free slots.
+func (b *Batches) fillSlots() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.fillSlotsLocked()
+}
+
+// withdraw removes a member, and reports whether it was still waiting.
+func (b *Batches) withdraw(m *member) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	i := slices.Index(b.waiting, m)
+	if i >= 0 {
+		b.waiting = slices.Delete(b.waiting, i, i+1)
+	}
+
+	return i >= 0
+}
+
+func (b *Batches) fillSlotsLocked() {
+	for len(b.waiting) > 0 {
+		slots, size := b.plan()
+		if b.slotsInUse >= slots || b.awaitsMore(slots, size) {
+			return
+		}
+
+		members := b.take(size)
+		if len(members) == 0 {
+			return
+		}
+
+		b.budget.acquire(b.slotsInUse)
+		b.slotsInUse++
+		s := &slot{admission: b.scheduler.begin(time.Now())}
+
+		for _, m := range members {
+			m.slot = s
+		}
+
+		if len(members) > 1 {
+			b.start(s, members)
+		} else {
+			s.timer = time.AfterFunc(b.p.DB.Timing.Slot, func() { b.release(s) })
+			members[0].turn <- turn{slot: s}
+		}
+	}
+}
+
+// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. The successors of a
+// large batch arrive gradually, and the first few would occupy its slot.
+func (b *Batches) awaitsMore(slots, size int) bool {
+	busy := b.slotsInUse >= max(2, slots/2)
+
+	return busy && !b.waiting[0].alone && len(b.waiting) < min(size, len(b.running)/b.slotsInUse)*3/4-1
+}
+
+// take removes the next members from the queue: either one event that must run alone, or a batch of up to size events.
+//
+// A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all members wait for
+// the database's lock. A message also waits for the previous message of its ordering key, unless both are in the same batch.
+func (b *Batches) take(size int) (members []*member) {
+	var (
+		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken members
+		last  bool                               // nothing more is taken
+		rest  []*member
+		i     int
+	)
+
+	for ; i < len(b.waiting) && !last; i++ {
+		m := b.waiting[i]
+		ticket := m.call.Ticket
+
+		switch {
+		case ticket.PredecessorFailed():
+			m.turn <- turn{}
+		case b.running[m.call.Event.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
+			rest = append(rest, m)
+		case len(members) > 0 && b.p.ConfiguredOptions(m.call) != b.p.ConfiguredOptions(members[0].call): // of another consumer
+			rest = append(rest, m)
+		default:
+			b.running[m.call.Event.Key], batch[ticket.Outcome()] = m, true
+			members = append(members, m)
+			last = m.alone || len(members) == size
+		}
+	}
+
+	removed := i - len(rest)
+	copy(b.waiting[removed:], rest)
+	clear(b.waiting[:removed])
+	b.waiting = b.waiting[removed:]
+
+	return members
+}
+
+// slot is the right to run one transaction. It is released when the transaction ends or takes too long.
+type slot struct {
+	admission admission
+	timer     *time.Timer
+	freed     bool
+}
+
+// runAlone processes an event in its slot, and then releases the slot.
+func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (tx *process.Tx, err error) {
+	*used = usage{}
+
+	err = call.Observe(func() (err error) {
+		tx, err = b.p.RunAlone(c)
+
+		return err
+	}, func(_ call.Ending, err error) {
+		b.finish(c, s, *used, err, err == nil && tx.Outcome == attempt.Ignored)
+	})
+
+	return tx, err
+}
+
+// finish is called when an event has been processed alone. If that has failed, the event becomes a suspect.
+func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignored bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	switch {
+	case err == nil:
+		delete(b.suspects, c.Event.Key)
+	case b.suspects == nil || len(b.suspects) >= maxSuspects:
+		b.suspects = map[identity.Key]struct{}{c.Event.Key: {}}
+	default:
+		b.suspects[c.Event.Key] = struct{}{}
+	}
+
+	o := observation{size: 1, finished: 1, inFlight: b.inFlight()}
+	if m := b.forgetRunning(c); m != nil {
+		o.usage, o.repeated = used, m.repeated
+	}
+
+	if err != nil || ignored {
+		o.ending = failed
+	}
+
+	if b.collects.Load() { // a batch would share this time
+		o.inHandlers, o.fastestCall = 0, 0
+	}
+
+	b.releaseLocked(s, o)
+}
+
+// forgetRunning lets other deliveries of an event start. It returns the member, or nil if the call was not running. The
+// caller holds the mutex.
+func (b *Batches) forgetRunning(c *process.Call) *member {
+	m := b.running[c.Event.Key]
+	if m == nil || m.call != c {
+		return nil
+	}
+
+	delete(b.running, c.Event.Key)
+
+	return m
+}
+
+// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may start.
+func (b *Batches) abandon(c *process.Call) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if m := b.forgetRunning(c); m != nil && !m.slot.freed {
+		m.slot.timer.Reset(0)
+	}
+
+	b.fillSlotsLocked()
+}
+
+// release releases a slot that has timed out, and starts waiting events.
+func (b *Batches) release(s *slot) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.releaseLocked(s, observation{})
+}
+
+func (b *Batches) releaseLocked(s *slot, o observation) {
+	s.timer.Stop()
+
+	if s.freed {
+		b.scheduler.learn(time.Now(), s.admission, o)
+	} else {
+		s.freed = true
+		b.slotsInUse--
+		b.budget.release(b.slotsInUse)
+		b.scheduler.end(time.Now(), s.admission, o)
+	}
+
+	b.fillSlotsLocked()
+}

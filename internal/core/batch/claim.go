@@ -1,0 +1,171 @@
+package batch
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/claims"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an event that
+// needs more than that unclaimed, and the event then runs alone.
+
+// orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
+func orderingKeyOf(tx *process.Tx) store.OrderingKey {
+	if claimer, ok := tx.Call.Claimer.(*claims.UnlessHeld); ok {
+		return claimer.Key
+	}
+
+	return 0
+}
+
+// findHolds is called before the transaction begins.
+func (r *batch) findHolds(ctx context.Context) (err error) {
+	var keys []store.OrderingKey
+
+	for _, tx := range r.Members {
+		if key := orderingKeyOf(tx); key != 0 {
+			keys = append(keys, key)
+		}
+	}
+
+	if len(keys) > 0 {
+		r.holds, err = claims.FindHolds(ctx, r.batches.p.DB, keys, nil, false)
+	}
+
+	return err
+}
+
+// claim sets the outcome of each member to Claimed, Duplicate or Held, or leaves it Unclaimed.
+func (r *batch) claim(ctx context.Context) error {
+	byKey := slices.Clone(r.Members) // every batch claims in this order, so batches cannot deadlock here
+	slices.SortFunc(byKey, func(a, b *process.Tx) int { return a.Call.Event.Key.Compare(b.Call.Event.Key) })
+
+	fresh, err := r.claimNew(ctx, byKey)
+	if err != nil {
+		return err
+	}
+
+	var others []identity.Key
+
+	for _, tx := range byKey {
+		if fresh[tx.Call.Event.Key] {
+			tx.Outcome = attempt.Claimed
+		} else if _, leased := tx.Call.Claimer.(claims.Leased); !leased {
+			others = append(others, tx.Call.Event.Key)
+		}
+	}
+
+	if len(others) == 0 {
+		return nil
+	}
+
+	duplicates, err := r.batches.p.DB.Ledger.Duplicates(ctx, r.Store, others)
+	if err != nil {
+		return err
+	}
+
+	for _, tx := range byKey {
+		if record, ok := duplicates[tx.Call.Event.Key]; ok {
+			tx.Record, tx.Outcome = record, attempt.Duplicate
+		}
+	}
+
+	markHeld(byKey)
+
+	return nil
+}
+
+// claimNew inserts the records of new events, and claims stored messages under their leases. It returns the claimed keys.
+func (r *batch) claimNew(ctx context.Context, members []*process.Tx) (fresh store.Keys, err error) {
+	var (
+		ledger = r.batches.p.DB.Ledger
+		events []store.Event
+		tokens []store.Token
+	)
+
+	for _, tx := range members {
+		if leased, ok := tx.Call.Claimer.(claims.Leased); ok {
+			tokens = append(tokens, leased.Token)
+		} else if event, ok := r.holds.Claimable(tx.Call.Event, orderingKeyOf(tx)); ok {
+			events = append(events, event)
+		}
+	}
+
+	if len(tokens) > 0 {
+		fresh, err = ledger.ClaimLeased(ctx, r.Store, tokens)
+	}
+
+	if err != nil || len(events) == 0 {
+		return fresh, err
+	}
+
+	inserted, err := ledger.Claim(ctx, r.Store, events)
+	if err == nil {
+		maps.Copy(inserted, fresh)
+	}
+
+	return inserted, err
+}
+
+// markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If the batch
+// has claimed another event of the same key, the key is free, and the member stays unclaimed.
+func markHeld(members []*process.Tx) {
+	for _, tx := range members {
+		key := orderingKeyOf(tx)
+		if tx.Outcome != attempt.Unclaimed || key == 0 {
+			continue
+		}
+
+		isFree := slices.ContainsFunc(members, func(other *process.Tx) bool {
+			return other.Outcome == attempt.Claimed && orderingKeyOf(other) == key
+		})
+		if !isFree {
+			tx.Outcome = attempt.Held
+		}
+	}
+}
+
+// setWrote records whether the user's code may have written something for a member.
+func (r *batch) setWrote(tx *process.Tx, wrote bool) {
+	r.writesMu.Lock()
+	defer r.writesMu.Unlock()
+
+	r.wrote[tx] = wrote
+}
+
+// unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of members for
+// which nothing was written. unclaim makes these events unprocessed again.
+func (r *batch) unclaim() error {
+	var keys []identity.Key
+
+	r.writesMu.Lock()
+
+	for _, tx := range r.Members {
+		if tx.Outcome == attempt.Claimed && !r.wrote[tx] {
+			keys = append(keys, tx.Call.Event.Key)
+		}
+	}
+
+	r.writesMu.Unlock()
+
+	if r.Store.Stamp == "" || len(keys) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), process.CleanupTimeout)
+	defer cancel()
+
+	db := r.batches.p.DB
+	if err := db.Write(ctx, func(tx *store.Tx) error { return db.Ledger.Unclaim(ctx, tx, r.Store.Stamp, keys) }); err != nil {
+		return fmt.Errorf("undoing claims: %w", err)
+	}
+
+	return nil
+}

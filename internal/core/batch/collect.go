@@ -1,0 +1,88 @@
+package batch
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// collection has the messages of a batch for which one function of inbox.Batch is called before the commit.
+type collection struct {
+	fn       *process.BatchFunc
+	members  []*process.Tx
+	messages []*message.Message // copies of the messages as the handlers had them
+}
+
+// Collect implements [process.Collector] for an event that runs alone. From now on, the handler gets only one message of each
+// ordering key at a time.
+func (b *Batches) Collect(*process.Tx, *process.BatchFunc, *message.Message) bool {
+	b.collects.Store(true)
+
+	return false
+}
+
+// Collect implements [process.Collector]. It takes no message inside a savepoint, whose rollback must undo the function's writes,
+// or if the batch has several messages of one ordering key, which would get out of order.
+func (r *batch) Collect(tx *process.Tx, fn *process.BatchFunc, msg *message.Message) bool {
+	r.batches.collects.Store(true)
+
+	if r.ordered || r.Session.IsInSavepoint() {
+		return false
+	}
+
+	r.setWrote(tx, false)
+
+	copied := msg.Copy()
+	copied.SetContext(context.WithoutCancel(msg.Context()))
+
+	c := r.collectionOf(fn)
+	c.members, c.messages = append(c.members, tx), append(c.messages, copied)
+
+	return true
+}
+
+func (r *batch) collectionOf(fn *process.BatchFunc) *collection {
+	for _, c := range r.collections {
+		if c.fn == fn {
+			return c
+		}
+	}
+
+	c := &collection{fn: fn}
+	r.collections = append(r.collections, c)
+
+	return c
+}
+
+// callCollected calls the functions for which messages were collected.
+func (r *batch) callCollected(ctx context.Context) error {
+	for _, c := range r.collections {
+		if err := r.withinLockTimeout(func() error { return r.callBatchFunc(ctx, c) }); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// callBatchFunc grants the transaction to all collected messages again while the function runs.
+func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
+	start := r.batches.p.Timed.Now()
+
+	for _, tx := range c.members {
+		r.setWrote(tx, true)
+		tx.Grant()
+
+		defer tx.Revoke()
+	}
+
+	run := func() error {
+		return identity.Usable((*c.fn)(process.Values{Context: ctx, Of: c.messages[0].Context()}, c.members[0].SQL(), c.messages))
+	}
+
+	return call.Observe(func() error { return call.Recover(run) }, func(_ call.Ending, err error) { r.NoteHandlerStep(start, err) })
+}

@@ -1,0 +1,330 @@
+package batch
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/claims"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// batch is one transaction for several events. Members can leave it when it takes too long.
+type batch struct {
+	*process.Transaction
+
+	batches *Batches
+	slot    *slot
+	timeout time.Duration // for locks
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+
+	ordered     bool // the batch has several messages of one ordering key
+	holds       claims.Holds
+	usage       usage
+	collections []*collection
+
+	writesMu sync.Mutex
+	wrote    map[*process.Tx]bool // the members whose user code may have written something
+
+	// Guarded by Batches.mu.
+	waiting    []*member   // in the order of Members; nil for a member that has left
+	running    *process.Tx // the member whose handler is running, or nil
+	started    bool        // the events are claimed
+	committing bool
+	overdue    bool // the batch is given up
+}
+
+var (
+	errOverdue = fmt.Errorf("a handler took longer than %s in a batch: its messages are processed one by one", timing.Default().Slot)
+	errEnded   = errors.New("the batch has ended")
+)
+
+// start runs a batch on a goroutine of its own, because a handler may end its goroutine, or wait for any of the members. The
+// caller holds the mutex.
+func (b *Batches) start(s *slot, members []*member) {
+	calls := make([]*process.Call, len(members))
+	for i, m := range members {
+		calls[i] = m.call
+	}
+
+	r := &batch{
+		Transaction: b.p.NewTransaction(calls...), batches: b, waiting: members, slot: s, timeout: b.chooseLockTimeout(len(members)),
+		wrote: make(map[*process.Tx]bool, len(members)),
+	}
+	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	r.OnFailure(r.unclaim)
+
+	for _, tx := range r.Members {
+		tx.Collector = r
+	}
+
+	s.timer = time.AfterFunc(b.p.DB.Timing.Slot, r.giveUp)
+
+	go r.run()
+}
+
+func (r *batch) run() {
+	ctx, cancel := r.batches.p.WithTimeout(r.ctx)
+	defer cancel()
+
+	// An unfinished predecessor is always in this batch, see take.
+	r.ordered = slices.ContainsFunc(r.Members, func(tx *process.Tx) bool { return tx.Call.Ticket.MustWait() })
+
+	_ = call.Observe(func() error { return r.Run(ctx, r.findHolds, r.claimRunCommit) }, func(_ call.Ending, err error) { r.finish(err) })
+}
+
+// claimRunCommit is the inbox pattern for several events.
+func (r *batch) claimRunCommit(ctx context.Context) error {
+	r.Store.LockTimeout = r.timeout
+
+	err := r.claim(ctx)
+	if r.NoteClaimStep(err); err != nil {
+		return err
+	}
+
+	claimed, err := r.runHandlers(ctx)
+
+	switch {
+	case err != nil:
+		return err
+	case len(claimed) == 0:
+		return r.confirmDuplicates(ctx)
+	}
+
+	if err := r.prepareCommit(ctx, claimed); err != nil {
+		return err
+	}
+
+	return r.Commit(ctx, claimed[0], func(ctx context.Context) error { return r.checkBeforeCommit(ctx, claimed[0]) })
+}
+
+var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
+
+// runHandlers runs the handler of each claimed event, and returns these members.
+func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Tx, err error) {
+	claimed = make([]*process.Tx, 0, len(r.Members))
+
+	for _, tx := range r.Members {
+		if tx.Outcome == attempt.Unclaimed && r.ordered {
+			return nil, errUnclaimed
+		}
+
+		if tx.Outcome != attempt.Claimed {
+			continue
+		}
+
+		if err := r.advance(tx, false); err != nil {
+			return nil, err
+		}
+
+		if r.isOversized() {
+			return nil, errOversized
+		}
+
+		run := func() error { return r.withinLockTimeout(func() error { return r.runHandler(ctx, tx) }) }
+		if err := r.batches.measure(&r.usage, r.Session, run); err != nil {
+			return nil, err
+		}
+
+		claimed = append(claimed, tx)
+	}
+
+	return claimed, nil
+}
+
+// runHandler recovers a panic, because no router protects the batch's goroutine. The panic recurs when the event runs alone.
+func (r *batch) runHandler(ctx context.Context, tx *process.Tx) error {
+	r.setWrote(tx, true)
+
+	err := call.Recover(func() error {
+		return tx.RunHandler(process.Values{Context: ctx, Of: context.WithoutCancel(tx.Call.Context)})
+	})
+	if err == nil {
+		return tx.CheckOpen(ctx)
+	}
+
+	if r.Session.NeededIsolation() != sql.LevelDefault { // alone, the handler may need no other level
+		r.batches.p.AvoidBatches(tx.Call)
+	}
+
+	return r.Session.Explain(err)
+}
+
+func (r *batch) confirmDuplicates(ctx context.Context) error {
+	if !r.Store.Replicated {
+		return nil
+	}
+
+	if err := r.advance(nil, true); err != nil {
+		return err
+	}
+
+	return r.ConfirmDuplicates(ctx)
+}
+
+// prepareCommit writes everything that follows from the handlers' results.
+func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Tx) error {
+	if err := r.advance(nil, false); err != nil {
+		return err
+	}
+
+	if err := r.callCollected(ctx); err != nil {
+		return err
+	}
+
+	var finished []*process.Tx // stored messages that have nothing left to do
+
+	for _, tx := range claimed {
+		if err := tx.PrepareCommit(ctx); err != nil {
+			return err
+		}
+
+		if leased, ok := tx.Call.Claimer.(claims.Leased); ok && leased.IsFinishedBy(tx) {
+			finished = append(finished, tx)
+		}
+	}
+
+	if err := r.advance(nil, true); err != nil || len(finished) == 0 {
+		return err
+	}
+
+	return claims.DeleteMessages(ctx, finished)
+}
+
+// advance records the batch's next step and restarts the slot's timer, or returns an error if the batch is given up. A batch that is
+// committing cannot be given up.
+func (r *batch) advance(running *process.Tx, committing bool) error {
+	r.batches.mu.Lock()
+	defer r.batches.mu.Unlock()
+
+	if r.overdue {
+		return errOverdue
+	}
+
+	r.running, r.started, r.committing = running, true, committing
+	r.slot.timer.Reset(r.batches.p.DB.Timing.Slot)
+
+	return nil
+}
+
+// giveUp ends a batch in which user code takes too long. If a handler is running, the transaction is rolled back under it, and
+// all other members run alone. During a function of inbox.Batch, the members stay until the function returns, unless they have
+// watchdogs: a function that hangs must then run again for each message, where its time counts.
+func (r *batch) giveUp() {
+	running, started, committing := r.cancelUnlessCommitting()
+	if committing { // perhaps on a host that has vanished
+		r.batches.release(r.slot)
+
+		return
+	}
+
+	disband := running != nil || started && r.Members[0].Call.Watchdog != nil
+	if disband {
+		r.Stop(errOverdue)
+	}
+
+	r.batches.mu.Lock()
+	defer r.batches.mu.Unlock()
+
+	for i := range slices.Backward(r.waiting) {
+		if disband && r.Members[i] != running {
+			r.requeue(i, true)
+		}
+	}
+
+	r.batches.releaseLocked(r.slot, observation{})
+}
+
+func (r *batch) cancelUnlessCommitting() (running *process.Tx, started, committing bool) {
+	r.batches.mu.Lock()
+	defer r.batches.mu.Unlock()
+
+	if !r.committing {
+		r.overdue = true
+		r.cancel(errOverdue)
+	}
+
+	return r.running, r.started, r.committing
+}
+
+// finish tells the members the result of the transaction.
+func (r *batch) finish(err error) {
+	r.cancel(errEnded)
+
+	b := r.batches
+	if err != nil {
+		b.p.DB.Settings.Logger.Debug("Inbox is retrying the events of a batch individually", r.Members[0].Call.Event.LogFields().Add(watermill.LogFields{
+			"events": len(r.Members), "err": err.Error(),
+		}))
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	o := observation{usage: r.usage, ending: b.endingOf(err), size: len(r.Members), inFlight: b.inFlight()}
+	if errors.Is(err, errMayHaveTimedOut) {
+		b.contention.noteOutlasted(r.slot.admission.at, r.timeout)
+	} else if o.ending == conflicted {
+		b.contention.noteConflict(time.Now())
+	}
+
+	// Events whose handler has run are repeated alone, so a batch wastes at most one call per event. Events after the
+	// failure may share a transaction again.
+	unreached := err != nil && o.calls > 0
+
+	for i, tx := range slices.Backward(r.Members) {
+		ran := tx.HasRun()
+		unreached = unreached && !ran
+
+		switch m := r.waiting[i]; {
+		case m == nil:
+		case tx.Outcome == attempt.Unclaimed:
+			m.repeated = ran && !b.collects.Load() // a function for many messages hides how many of them fail
+			r.requeue(i, !unreached)
+		default:
+			o.finished++
+			r.waiting[i] = nil
+
+			b.forgetRunning(m.call)
+			m.turn <- turn{tx: tx}
+		}
+	}
+
+	b.releaseLocked(r.slot, o)
+}
+
+func (b *Batches) endingOf(err error) ending {
+	switch class := b.p.DB.Engine.ClassifyError(err); {
+	case err == nil:
+		return committed
+	case errors.Is(err, errOversized):
+		return oversized
+	case class == store.Conflict, class == store.Locked, errors.Is(err, errMayHaveTimedOut):
+		return conflicted
+	default:
+		return failed
+	}
+}
+
+// requeue moves a member to the front of the queue. The caller holds the mutex.
+func (r *batch) requeue(i int, alone bool) {
+	m := r.waiting[i]
+	if m == nil {
+		return
+	}
+
+	r.waiting[i], m.alone = nil, alone
+	r.batches.forgetRunning(m.call)
+	r.batches.waiting = slices.Insert(r.batches.waiting, 0, m)
+}

@@ -1,0 +1,133 @@
+// Package claims has the ways to claim an event that only optional features need: under the lease of a stored message, unless an
+// ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses [process.Insert] instead.
+package claims
+
+import (
+	"context"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// For returns the claimer for an attempt that has the given claim.
+func For(a *attempt.Attempt, claim attempt.Claim) process.Claimer {
+	var current process.Claimer = process.Insert{}
+
+	switch {
+	case claim.IsLeased(): // storing the message has claimed its former identity
+		return Leased{Token: claim.Token, Ordered: claim.Ordered}
+	case claim.UnlessHeld != 0:
+		current = &UnlessHeld{Key: claim.UnlessHeld, attempt: a}
+	case claim.ForeignLease != nil:
+		current = foreignLease{token: *claim.ForeignLease}
+	}
+
+	if a.Event.Former != nil {
+		return WithFormer{current}
+	}
+
+	return current
+}
+
+// Leased claims the event of a stored message, provided that this worker still has the message's lease.
+type Leased struct {
+	process.Insert // for Prepare
+
+	Token   store.Token
+	Ordered bool // completing the message makes another message due, so the transaction cannot delete it
+}
+
+// Claim implements [process.Claimer].
+func (l Leased) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+	ledger, event, tokens := tx.DB().Ledger, tx.Call.Event, []store.Token{l.Token}
+
+	tx.BeforeCommit = func(ctx context.Context) error {
+		if !l.IsFinishedBy(tx) {
+			return nil
+		}
+
+		return DeleteMessages(ctx, []*process.Tx{tx})
+	}
+
+	for range process.ClaimTries {
+		if fresh, err := ledger.ClaimLeased(ctx, tx.StoreTx(), tokens); err != nil || fresh[event.Key] {
+			return attempt.Claimed, err
+		}
+
+		if owned, err := ledger.Owned(ctx, tx.StoreTx(), tokens); err != nil || !owned[event.Key] {
+			return attempt.Unclaimed, errors.Join(err, store.ErrLeaseLost)
+		}
+
+		switch outcome, err := tx.LookUp(ctx, event.Key); {
+		case err != nil || outcome == attempt.Duplicate:
+			return outcome, err
+		case outcome == attempt.Stored:
+			return tx.ClaimOrphan(ctx, event.Key)
+		}
+
+		// The record was purged while the message was stored, so the event is new.
+		if inserted, err := tx.InsertRecord(ctx, event); err != nil || inserted {
+			return attempt.Claimed, err
+		}
+	}
+
+	return attempt.Unclaimed, process.ErrUnreadable
+}
+
+// IsFinishedBy reports whether the commit of tx leaves nothing to do for the stored message.
+func (l Leased) IsFinishedBy(tx *process.Tx) bool { return !l.Ordered && !tx.Publishes() }
+
+// DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the ack.
+func DeleteMessages(ctx context.Context, finished []*process.Tx) error {
+	first, t := finished[0], finished[0].Transaction()
+
+	keys := make([]identity.Key, len(finished))
+	for i, tx := range finished {
+		keys[i] = tx.Call.Event.Key
+	}
+
+	err := t.Session.ReleaseSpare() // the claim has locked these rows
+	if err == nil {
+		err = first.DB().Ledger.DeleteMessages(ctx, t.Store, keys)
+	}
+
+	if err != nil {
+		return first.Call.Wrap(ctx, "completing", err)
+	}
+
+	for _, tx := range finished { // before the commit, because a renewal of the lease after it would not find the message
+		if err := tx.Call.BeginDeletion(); err != nil {
+			return tx.Call.Wrap(ctx, "completing", err)
+		}
+
+		t.OnFailure(tx.Call.UndoDeletion)
+	}
+
+	return nil
+}
+
+// foreignLease claims an event that an inbox with another connection pool has dispatched. If both inboxes use the same tables,
+// the stored message that the claim finds is the message that is being handled.
+type foreignLease struct {
+	process.Insert // for Prepare
+
+	token store.Token
+}
+
+// Claim implements [process.Claimer].
+func (f foreignLease) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+	outcome, err := tx.InsertOrLookUp(ctx)
+	if err != nil || outcome != attempt.Stored {
+		return outcome, err
+	}
+
+	fresh, err := tx.DB().Ledger.ClaimLeased(ctx, tx.StoreTx(), []store.Token{f.token})
+	if fresh[tx.Call.Event.Key] {
+		return attempt.Claimed, err
+	}
+
+	return attempt.Stored, err
+}

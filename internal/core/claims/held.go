@@ -1,0 +1,64 @@
+package claims
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// UnlessHeld claims the event of a message that comes straight from the broker, unless a stored message holds its ordering key.
+// See [store.HeldKeys].
+type UnlessHeld struct {
+	Key store.OrderingKey
+
+	attempt *attempt.Attempt
+	holds   Holds
+}
+
+// Prepare implements [process.Claimer].
+func (u *UnlessHeld) Prepare(ctx context.Context) (err error) {
+	event := &u.attempt.Event
+	u.holds, err = FindHolds(ctx, u.attempt.DB, []store.OrderingKey{u.Key}, event.ShardKey, event.Former == nil)
+
+	return err
+}
+
+// Claim implements [process.Claimer].
+func (u *UnlessHeld) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+	if event, ok := u.holds.Claimable(tx.Call.Event, u.Key); ok {
+		if inserted, err := tx.InsertRecord(ctx, event); err != nil || inserted {
+			return attempt.Claimed, err
+		}
+	}
+
+	if outcome, err := tx.LookUp(ctx, tx.Call.Event.Key); err != nil || outcome == attempt.Duplicate {
+		return outcome, err
+	}
+
+	return attempt.Held, nil // or the event is already stored, which the subscriber finds out when it stores the message
+}
+
+// Holds tells a transaction which ordering keys are held.
+type Holds struct {
+	inClaim bool           // the claim's statement tests the keys
+	found   store.HeldKeys // otherwise, the keys were read before the transaction
+}
+
+// FindHolds precedes a transaction that claims events with the given ordering keys. alone says that the transaction's first
+// statement claims a single event. FindHolds sends nothing to a database whose claim can test the keys.
+func FindHolds(ctx context.Context, db *store.DB, keys []store.OrderingKey, shardKey store.ShardKey, alone bool) (h Holds, err error) {
+	h.found, h.inClaim, err = db.PrepareClaim(ctx, keys, shardKey, alone)
+
+	return h, err
+}
+
+// Claimable returns the event as the ledger must claim it, or false if its ordering key is known to be held.
+func (h Holds) Claimable(event store.Event, key store.OrderingKey) (store.Event, bool) {
+	if h.inClaim {
+		event.UnlessHeld = key
+	}
+
+	return event, !h.found[key]
+}

@@ -1,0 +1,126 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Call is one call of the middleware or of InTx: the attempt, which has the event and its claim, and the caller's arguments. An
+// attempt gets several calls if Watermill's Retry is in front of the middleware, or if a handler repeats a failed InTx.
+type Call struct {
+	*attempt.Attempt
+
+	Context context.Context  // its end stops the wait for a transaction, but not the transaction
+	Message *message.Message // as the caller has it
+	Run     Func
+	InTx    bool // the caller is InTx. It may complete work that cannot be repeated, so it waits although Context has ended
+	Nested  bool // Context comes from another handler call
+
+	Scheduler Scheduler
+	Claimer   Claimer
+	Collector Collector        // nil unless the transaction may be shared
+	Ticket    *ordering.Ticket // ordering.Unordered, unless the scheduler keeps the order of a key's messages
+
+	consumer *consumer
+	settings settings // that the inbox has chosen for this event, see adapt
+
+	handlerContext context.Context           // the context that the handler has set on the message, or nil
+	interrupts     []context.CancelCauseFunc // of the contexts that the handler has got
+}
+
+// Func is the user's code. It runs in the transaction that has claimed the event, and again if that transaction is repeated.
+// It returns the messages that the router is to publish after the commit.
+type Func func(ctx context.Context, tx *Tx) (outputs []*message.Message, err error)
+
+// Scheduler decides when a call gets its transaction. A [Processor] is the default, and gives each call its own at once.
+type Scheduler interface {
+	// AwaitTurn keeps the order of a key's messages if a subscriber has several of them in flight. It returns false if it has
+	// nacked the message, because an earlier message has failed.
+	AwaitTurn(c *Call) bool
+	// Run processes the call's event.
+	Run(c *Call) attempt.Result
+}
+
+// AwaitTurn implements [Scheduler]. The subscriber dispatches the next message only after this message's ack, but the previous
+// message may still be in the inbox.
+func (*Processor) AwaitTurn(c *Call) bool { return ordering.FromContext(c.Context).AwaitTurn() }
+
+// Wrap returns an error that says which action has failed for the event. If ctx has ended, the error names the cause.
+func (c *Call) Wrap(ctx context.Context, action string, err error) error {
+	switch cause := context.Cause(ctx); {
+	case cause == nil:
+	case errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, store.ErrPoolInUse):
+		err = cause // which says the same, and names the option
+	default:
+		err = fmt.Errorf("%w: %w", cause, err)
+	}
+
+	return fmt.Errorf("inbox: %s event %s: %w", action, c.Event.Event, err)
+}
+
+// CheckTimeout returns an error if the attempt has exceeded inbox.WithHandlerTimeout. No transaction may begin then: the next
+// attempt may be running, and a message that was not stored has no lease to fence this attempt.
+func (c *Call) CheckTimeout() error {
+	if err := c.Watchdog.Err(); err != nil {
+		return &store.Failure{Err: err, Origin: store.FromHandler}
+	}
+
+	return nil
+}
+
+// txContext returns the context for the call's own transaction. Only the watchdog cancels it.
+func (c *Call) txContext() context.Context {
+	values := context.WithoutCancel(c.Context)
+	if c.Watchdog == nil {
+		return values
+	}
+
+	return Values{Context: c.Watchdog.Context(), Of: values}
+}
+
+// WithTimeout returns ctx with the limit of inbox.WithTxTimeout.
+func (p *Processor) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if p.Timeout == 0 {
+		return ctx, func() {}
+	}
+
+	cause := fmt.Errorf("WithTxTimeout(%s) ended the transaction: %w", p.Timeout, context.DeadlineExceeded)
+
+	return context.WithTimeoutCause(ctx, p.Timeout, cause)
+}
+
+// explainTimeout adds the transaction's timeout to a handler's error, which may only say that the connection is closed.
+func (c *Call) explainTimeout(ctx context.Context, err error) error {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		<-ctx.Done() // the handler's context has a separate timer, which may have fired first
+	}
+
+	if ctx.Err() == nil || c.Watchdog.Err() != nil {
+		return err
+	}
+
+	return fmt.Errorf("%w: %w", context.Cause(ctx), err)
+}
+
+// Values is a context that looks values up in Of, and then in Context.
+type Values struct {
+	context.Context
+	Of context.Context
+}
+
+// Value implements [context.Context].
+func (v Values) Value(key any) any {
+	if value := v.Of.Value(key); value != nil {
+		return value
+	}
+
+	return v.Context.Value(key)
+}

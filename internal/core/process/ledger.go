@@ -1,0 +1,76 @@
+package process
+
+import (
+	"context"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Claimer is a way to claim an event.
+type Claimer interface {
+	// Prepare is called before each transaction begins.
+	Prepare(ctx context.Context) error
+	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Held. The outcome means nothing after
+	// an error.
+	Claim(ctx context.Context, tx *Tx) (attempt.Outcome, error)
+}
+
+// ClaimTries limits how often a claim is repeated because the record that it has met was purged before it could be read.
+const ClaimTries = 3
+
+// ErrUnreadable is returned when the tries are used up.
+var ErrUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
+
+// InsertRecord records an event as processed, and returns false if the event already has a record.
+func (tx *Tx) InsertRecord(ctx context.Context, ev store.Event) (inserted bool, err error) {
+	fresh, err := tx.DB().Ledger.Claim(ctx, tx.StoreTx(), []store.Event{ev})
+
+	return fresh[ev.Key], err
+}
+
+// LookUp reads a record into tx.Record. It returns Duplicate if the event is processed, Stored if it is not, and Unclaimed if it
+// has no record.
+func (tx *Tx) LookUp(ctx context.Context, key identity.Key) (outcome attempt.Outcome, err error) {
+	switch tx.Record, err = tx.DB().Ledger.Record(ctx, tx.StoreTx(), key, true); {
+	case err != nil || !tx.Record.Known:
+		return attempt.Unclaimed, err
+	case tx.Record.Processed:
+		return attempt.Duplicate, nil
+	default:
+		return attempt.Stored, nil
+	}
+}
+
+// ClaimOrphan claims an unprocessed event whose stored message is gone, because no worker would handle it. It returns Stored
+// if the message exists.
+func (tx *Tx) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Outcome, error) {
+	if claimed, err := tx.DB().Ledger.ClaimOrphan(ctx, tx.StoreTx(), key); err != nil || !claimed {
+		return attempt.Stored, err
+	}
+
+	return attempt.Claimed, nil
+}
+
+// ConfirmDuplicates finishes a transaction that has claimed nothing. With synchronous replication, the records that it has
+// found may exist only on the primary, so it waits for the standby before their messages are acked.
+func (t *Transaction) ConfirmDuplicates(ctx context.Context) error {
+	if !t.Store.Replicated {
+		return nil
+	}
+
+	first := t.Members[0].Call
+
+	err := t.Store.ConfirmRecord(ctx, first.Event.Key)
+	if err == nil {
+		err = t.Store.Commit(ctx)
+	}
+
+	if err != nil {
+		return first.Wrap(ctx, "waiting for the replication of", err)
+	}
+
+	return nil
+}

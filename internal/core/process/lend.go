@@ -1,0 +1,163 @@
+package process
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+)
+
+// Loan is the time in which a handler has the call's message and its transaction.
+//
+// Handlers may change a message. That must not reach the next attempt, the middlewares in front of the inbox, or a subscriber that
+// delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of the metadata and the
+// payload, and the message is restored afterwards.
+type Loan struct {
+	tx       *Tx
+	ctx      context.Context // the context that the handler gets
+	cancel   context.CancelFunc
+	nesting  *attempt.Nesting // nil unless the handler also runs in another inbox
+	start    time.Time
+	returned bool
+
+	// The message as it was before.
+	original context.Context
+	uuid     string
+	metadata message.Metadata
+	payload  message.Payload
+}
+
+// Lend puts the transaction into the context of the call's message. ctx is the transaction's context. The caller must defer
+// [Loan.End], and call [Loan.Return] when the handler has returned.
+func (tx *Tx) Lend(ctx context.Context) Loan {
+	c, msg := tx.Call, tx.Call.Message
+	l := Loan{
+		tx: tx, nesting: c.BeginNesting(c.Context, msg), start: tx.steps.now(),
+		original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload,
+	}
+
+	parent := l.original
+
+	switch deadline, ok := ctx.Deadline(); {
+	case tx.StoreTx().Batch: // ctx ends with the batch, and has the values of the message
+		parent = ctx
+	case ok: // drivers interrupt a statement when its own context ends, and not when the transaction's context ends
+		parent, l.cancel = context.WithDeadline(parent, deadline)
+	}
+
+	l.ctx = c.CallContext(tx.interruptible(parent), tx, msg)
+
+	msg.SetContext(l.ctx)
+	msg.Metadata, msg.Payload = maps.Clone(l.metadata), bytes.Clone(l.payload)
+
+	return l
+}
+
+// interruptible returns a context that ends when the transaction cannot continue. That stops a repository which retries every
+// error until its context ends.
+func (tx *Tx) interruptible(parent context.Context) context.Context {
+	ctx, cancel := context.WithCancelCause(parent)
+	tx.transaction.Session.SetInterrupt(cancel)
+
+	if parent.Done() != nil && !tx.StoreTx().Batch { // the context of a batch ends by itself
+		tx.Call.interrupts = append(tx.Call.interrupts, cancel)
+	}
+
+	return ctx
+}
+
+// Return takes the handler's results, and returns them as the transaction is to treat them.
+func (l *Loan) Return(ctx context.Context, outputs []*message.Message, err error) ([]*message.Message, error) {
+	if err == nil && l.nesting != nil && l.nesting.HasOuterWrite() {
+		err = l.tx.Call.Wrap(ctx, "handling", attempt.ErrOuterWrite)
+	}
+
+	l.returned = true
+	l.tx.steps.add(StepHandler, l.start, err)
+
+	return l.detach(outputs), err
+}
+
+// detach prepares returned messages for being published after the commit. By then the handler's context has ended, and the
+// incoming message, which the handler may have returned, has its original contents again.
+func (l *Loan) detach(outputs []*message.Message) []*message.Message {
+	isThisCall := func(p *attempt.Position) bool { return p.Call == l.tx }
+
+	for i, output := range outputs {
+		if output == nil || attempt.From(output.Context()).Origin(isThisCall) == nil {
+			continue
+		}
+
+		if output == l.tx.Call.Message {
+			outputs = slices.Clone(outputs)
+			outputs[i] = output.CopyWithContext()
+		}
+
+		// A Pub/Sub that passes contexts on must not lead the next handler to this attempt.
+		outputs[i].SetContext(attempt.Leave(context.WithoutCancel(output.Context())))
+	}
+
+	return outputs
+}
+
+// End revokes the transaction and restores the message. It must be deferred directly, because it times a handler that panics.
+func (l *Loan) End() {
+	defer l.restore()
+
+	if l.returned || l.tx.steps == nil {
+		return
+	}
+
+	value := recover()
+	l.tx.steps.add(StepHandler, l.start, call.AbortError(value))
+
+	if value != nil {
+		panic(value)
+	}
+}
+
+func (l *Loan) restore() {
+	c, msg := l.tx.Call, l.tx.Call.Message
+
+	l.tx.Revoke()
+
+	if l.cancel != nil {
+		l.cancel()
+	}
+
+	if c.handlerContext = nil; msg.Context() != l.ctx {
+		c.handlerContext = msg.Context()
+	}
+
+	msg.SetContext(l.original)
+	msg.Metadata, msg.Payload = l.metadata, l.payload
+
+	if msg.UUID != l.uuid { // a subscriber may be reading the UUID, to log its wait for the ack
+		msg.UUID = l.uuid
+	}
+
+	if l.nesting != nil {
+		l.nesting.End()
+	}
+}
+
+// KeepHandlerValues gives the message the context values that the handler has set, for the middlewares in front of the inbox.
+func (c *Call) KeepHandlerValues() {
+	if c.handlerContext != nil {
+		c.Message.SetContext(attempt.KeepValues(c.Context, c.handlerContext))
+	}
+}
+
+// EndContexts cancels the contexts that the handler has got, which a long-lived parent would otherwise keep alive. It must follow
+// the AfterCommit functions, which may have captured such a context.
+func (c *Call) EndContexts() {
+	for _, cancel := range c.interrupts {
+		cancel(nil)
+	}
+}
