@@ -22,7 +22,7 @@ type completion struct {
 	queue.Completion
 
 	delivery *delivery
-	action   attempt.Action
+	action   action
 	stage    attempt.Stage
 	err      error
 	took     time.Duration // from dispatch to ack or nack; 0 if no handler got the message
@@ -347,7 +347,7 @@ func (s *subscription) republish(d *delivery) {
 	case err := <-done:
 		switch {
 		case err != nil:
-			s.completePublishing(d, d.Policy.JudgePublishing(d.claim(), err), err)
+			s.completePublishing(d, judgePublishing(d.claim(), d.MaxAttempts, err), err)
 		case len(outputs.Returned) == 0:
 			s.completePublishing(d, queue.Done, nil)
 		default:

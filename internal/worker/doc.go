@@ -17,6 +17,7 @@
 //	fetch.go         leases due messages; one goroutine per shard, which owns the cursor; backlogs.mu, backlog.mu
 //	dispatch.go      sends messages to the router; one goroutine, and one per running handler
 //	delivery.go      the state of one dispatched message; atomics, and its attempt.Attempt
+//	decide.go        the pure function that turns an ended attempt and its ack or nack into an outcome
 //	lease.go         limits and renews leases; one goroutine finds ending leases, one renews them; leases.mu, slots.mu
 //	complete.go      records outcomes; one goroutine; postponing.mu
 //

@@ -126,4 +126,4 @@ func ending(r Result) func(a *Attempt) error {
 	}
 }
 
-func settling(a *Attempt) error { _, err := a.Settle(Answer{}); return err }
+func settling(a *Attempt) error { _, err := a.Settle(); return err }

@@ -1,0 +1,107 @@
+package worker
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
+)
+
+// answer is how the router has ended an attempt, and in which circumstances.
+type answer struct {
+	Acked       bool
+	Timeout     error // set if the handler has used up its time, which overrides all that it has said
+	Interrupted bool  // the message's context had ended before the answer
+	TakenBack   bool  // the subscription is ending, or the broker's subscriber wants the message back
+	Excused     bool  // the infrastructure has caused the error
+}
+
+// judgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes a dead
+// letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a batch together.
+func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
+	if errors.Is(err, publish.ErrRefused) && claim.Number() >= maxAttempts && (claim.Retries == 0 || claim.WasRefused) {
+		return queue.Undeliverable
+	}
+
+	return queue.Retry
+}
+
+var errNotPublished = errors.New("inbox: the router did not publish the returned messages, and its log says why; " +
+	"to see the error here, give the handler a publisher from Inbox.Publisher")
+
+// action is the next step for a message after its attempt.
+type action uint8
+
+// The actions after an attempt.
+const (
+	writeOutcome   action = iota // write the outcome to the stored message
+	ackBroker                    // ack the broker's message, which needs no storing
+	nackBroker                   // return the message to the broker
+	storeFailed                  // store the broker's message, write the outcome, and ack
+	storeBehindKey               // store the broker's message behind the messages of its ordering key, and ack
+	awaitBreaker                 // leave the message in the broker, and dispatch it again after a pause
+)
+
+// decide returns the completion of an attempt that has ended in state s.
+func decide(s attempt.State, a answer, maxAttempts int) completion {
+	if a.Timeout != nil {
+		s.Err, s.Reported, s.Call.Verdict = a.Timeout, false, attempt.Verdict{}
+		a.Acked, a.Interrupted = false, false
+	}
+
+	c := completion{stage: s.Stage, err: s.Err, reported: s.Reported}
+	unpublished, verdict := s.Claim.Unpublished, s.Call.Verdict
+
+	switch {
+	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
+		c.Outcome, c.err = queue.Rejected, s.Partial
+	case s.Held && !s.Claim.IsLeased():
+		c.Outcome, c.action = queue.Returned, storeBehindKey
+
+		return c
+	case s.Held:
+		c.Outcome = queue.Returned
+	case s.Unsent: // even after an ack, which InTx and a poison queue allow
+		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
+	case a.Acked && s.Call.Failed && (s.Stage == attempt.Handling || s.Stage == attempt.Lost) && !unpublished: // as a poison queue does
+		c.Outcome, c.Forgets = queue.Done, true
+	case a.Acked, s.Stage == attempt.Skipped, s.Stage == attempt.Deleted, s.Stage == attempt.Processed && !unpublished:
+		c.Outcome = queue.Done
+	case s.Stage == attempt.Publishing, unpublished:
+		c.Outcome, c.err = judgePublishing(s.Claim, maxAttempts, s.Err), cmp.Or(s.Err, errNotPublished)
+	case verdict.Reject:
+		c.Outcome = queue.Rejected
+	case verdict.Postpone:
+		c.Outcome, c.Delay = queue.Postponed, verdict.Delay
+	case a.Interrupted, s.Stage == attempt.Lost: // not the message's fault
+		c.Outcome = queue.Returned
+	case a.Excused:
+		c.Outcome = queue.Postponed
+	case s.Claim.Number() >= maxAttempts:
+		c.Outcome = queue.Dead
+	default:
+		c.Outcome = queue.Retry
+	}
+
+	c.action = chooseAction(s, c.Outcome, a)
+
+	return c
+}
+
+func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
+	switch {
+	case s.Claim.IsLeased():
+		return writeOutcome
+	case outcome == queue.Done:
+		return ackBroker
+	case outcome == queue.Returned && a.TakenBack:
+		return nackBroker
+	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
+		return awaitBreaker
+	default: // also after the broker's ack deadline, which the next delivery would overrun too
+		return storeFailed
+	}
+}
