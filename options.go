@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -264,5 +265,5 @@ func WithHooks(h Hooks) Option {
 // WithLogger sets the logger. By default, warnings and errors go to [log/slog.Default], and nothing else is logged. Log
 // lines identify events by id, source and consumer, and never contain payloads.
 func WithLogger(l watermill.LoggerAdapter) Option {
-	return optionFunc(checked(l != nil, func(c *config) { c.logger = printableLogger{l} }, "WithLogger: logger is nil"))
+	return optionFunc(checked(l != nil, func(c *config) { c.logger = report.PrintableLogger{LoggerAdapter: l} }, "WithLogger: logger is nil"))
 }

@@ -1,0 +1,139 @@
+// Package route decides, from a context, whether a statement of Inbox.DB or a message of Inbox.Publisher joins a handler's
+// transaction. It warns of the writes and messages that miss the transaction by mistake.
+package route
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/chain"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/join"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Statements routes the statements of Inbox.DB. It has no reference to the inbox or its [store.DB], which the goroutine of the
+// sql.DB would keep alive.
+type Statements struct {
+	Pool   *sql.DB
+	Tables store.Tables
+	Advice *advice.Log
+}
+
+// Route returns where a statement with the given context goes.
+func (r *Statements) Route(ctx context.Context) (join.Route, error) {
+	innermost := attempt.From(ctx)
+
+	own := innermost.Enclosing(func(p *attempt.Position) bool { return p.Detached || r.owns(p.Attempt.DB) })
+
+	detached := innermost.Detached || own != nil && own.Detached
+	if own != nil && !detached {
+		return r.routeAt(own, innermost)
+	}
+
+	if !detached && innermost.Call != nil && innermost.Attempt.DB.Pool.DB == r.Pool {
+		return join.Route{OnWrite: r.warnOfWrite(advice.WriteInOtherInbox, innermost.Attempt)}, nil
+	}
+
+	return join.Route{Detached: detached}, nil
+}
+
+func (r *Statements) owns(db *store.DB) bool {
+	return db.Pool.DB == r.Pool && db.Tables == r.Tables
+}
+
+// routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
+func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error) {
+	switch tx, nesting := process.TxAt(p), p.Attempt.Nesting(); {
+	case tx != nil && !tx.Open():
+		return join.Route{}, session.ErrEnded
+	case tx != nil && nesting != nil:
+		return join.Route{Scope: tx.Scope(), OnWrite: nesting.NoteOuterWrite}, nil
+	case tx != nil && p == innermost && p.InOnce:
+		return join.Route{Scope: tx.Scope(), OnWrite: r.warnOfWrite(advice.WriteInOnce, p.Attempt)}, nil
+	case tx != nil:
+		return join.Route{Scope: tx.Scope()}, nil
+	case p.Attempt.State().UnderMiddleware: // the context of an outer middleware, such as PoisonQueue
+		return join.Route{}, nil
+	case p.Attempt.IsOver():
+		return join.Route{}, session.ErrEnded
+	default:
+		return join.Route{OnWrite: r.warnOfWrite(advice.WriteWithoutTx, p.Attempt)}, nil
+	}
+}
+
+// warnOfWrite returns a function that warns of a write.
+func (r *Statements) warnOfWrite(w advice.Warning, a *attempt.Attempt) func() {
+	return func() {
+		if !r.Advice.HasWarned(w, a.Event.Consumer) {
+			r.Advice.WarnAt(w, a.Event.Event, nil)
+		}
+	}
+}
+
+// Messages routes the messages of Inbox.Publisher.
+type Messages struct {
+	DB     *store.DB
+	Advice *advice.Log
+}
+
+// Route implements [publish.Host].Route.
+func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
+	innermost := attempt.From(msg.Context())
+
+	var tx *process.Tx // read once, because the transaction may end meanwhile
+
+	own := innermost.Enclosing(func(p *attempt.Position) bool {
+		tx = process.TxAt(p)
+
+		return p.Detached || tx != nil && tx.DB() == m.DB || tx == nil && p.Attempt.DB == m.DB
+	})
+
+	switch {
+	case innermost.Detached, own != nil && own.Detached:
+	case own != nil && tx != nil:
+		return m.routeInTx(msg, own, tx)
+	case own != nil:
+		m.warnOfPublishingWithoutTx(msg, own.Attempt)
+	case innermost.Attempt == nil:
+		bypass.Find(m.DB.Pool.DB).WarnOfCallSite(advice.PublishWithoutContext)
+	case innermost.Tx() != nil && !chained:
+		m.Advice.Warn(advice.PublishInOtherInbox, innermost.Attempt.Event.Consumer)
+	}
+
+	return nil
+}
+
+func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *process.Tx) publish.Keeper {
+	switch {
+	case p.InOnce, publish.IsErrorReply(msg): // the next attempt skips a step, so its messages must not be dropped
+		return nil
+	case tx.Open() && publish.IsNewRequest(msg, tx.Call.Message):
+		m.Advice.Warn(advice.EarlyRequest, tx.Call.Event.Consumer)
+
+		return nil
+	default:
+		if nesting := p.Attempt.Nesting(); nesting != nil {
+			nesting.NoteOuterWrite()
+		}
+
+		return tx
+	}
+}
+
+// warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no transaction. That is
+// correct for the middlewares in front of the handler.
+func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
+	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[chain.PoisonReasonKey] != "" {
+		return
+	}
+
+	m.Advice.Warn(advice.PublishWithoutTx, a.Event.Consumer)
+}
