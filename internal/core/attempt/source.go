@@ -1,0 +1,92 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Source is the subscriber that has dispatched a message, or [Broker].
+type Source interface {
+	// HasMessage reports whether msg is the dispatched message or a copy of it, and not a part with an id of its own.
+	HasMessage(msg *message.Message) bool
+	// CheckIdentity warns if msg, which HasMessage accepts, no longer identifies the event that was dispatched.
+	CheckIdentity(msg *message.Message)
+	// NoteTransactional records that the handler uses the middleware or InTx.
+	NoteTransactional()
+	// IsSampled reports whether the message is selected for expensive checks.
+	IsSampled() bool
+	// NoteMiddlewares records middlewares that the handler has.
+	NoteMiddlewares(m Middlewares)
+	// NoteFailure is called when a call fails, before the middlewares in front of the inbox get the error.
+	NoteFailure()
+	// Refused is called with the reason why no transaction was opened.
+	Refused(err error)
+	// RunInTx runs fn in a transaction that completes the message.
+	RunInTx(ctx context.Context, fn func(tx Tx) error) error
+	// Reserve makes sure that no other copy of the event runs beside this attempt. It reports whether the event is
+	// on record instead.
+	Reserve() (duplicate bool, err error)
+	// SkipDuplicate finishes the message after Reserve has found a duplicate.
+	SkipDuplicate()
+	// HasOutlivedLease reports whether the attempt runs on although another worker may have the message.
+	HasOutlivedLease() bool
+}
+
+// ErrNoTx is returned for a context that has no running handler.
+var ErrNoTx = errors.New("InTx, Batch, Once and Raw need the context of a message that an inbox is handling")
+
+// Broker is the source of a message that has no inbox subscriber. The broker redelivers the message after a failure.
+type Broker struct{}
+
+// HasMessage implements [Source].
+func (Broker) HasMessage(*message.Message) bool { return false }
+
+// CheckIdentity implements [Source].
+func (Broker) CheckIdentity(*message.Message) {}
+
+// NoteTransactional implements [Source].
+func (Broker) NoteTransactional() {}
+
+// IsSampled implements [Source].
+func (Broker) IsSampled() bool { return false }
+
+// NoteMiddlewares implements [Source].
+func (Broker) NoteMiddlewares(Middlewares) {}
+
+// NoteFailure implements [Source].
+func (Broker) NoteFailure() {}
+
+// Refused implements [Source].
+func (Broker) Refused(error) {}
+
+// RunInTx fails, because only the middleware opens the transaction of such a message.
+func (Broker) RunInTx(context.Context, func(Tx) error) error {
+	return fmt.Errorf("inbox: %w", ErrNoTx)
+}
+
+// Reserve does nothing, because the middleware's claim excludes other copies.
+func (Broker) Reserve() (bool, error) { return false, nil }
+
+// SkipDuplicate implements [Source].
+func (Broker) SkipDuplicate() {}
+
+// HasOutlivedLease implements [Source].
+func (Broker) HasOutlivedLease() bool { return false }
+
+// Middlewares is a set of middlewares that were seen on a handler's stack.
+type Middlewares uint32
+
+// The middlewares that matter to a subscriber.
+const (
+	Breaker      Middlewares = 1 << iota // Watermill's CircuitBreaker, in front of the inbox
+	PoisonQueue                          // in front of the inbox
+	Foreign                              // other code in front of the inbox, which may fail without calling the handler
+	InnerBreaker                         // a circuit breaker whose errors the inbox sees
+	Inspected                            // the handler's stack has been seen
+)
+
+// Has reports whether the set contains any of the other middlewares.
+func (m Middlewares) Has(other Middlewares) bool { return m&other != 0 }
