@@ -1,0 +1,195 @@
+package session
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/pool/fakedb"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
+)
+
+// execElsewhere runs a statement outside any savepoint on another goroutine, until it has finished or waits for its turn.
+func (f *fixture) execElsewhere(query string) <-chan error {
+	done := make(chan error, 1)
+
+	go func() { done <- f.exec(f.scope, query) }()
+
+	synctest.Wait()
+
+	return done
+}
+
+func TestTurn_another_goroutine_waits_for_the_end_of_a_savepoint(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, fakedb.Engine{})
+		inner := f.beginIn(f.scope)
+		done, began := f.execElsewhere(insertB), time.Now()
+
+		f.ok(f.exec(inner, insert))
+		f.ok(inner.Rollback())
+		f.ok(<-done)
+		f.Expect(setFirst, insert, undoFirst, closeFirst, insertB)
+
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the goroutine has waited %s after the savepoint's end", waited)
+		}
+	})
+}
+
+func TestTurn_an_idle_savepoint_is_shared(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, fakedb.Engine{})
+		inner, began := f.beginIn(f.scope), time.Now()
+
+		f.ok(<-f.execElsewhere(insertB)) // the savepoint's goroutine waits for the statement
+		f.ok(inner.Commit())
+		f.Expect(setFirst, insertB, closeFirst)
+
+		if waited := time.Since(began); waited != maxTurnIdle {
+			t.Errorf("the statement has waited %s", waited)
+		}
+	})
+}
+
+func TestTurn_a_statement_does_not_wait_for_an_InTx(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, fakedb.Engine{})
+
+		_, err := f.scope.BeginInTx()
+		f.ok(err)
+		f.execElsewhere(insert)
+		f.Expect("SAVEPOINT inbox_intx_1", insert)
+	})
+}
+
+func TestCallback_gets_an_error_instead_of_a_deadlock(t *testing.T) {
+	t.Parallel()
+
+	f := newFixture(t, fakedb.Engine{})
+
+	f.ok(f.scope.Use(t.Context(), func() error {
+		defer f.scope.EnterCallback()()
+
+		if f.exec(f.scope, insert) == nil {
+			t.Error("the statement has succeeded")
+		}
+
+		return nil
+	}))
+	f.ok(f.exec(f.scope, insertB))
+	f.Expect(insertB)
+}
+
+// result is an open [Result].
+type result struct {
+	driverCtx           context.Context
+	buffered, discarded bool
+	err                 error // of Buffer
+}
+
+func (r *result) Buffer() error {
+	r.buffered = true
+
+	return r.err
+}
+
+func (r *result) Discard() error {
+	r.discarded = true
+
+	return nil
+}
+
+func (f *fixture) query(ctx context.Context, r *result) *Cursor {
+	f.t.Helper()
+
+	parsed := sqltext.Parse(selectOne)
+
+	cursor, err := f.scope.Query(ctx, &parsed, nil, r, func(ctx context.Context) error {
+		r.driverCtx = ctx
+
+		return nil
+	})
+	if err != nil {
+		f.t.Fatal(err)
+	}
+
+	return cursor
+}
+
+func readRow() (done bool, err error) { return false, nil }
+
+func TestCursor_streams_until_the_next_statement(t *testing.T) {
+	t.Parallel()
+
+	f, r := newFixture(t, fakedb.Engine{}), new(result)
+	cursor := f.query(t.Context(), r)
+
+	if f.ok(cursor.Read(readRow)); r.buffered {
+		t.Error("the result was buffered without need")
+	}
+
+	if f.ok(f.exec(f.scope, insert)); !r.buffered {
+		t.Error("a statement was sent during an open result")
+	}
+
+	f.ok(cursor.Read(readRow))
+}
+
+func TestCursor_returns_an_error_that_occurred_while_it_was_buffered(t *testing.T) {
+	t.Parallel()
+
+	f := newFixture(t, fakedb.Engine{})
+	cursor := f.query(t.Context(), &result{err: fakedb.ErrDeadlock})
+
+	f.is(f.exec(f.scope, insert), ErrMustRetry)
+	f.is(cursor.Read(readRow), fakedb.ErrDeadlock)
+	f.Expect()
+}
+
+func TestCursor_is_discarded_when_the_handler_returns(t *testing.T) {
+	t.Parallel()
+
+	f, r := newFixture(t, fakedb.Engine{}), new(result)
+	cursor := f.query(t.Context(), r)
+
+	if f.session.Settle(); !r.discarded {
+		t.Error("the result is still open")
+	}
+
+	f.is(cursor.Read(readRow), ErrEnded)
+	f.ok(f.session.Check())
+}
+
+func TestCursor_interrupts_the_driver_only_while_a_caller_waits(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		f, r := newFixture(t, fakedb.Engine{}), new(result)
+		ctx, cancel := context.WithCancel(t.Context())
+		cursor := f.query(ctx, r)
+
+		cancel()
+		synctest.Wait()
+		f.ok(r.driverCtx.Err())
+
+		began := time.Now()
+
+		f.is(cursor.Read(func() (bool, error) {
+			<-r.driverCtx.Done() // the server is silent
+
+			return true, r.driverCtx.Err()
+		}), context.Canceled)
+
+		if waited := time.Since(began); waited != drainLimit {
+			t.Errorf("the driver was interrupted after %s", waited)
+		}
+	})
+}
