@@ -229,7 +229,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		a.Watchdog.Pause()
 		defer a.Watchdog.Resume()
 
-		fn = watched(a.Watchdog, fn)
+		fn = withRunningWatchdog(a.Watchdog, fn)
 	}
 
 	if tx != nil {
@@ -285,7 +285,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	return result, nil
 }
 
-// readSteps returns the kept results for a handler that has no transaction, and whether its message is a duplicate.
+// readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a duplicate.
 func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
 	if duplicate, err = a.Source.Reserve(); err != nil {
 		return nil, false, err
@@ -296,8 +296,8 @@ func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, dupl
 	return kept, duplicate, err
 }
 
-// watched returns fn with the paused watchdog running meanwhile. An abandoned handler makes no further calls.
-func watched(dog *attempt.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
+// withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not call fn.
+func withRunningWatchdog(dog *attempt.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
 	return func(ctx context.Context) ([]byte, error) {
 		if err := dog.Err(); err != nil {
 			return nil, err

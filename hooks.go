@@ -29,7 +29,7 @@ type Hooks struct {
 	// [ErrSkip].
 	Failed func(ctx context.Context, ev Event, err error)
 	// Retried is called before an attempt is repeated in a new transaction, with the serialization failure, deadlock or
-	// "busy" error that ended the previous one. That happens up to 10 times.
+	// "busy" error that ended the previous transaction. That happens up to 10 times.
 	Retried func(ctx context.Context, ev Event, err error)
 	// Dead is called when a message has become a dead letter, with the error of its last attempt. See
 	// [WithMaxAttempts].
@@ -89,8 +89,8 @@ const (
 	StepComplete StepName = process.StepComplete
 )
 
-// and returns hooks that call those of h and then those of other.
-func (h Hooks) and(other Hooks) Hooks {
+// followedBy returns hooks that call each hook of h, and then the same hook of other.
+func (h Hooks) followedBy(other Hooks) Hooks {
 	return Hooks{
 		Processed: both2(h.Processed, other.Processed),
 		Duplicate: both2(h.Duplicate, other.Duplicate),
@@ -108,7 +108,8 @@ func (h Hooks) and(other Hooks) Hooks {
 	}
 }
 
-// In what follows, the second hook is deferred so that it is called even if the first one panics.
+// both1, both2 and both3 combine two hooks with that number of arguments. The second hook is deferred, so that it is called even if
+// the first hook panics.
 
 func both1[A any](first, second func(A)) func(A) {
 	switch {

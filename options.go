@@ -15,7 +15,7 @@ import (
 )
 
 // Option configures an [Inbox]. An invalid value (nil, empty, not positive, or in conflict with another option) makes
-// [New] and [Schema] return an error that names the option. When an option is given twice, the last one wins, except
+// [New] and [Schema] return an error that names the option. When an option is given twice, the last value wins, except
 // for [WithHooks].
 type Option interface {
 	apply(c *config) error
@@ -25,7 +25,7 @@ type optionFunc func(c *config) error
 
 func (f optionFunc) apply(c *config) error { return f(c) }
 
-// checked returns a function that sets something in a configuration, or fails with the text if the value is not ok.
+// checked returns the body of an option: it calls set if ok is true, and otherwise returns the formatted error.
 func checked[C any](ok bool, set func(c *C), otherwise string, args ...any) func(c *C) error {
 	return func(c *C) error {
 		if !ok {
@@ -123,7 +123,7 @@ func (c *config) isExcluded(msg *message.Message) bool {
 	return len(c.excluded) > 0 && slices.Contains(c.excluded, message.HandlerNameFromCtx(msg.Context()))
 }
 
-// WithEventTime sets a function that finds the time of events whose id does not contain one, as a UUIDv7 or ULID does.
+// WithEventTime sets a function that finds the time of events whose id has no time. A UUIDv7 or a ULID has a time.
 // Events with a time are stored in order of time, which keeps the index small, and are partitioned by it, see
 // [WithPartitioning]. By default, other ids have no time.
 //
@@ -136,7 +136,8 @@ func WithEventTime(fn func(*message.Message) (time.Time, bool)) Option {
 
 // WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own, READ COMMITTED
 // on PostgreSQL. At REPEATABLE READ and above, a concurrent duplicate causes a serialization failure on PostgreSQL, and
-// the inbox retries. On MySQL, the inbox leaves REPEATABLE READ for a consumer that would read outdated rows through [Inbox.DB].
+// the inbox retries. On MySQL, the inbox chooses another level than REPEATABLE READ for a consumer that would read outdated
+// rows through [Inbox.DB].
 // SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
 func WithTxOptions(o *sql.TxOptions) Option {
 	return optionFunc(func(c *config) (err error) {
@@ -203,7 +204,7 @@ func WithTxTimeout(d time.Duration) Option {
 // must return a publisher that writes through tx, such as that of watermill-sql, with or without Watermill's forwarder.
 // The publisher is not closed.
 //
-// By default, the messages are stored with the event, and the router publishes them, again if the event is redelivered.
+// By default, the messages are stored with the event, and the router publishes them after each delivery of the event.
 func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.outbox = fn }, "WithOutbox: function is nil"))
 }
@@ -256,7 +257,7 @@ func WithoutPreparedStatements() Option {
 // WithHooks registers [Hooks]. If the option is given several times, all hooks are called in the order of registration.
 func WithHooks(h Hooks) Option {
 	return optionFunc(func(c *config) error {
-		c.hooks = c.hooks.and(h)
+		c.hooks = c.hooks.followedBy(h)
 
 		return nil
 	})

@@ -274,7 +274,7 @@ func entryOf(f operator.Entry) Entry {
 	return e
 }
 
-// detailedEntry also reads the outputs and steps, if wanted.
+// detailedEntry converts an entry, and adds its outputs and the results of Once if the filter asks for them.
 func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Filter) (e Entry, err error) {
 	e = entryOf(f)
 	if filter.Keys == nil || filter.WithoutPayloads {

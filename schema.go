@@ -149,7 +149,7 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 	}
 
 	if first {
-		ib.tellOfOthers(ctx)
+		ib.logOtherInboxes(ctx)
 	}
 
 	if ib.period > 0 {
@@ -161,8 +161,8 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 	return nil
 }
 
-// tellOfOthers logs that there are other inboxes in the database, in case this one was meant to be one of them.
-func (ib *Inbox) tellOfOthers(ctx context.Context) {
+// logOtherInboxes names the other inboxes in the database, in case the user has misspelled the name of this inbox.
+func (ib *Inbox) logOtherInboxes(ctx context.Context) {
 	if all, err := schema.For(ib.db).InboxNames(ctx); err == nil && len(all) > 1 {
 		ib.logger.Info("Inbox created new tables, which do not contain the events recorded by other inboxes in this database", watermill.LogFields{
 			"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),

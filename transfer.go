@@ -150,7 +150,8 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 	}
 }
 
-// logFindings omits what could not be checked: a service may import its ids before its first message.
+// logFindings logs the mismatches and doubts of an import. It omits the checks that need a recorded message, because a service
+// may import its ids before its first message.
 func (ib *Inbox) logFindings(check *registry.ImportCheck) {
 	for _, f := range check.Findings() {
 		if f.Certainty != registry.Unchecked {

@@ -51,6 +51,7 @@ func From(ctx context.Context) *Position {
 	}
 }
 
+// isOn reports whether a context with the route r is still in the handler for which the position was made.
 func (p *Position) isOn(r route) bool {
 	if p.Call != nil {
 		return r == p.route
@@ -175,7 +176,7 @@ func KeepValues(ctx, handlerCtx context.Context) context.Context {
 type keptValues struct {
 	context.Context
 	values  context.Context
-	derived bool // values has those of Context. Asking both would double the cost of a lookup with each retry
+	derived bool // values already has the values of Context. Asking both would double the cost of a lookup with each retry
 }
 
 func (k keptValues) Value(key any) any {

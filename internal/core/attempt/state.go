@@ -22,8 +22,8 @@ type State struct {
 	// UnderMiddleware is set once the inbox's middleware has opened a transaction for the attempt.
 	UnderMiddleware bool
 
-	Open        Opener // has a transaction running
-	CommittedBy Opener // has committed the event's effects in this attempt
+	Open        Opener // the code that has an open transaction
+	CommittedBy Opener // the code that has committed the event's effects in this attempt
 	Collides    bool   // the event is on record with another payload
 	Held        bool   // the message has to be stored behind earlier messages of its ordering key
 	Unsent      bool   // the event is committed, but its kept messages could not be published
@@ -42,7 +42,7 @@ type Call struct {
 	Verdict   Verdict
 }
 
-// Verdict is a handler's request for the case that its call fails.
+// Verdict is a handler's request through inbox.Reject or inbox.RetryAfter. It applies if the handler's call fails.
 type Verdict struct {
 	Reject   bool
 	Postpone bool
@@ -89,7 +89,7 @@ const (
 // Claim says how a transaction claims the event.
 type Claim struct {
 	Kind       Kind
-	UnlessHeld store.OrderingKey // of an unstored message, which must not overtake the stored messages of this key
+	UnlessHeld store.OrderingKey // an unstored message must not overtake the stored messages of this key; 0 if it has no key
 
 	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil. That
 	// inbox may use the same tables.
@@ -99,7 +99,7 @@ type Claim struct {
 	Token       store.Token
 	Ordered     bool // completing the message makes another message due, so the transaction cannot delete it
 	Unpublished bool // the event is already processed, and only its outputs remain to be published
-	WasRefused  bool // by the broker, when the previous attempt published the outputs
+	WasRefused  bool // the broker has refused the outputs in the previous attempt
 	Retries     int  // the attempts that counted before this attempt
 }
 

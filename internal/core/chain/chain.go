@@ -7,9 +7,9 @@
 //   - PoisonQueue reads the subscriber's name just before it publishes.
 //   - Every middleware is on the stack when the handler looks up its transaction.
 //
-// The first two are implementation details of Watermill, pinned by tests/watermill/wiring. If another version changes them, the
-// third still finds the middleware, or reports it as [Unknown], so the user gets a warning. They only mitigate a wrong
-// middleware order: no guarantee of a correctly wired handler depends on them.
+// The first two signs are implementation details of Watermill, pinned by tests/watermill/wiring. If another version changes them,
+// the third sign still finds the middleware, or reports it as [Unknown], so the user gets a warning. The package only mitigates a
+// wrong middleware order: no guarantee of a correctly wired handler depends on it.
 package chain
 
 import (
@@ -43,7 +43,7 @@ const maxInspections = 64
 // observe calls h with a message whose context has tx. It undoes each attempt that a Retry in h repeats, and returns a
 // [PoisonedError] if a PoisonQueue in h hid a failure.
 //
-// found is the known code that ran in h; without inspect, it only has Retry and PoisonQueue. It has PoolWrite only if h
+// found is the known code that ran in h. Without inspect, only Retry and PoisonQueue are found. PoolWrite is found only if h
 // never looked up the transaction.
 func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
 	o := &observer{Context: msg.Context(), tx: tx, msg: msg}

@@ -27,7 +27,7 @@ var insideWarnings = map[Parts]advice.Warning{
 	PoolWrite:    advice.PoolWrite,
 }
 
-// CallHandler runs inside the transaction.
+// CallHandler calls the handler inside the transaction, and warns of the middlewares that should not run there.
 func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 	tx := process.TxAt(attempt.From(msg.Context()))
 

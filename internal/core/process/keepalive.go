@@ -14,12 +14,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// pingsPerIdleLimit allows for pings that find the connection busy.
+// pingsPerIdleLimit is more than 1, because a ping is omitted while the connection is busy.
 const pingsPerIdleLimit = 4
 
-// attend calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction, and
+// keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction, and
 // lets package bypass find the handler.
-func (t *Transaction) attend(ctx context.Context, fn func() error) error {
+func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	db, began := t.p.DB, time.Now()
 
 	if limiter, ok := db.Engine.(store.IdleLimiter); ok && t.Members[0].Call.consumer.outlastsIdleLimit.Load() {
@@ -53,7 +53,8 @@ func (t *Transaction) attend(ctx context.Context, fn func() error) error {
 // hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.
 func (t *Transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.idleLimitLifted }
 
-// learnIdleLimit follows the end of a transaction. If that has hit the idle limit, the consumer's next transactions lift it.
+// learnIdleLimit follows the end of a transaction. If the server has ended it for being idle, the consumer's next
+// transactions lift the limit.
 func (t *Transaction) learnIdleLimit() {
 	if c := t.Members[0].Call; t.hitIdleLimit() && !c.consumer.outlastsIdleLimit.Swap(true) {
 		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, and now runs "+

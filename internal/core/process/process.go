@@ -130,7 +130,7 @@ func (t *Transaction) Run(ctx context.Context, prepare, body func(ctx context.Co
 	returned := false
 	defer call.IfAborted(&returned, func(_ call.Ending, cause error) { _ = t.end(ctx, cause) })
 
-	err := t.attend(ctx, func() error { return body(ctx) })
+	err := t.keepAlive(ctx, func() error { return body(ctx) })
 	returned = true
 
 	return t.end(ctx, err)

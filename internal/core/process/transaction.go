@@ -20,7 +20,7 @@ import (
 type Transaction struct {
 	Members []*Tx            // one for each event
 	Store   *store.Tx        // nil until the transaction has begun
-	Session *session.Session // the same
+	Session *session.Session // the handlers' access to Store; nil until then too
 
 	p         *Processor
 	options   *sql.TxOptions
