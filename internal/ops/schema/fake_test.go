@@ -129,10 +129,11 @@ type fakeConn struct {
 
 func (c fakeConn) Connect(context.Context) (driver.Conn, error)                 { return c, nil }
 func (c fakeConn) BeginTx(context.Context, driver.TxOptions) (driver.Tx, error) { return c, nil }
-func (c fakeConn) Commit() error                                                { return c.engine.record("commit") }
-func (c fakeConn) Rollback() error                                              { return c.engine.record("rollback") }
 func (fakeConn) Driver() driver.Driver                                          { return nil }
 func (fakeConn) Close() error                                                   { return nil }
+
+func (c fakeConn) Commit() error   { return c.engine.record("commit") }
+func (c fakeConn) Rollback() error { return c.engine.record("rollback") }
 
 // engine is a fakeEngine, or a type that adds an optional interface to it.
 type engine interface {
