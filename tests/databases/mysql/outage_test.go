@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -24,7 +23,7 @@ func TestServerThatGoesAway(t *testing.T) {
 	db.Exec(t, "GRANT ALL ON "+db.Schema+".* TO billing") // an administrator could write to a read-only server
 
 	service := testdb.Reopen(t, db.Engine, "billing"+db.DSN[len("root"):], db.Schema)
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 	ib := service.New(t, fixture.Consumer("billing"), inbox.WithLogger(logger))
 	handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		_, err := write(db, msg)
@@ -50,13 +49,13 @@ func TestServerThatGoesAway(t *testing.T) {
 		failures := make(chan int, 1)
 		go func() { failures <- deliver(t, handler, name+"1", name+"2", name+"3") }()
 
-		require.Eventually(t, "it says that it waits", func() bool { return len(logger.Captured()[watermill.ErrorLogLevel]) > i })
+		require.Eventually(t, "it says that it waits", func() bool { return len(logger.Errors()) > i })
 		require.Equal(t, "deliveries that ended while it was "+name, len(failures), 0)
 		outage.end()
 		require.Equal(t, "failures", require.Await(t, "the deliveries", failures), 0)
 	}
 
-	if lines, most := len(logger.Captured()[watermill.ErrorLogLevel]), 3+int(time.Since(began).Minutes()); lines > most {
+	if lines, most := len(logger.Errors()), 3+int(time.Since(began).Minutes()); lines > most {
 		t.Errorf("there are %d lines in the log, want one for each outage and minute, %d", lines, most)
 	}
 

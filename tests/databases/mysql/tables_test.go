@@ -77,7 +77,7 @@ func TestMessageThatIsLargerThanThePacketsOfTheServer(t *testing.T) {
 	const messages = 5
 
 	db := open(t)
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 	broker := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	sub, err := db.New(t, inbox.WithLogger(logger)).Subscriber("billing", broker, inbox.WithIngest(messages), inbox.WithConcurrency(messages))
 	require.OK(t, err)
@@ -100,7 +100,7 @@ func TestMessageThatIsLargerThanThePacketsOfTheServer(t *testing.T) {
 		msg.Ack()
 	}
 
-	refused := func() []watermill.CapturedMessage { return logger.Captured()[watermill.ErrorLogLevel] }
+	refused := func() []watermill.CapturedMessage { return logger.Errors() }
 	require.Eventually(t, "the other one is refused", func() bool { return len(refused()) > 0 })
 	require.OK(t, sub.Close())
 
@@ -113,7 +113,7 @@ func TestResultsAboveMaxAllowedPacket(t *testing.T) {
 	t.Parallel()
 
 	db := open(t)
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 	result := make([]byte, db.Int(t, "SELECT @@max_allowed_packet"))
 
 	_, err := db.New(t, inbox.WithLogger(logger), fixture.Consumer("billing")).
@@ -125,7 +125,7 @@ func TestResultsAboveMaxAllowedPacket(t *testing.T) {
 		})(message.NewMessage("e1", nil))
 	require.ErrorNames(t, err, "outputs", "max_allowed_packet")
 
-	lines := logger.Captured()[watermill.ErrorLogLevel]
+	lines := logger.Errors()
 	require.Equal(t, "errors", len(lines), 1)
 	require.ErrorNames(t, lines[0].Err, "max_allowed_packet")
 }

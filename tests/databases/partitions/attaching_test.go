@@ -17,7 +17,7 @@ import (
 func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 	t.Parallel()
 	forEachDriver(t, "while consumers go on", func(t *testing.T, db *testdb.DB) {
-		load := startLoad(t, db, db.New(t, consumer), open(t, db, consumer))
+		load := startLoad(t, db, db.New(t, consumer), db.NewUnmigrated(t, consumer))
 		db.New(t, partitioned)
 
 		until := load.count() + 20
@@ -120,7 +120,7 @@ func TestAFlatLedgerBecomesThePartitionByDefault(t *testing.T) {
 			db.New(t)
 			db.Exec(t, fmt.Sprintf(statement, db.Schema))
 
-			ib := open(t, db, partitioned)
+			ib := db.NewUnmigrated(t, partitioned)
 			kind, name := name[:strings.LastIndex(name, " ")], name[strings.LastIndex(name, " ")+1:]
 			err := ib.Migrate(t.Context())
 			require.ErrorNames(t, err, "WithPartitioning", kind, name)

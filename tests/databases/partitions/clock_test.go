@@ -28,7 +28,7 @@ func TestADatabaseWhoseClockIsFarAhead(t *testing.T) {
 	forOneDriver(t, "forgets no event and discards no dead letter", func(t *testing.T, db *testdb.DB) {
 		withOld(t, db)
 
-		ib := open(t, db, consumer)
+		ib := db.NewUnmigrated(t, consumer)
 		deliverAll(t, ib, db, "untimed", eventAt(time.Now()))
 		testdb.Bury(t, ib, "billing", "orders", errors.New("no such customer"), message.NewMessage("dead", nil))
 

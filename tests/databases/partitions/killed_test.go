@@ -102,7 +102,7 @@ func TestSIGKILL(t *testing.T) {
 	t.Parallel()
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "at any moment of the upkeep leaves every event on record once", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
-		load := startLoad(t, db, ib, open(t, db, consumer))
+		load := startLoad(t, db, ib, db.NewUnmigrated(t, consumer))
 
 		kill := func() {
 			child := process.Start(t, childVariable, childSpec{db.DSN, db.Inbox()})
@@ -131,7 +131,7 @@ func TestKilled(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "between any two statements while partitions are made and dropped", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t, partitioned, consumer)
 		pool := newKillable(t, db)
-		load := startLoad(t, db, ib, open(t, db, consumer))
+		load := startLoad(t, db, ib, db.NewUnmigrated(t, consumer))
 		ahead := hour(today().Add(day))
 
 		var old string

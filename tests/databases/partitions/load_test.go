@@ -140,7 +140,7 @@ func (l *load) stopAndCheck(t *testing.T) {
 	l.stop()
 	l.group.Wait()
 
-	ib := open(t, l.db, consumer)
+	ib := l.db.NewUnmigrated(t, consumer)
 
 	var errs []error
 	for _, event := range l.events {

@@ -138,16 +138,6 @@ func storeOf(t *testing.T, pool *sql.DB, db *testdb.DB) *store.DB {
 	return store.New(pool, postgres.Engine{}, tables, store.Settings{Logger: watermill.NopLogger{}, Period: day})
 }
 
-// open returns an inbox on tables that exist.
-func open(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
-	t.Helper()
-
-	ib, err := inbox.New(db.DB, inbox.Postgres, append(opts, inbox.WithTable(db.Inbox()))...)
-	require.OK(t, err)
-
-	return ib
-}
-
 // in returns the number of rows in a partition of the ledger, given the end of its name.
 func in(t *testing.T, db *testdb.DB, end string) int {
 	t.Helper()

@@ -147,7 +147,7 @@ func TestPartitions(t *testing.T) {
 		require.ErrorNames(t, err, "canceled")
 
 		event := eventAt(tomorrow)
-		deliverAll(t, open(t, db, consumer), db, event)
+		deliverAll(t, db.NewUnmigrated(t, consumer), db, event)
 		db.RequireOnce(t, event)
 	})
 	forEachDriver(t, "are made with an error that says what to do if the database is lost meanwhile", func(t *testing.T, db *testdb.DB) {
@@ -169,7 +169,7 @@ func TestPartitions(t *testing.T) {
 		db.Exec(t, regexp.MustCompile(`ALTER TABLE .* partitions_being_made`).FindString(err.Error()))
 
 		event := eventAt(tomorrow)
-		deliverAll(t, open(t, db, consumer), db, event)
+		deliverAll(t, db.NewUnmigrated(t, consumer), db, event)
 		db.RequireOnce(t, event)
 	})
 	forOneDriver(t, "are made after reading the default one once, except for those of which it has an event", func(t *testing.T, db *testdb.DB) {

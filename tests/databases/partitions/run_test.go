@@ -18,7 +18,7 @@ func TestRun(t *testing.T) {
 	forEachDriver(t, "creates partitions, archives and drops whole ones, and purges others row by row", func(t *testing.T, db *testdb.DB) {
 		end, events := withOld(t, db)
 		young := eventAt(today().Add(-day))
-		consumers := open(t, db, consumer)
+		consumers := db.NewUnmigrated(t, consumer)
 		deliverAll(t, consumers, db, "untimed", young, eventAt(time.UnixMilli(0)))
 		age(t, db, end, 30*day)
 		age(t, db, "default", 30*day)
@@ -32,7 +32,7 @@ func TestRun(t *testing.T) {
 			purged   atomic.Int64
 		)
 
-		ib := open(t, db, partitioned, inbox.WithRetention(retention),
+		ib := db.NewUnmigrated(t, partitioned, inbox.WithRetention(retention),
 			inbox.WithArchive(func(_ context.Context, rows []inbox.Entry) error {
 				mu.Lock()
 				defer mu.Unlock()

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -64,7 +64,7 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	testdb.Bury(t, owner, "billing", "orders", errors.New("declined"), message.NewMessage("e1", nil))
 
 	role, _ := newRole(t, db, "CREATE ROLE shop_service LOGIN; GRANT SELECT, UPDATE, DELETE ON inbox, inbox_payloads TO shop_service")
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 
 	ib, err := inbox.New(role.DB, inbox.Postgres, inbox.WithTable(db.Inbox()), inbox.WithLogger(logger))
 	require.OK(t, err)
@@ -73,7 +73,7 @@ func TestAnOperatorWhoMayNotRecordResolutionsStillDiscards(t *testing.T) {
 	require.OK(t, err)
 	require.Equal(t, "discarded", n, 1)
 
-	logged := logger.Captured()[watermill.ErrorLogLevel]
+	logged := logger.Errors()
 	require.Equal(t, "errors", len(logged), 1)
 	require.ErrorNames(t, logged[0].Err, "inbox_steps")
 }

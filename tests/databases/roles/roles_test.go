@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/google/uuid"
@@ -132,7 +131,7 @@ func TestAServiceThatLosesARight(t *testing.T) {
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "holds its messages until it has that again", func(t *testing.T, owner *testdb.DB) {
 		service, grant := newRole(t, owner, scriptsIn(t, "../../../docs/security.md")[0])
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		handler := service.New(t, inbox.WithLogger(logger), fixture.Consumer("billing")).
 			Middleware(func(*message.Message) ([]*message.Message, error) { return nil, nil })
 
@@ -145,8 +144,8 @@ func TestAServiceThatLosesARight(t *testing.T) {
 			handled <- err
 		}()
 
-		require.Eventually(t, "the log tells of it", func() bool { return len(logger.Captured()[watermill.ErrorLogLevel]) == 1 })
-		require.ErrorNames(t, logger.Captured()[watermill.ErrorLogLevel][0].Err, "docs/security.md", "permission denied")
+		require.Eventually(t, "the log tells of it", func() bool { return len(logger.Errors()) == 1 })
+		require.ErrorNames(t, logger.Errors()[0].Err, "docs/security.md", "permission denied")
 		grant("GRANT INSERT ON inbox TO shop_service")
 		require.OK(t, require.Await(t, "the message", handled))
 	})

@@ -47,7 +47,7 @@ func TestConversion(t *testing.T) {
 		before := describeSchema(t, db)
 
 		db.Exec(t, "CREATE TRIGGER fault BEFORE UPDATE ON inbox BEGIN SELECT RAISE(ABORT, 'injected fault'); END")
-		require.ErrorNames(t, openInbox(t, db).Migrate(t.Context()), "injected fault")
+		require.ErrorNames(t, db.NewUnmigrated(t).Migrate(t.Context()), "injected fault")
 		require.Equal(t, "schema", describeSchema(t, db), before)
 		db.Exec(t, "DROP TRIGGER fault")
 		requireUpgraded(t, db, ids, outputs)
@@ -96,7 +96,7 @@ func TestConversion(t *testing.T) {
 		)
 
 		for i := range errs {
-			ib := openInbox(t, db)
+			ib := db.NewUnmigrated(t)
 
 			callers.Go(func() { errs[i] = ib.Migrate(t.Context()) })
 		}
@@ -108,7 +108,7 @@ func TestConversion(t *testing.T) {
 
 	testdb.ForEach(t, legacyEngines, "refuses unknown and half-converted schemas", func(t *testing.T, db *testdb.DB) {
 		outputs := seed(t, "035669b", db, ids)
-		ib := openInbox(t, db)
+		ib := db.NewUnmigrated(t)
 		alter, migrations := "ALTER TABLE "+db.Table("inbox_payloads"), db.Table("inbox_migrations")
 
 		for _, c := range []struct{ damage, repair, found string }{

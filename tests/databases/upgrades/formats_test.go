@@ -38,7 +38,7 @@ func eventIDs() []string {
 func requireUpgraded(t *testing.T, db *testdb.DB, ids, outputs []string, flags ...string) {
 	t.Helper()
 
-	upgraded, ib := startService(t, current, db, flags...), openInbox(t, db)
+	upgraded, ib := startService(t, current, db, flags...), db.NewUnmigrated(t)
 	require.OK(t, ib.Ready(t.Context()))
 	require.Equal(t, "outputs", upgraded.deliver(t, ids...), outputs)
 
@@ -99,7 +99,7 @@ func TestEveryFormatOpensWhole(t *testing.T) {
 
 			for _, p := range partitions {
 				if !p.From.IsZero() {
-					require.Equal(t, "BRIN indexes of "+p.Name, queryStrings(t, db, `SELECT c.relname FROM pg_index AS i
+					require.Equal(t, "BRIN indexes of "+p.Name, db.Lines(t, `SELECT c.relname FROM pg_index AS i
 						JOIN pg_class AS c ON c.oid = i.indexrelid JOIN pg_am AS a ON a.oid = c.relam
 						WHERE a.amname = 'brin' AND i.indrelid = '`+db.Table(p.Name)+`'::regclass`), []string{strings.Replace(p.Name, "_p_", "_b_", 1)})
 				}
@@ -124,7 +124,7 @@ func TestChangedKeys(t *testing.T) {
 		outputs := old.deliver(t, ids...)
 		requireHandledOnce(t, db, ids)
 
-		ib := openInbox(t, db, fixture.Consumer("billing"))
+		ib := db.NewUnmigrated(t, fixture.Consumer("billing"))
 		_, err := ib.Middleware(message.PassthroughHandler)(message.NewMessage(numericID, nil))
 
 		for _, err := range []error{err, ib.Ready(t.Context())} {
@@ -177,7 +177,7 @@ func TestChangedKeys(t *testing.T) {
 		seed(t, "035669b", db, []string{numericID}, "-event-time")
 
 		upgraded := startService(t, current, db, "-event-time")
-		known, err := openInbox(t, db).Forget(t.Context(), inbox.Event{
+		known, err := db.NewUnmigrated(t).Forget(t.Context(), inbox.Event{
 			Consumer: "billing", Source: "orders", ID: numericID, Time: time.Date(2026, time.January, 15, 0, 0, 0, 0, time.UTC),
 		})
 		require.OK(t, err)
@@ -218,11 +218,11 @@ func rollingDeployFrom(t *testing.T, commit string) {
 
 		// Roll back, with messages that the current code has stored.
 		outputs := seed(t, current, db, []string{"late"})
-		for _, data := range queryStrings(t, db, "SELECT message FROM "+db.Table("inbox_payloads")) {
+		for _, data := range db.Lines(t, "SELECT message FROM "+db.Table("inbox_payloads")) {
 			require.Equal(t, "the message has broker data", strings.Contains(data, "test.offset"), true)
 		}
 
-		ib := openInbox(t, db)
+		ib := db.NewUnmigrated(t)
 		_, err := ib.Requeue(t.Context(), testdb.Dead(t, ib)[0].Key)
 		require.OK(t, err)
 		require.Equal(t, "outputs", startService(t, commit, db).deliver(t, "late"), outputs)
@@ -239,7 +239,7 @@ func TestMigratingBesideADump(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "lets the old version handle events meanwhile", func(t *testing.T, db *testdb.DB) {
-		old, ib := startService(t, "4237ce7", db), openInbox(t, db)
+		old, ib := startService(t, "4237ce7", db), db.NewUnmigrated(t)
 		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
 
 		dump, err := db.BeginTx(t.Context(), nil)

@@ -185,16 +185,6 @@ func seed(t *testing.T, commit string, db *testdb.DB, ids []string, flags ...str
 	return outputs
 }
 
-// openInbox does not migrate.
-func openInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
-	t.Helper()
-
-	ib, err := inbox.New(db.DB, db.Engine.Dialect, append(opts, inbox.WithTable(db.Inbox()))...)
-	require.OK(t, err)
-
-	return ib
-}
-
 // requireHandledOnce waits for the stored messages. It fails unless each consumer has handled each event once, and mailer in order.
 func requireHandledOnce(t *testing.T, db *testdb.DB, ids []string) {
 	t.Helper()
@@ -207,34 +197,14 @@ func requireHandledOnce(t *testing.T, db *testdb.DB, ids []string) {
 
 	db.RequireOnce(t, effects...)
 	require.Equal(t, "mailer's order",
-		queryStrings(t, db, "SELECT substr(event, 8) FROM "+db.Table("effects")+" WHERE event LIKE 'mailer %' ORDER BY note"), ids)
-}
-
-func queryStrings(t *testing.T, db *testdb.DB, query string) (values []string) {
-	t.Helper()
-
-	rows, err := db.QueryContext(t.Context(), query)
-	require.OK(t, err)
-
-	defer rows.Close()
-
-	for rows.Next() {
-		var value string
-
-		require.OK(t, rows.Scan(&value))
-		values = append(values, value)
-	}
-
-	require.OK(t, rows.Err())
-
-	return values
+		db.Lines(t, "SELECT substr(event, 8) FROM "+db.Table("effects")+" WHERE event LIKE 'mailer %' ORDER BY note"), ids)
 }
 
 // describeSchema lists the columns and indexes of all tables except partitions.
 func describeSchema(t *testing.T, db *testdb.DB) []string {
 	t.Helper()
 
-	return queryStrings(t, db, strings.ReplaceAll(map[inbox.Dialect]string{
+	return db.Lines(t, strings.ReplaceAll(map[inbox.Dialect]string{
 		inbox.Postgres: `SELECT concat_ws(' ', table_name, column_name, data_type, is_nullable, column_default) FROM information_schema.columns
 			WHERE table_schema = '{schema}' AND table_name !~ '_p_(\d|default|untimed)'
 			UNION SELECT replace(replace(pg_get_indexdef(oid), '{schema}', ''), 'ONLY ', '') FROM pg_class

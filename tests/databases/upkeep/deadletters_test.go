@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -43,7 +44,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		bury(t, s, "old")
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
 		bury(t, s, "young")
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 
 		entries := require.Await(t, "the archive", archived)
 		require.Equal(t, "archived", len(entries), 1)
@@ -87,7 +88,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		s.Exec(t, "UPDATE "+s.Table("inbox_payloads")+" SET message = "+map[bool]string{true: "'\\x02'", false: "x'02'"}[db.Engine.Dialect == inbox.Postgres])
 		bury(t, s, "old")
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 
 		entries := require.Await(t, "the archive", archived)
 		require.Equal(t, "archived", len(entries), 1)
@@ -99,7 +100,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		s := newService(t, db, inbox.WithDeadLetterRetention(time.Hour))
 		bury(t, s, everyKind(30)...)
 		s.shift(t, "inbox_payloads", "dead_at", 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 		s.AwaitEmptyQueue(t)
 	})
 
@@ -110,7 +111,7 @@ func TestDeadLetterRetention(t *testing.T) {
 		s.shift(t, "inbox", "received_at", 100_000*time.Hour)
 		s.process(t, "processed")
 		s.makeOld(t, 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 		require.Eventually(t, "the processed event is gone", func() bool { return s.Count(t, "inbox") == 1 })
 		s.requireRows(t, "inbox_payloads", 1)
 	})

@@ -4,10 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
-
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -20,15 +19,15 @@ func TestARetentionWithoutUpkeep(t *testing.T) {
 
 		db.SetTiming(t, func(d *timing.Durations) { d.UpkeepWarning = warnAfter })
 
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib := db.New(t, inbox.WithRetention(24*time.Hour), inbox.WithLogger(logger))
 
-		return ib, func() int { return len(logger.Captured()[watermill.ErrorLogLevel]) }
+		return ib, func() int { return len(logger.Errors()) }
 	}
 
 	served := testdb.Open(t, testdb.PGX)
 	worker, _ := errorsOf(t, served, time.Hour)
-	start(t, worker)
+	fixture.StartUpkeep(t, worker)
 	require.Eventually(t, "a pass has succeeded", func() bool {
 		return served.Int(t, "SELECT count(*) FROM "+served.Table("inbox_upkeep")+" WHERE succeeded_at IS NOT NULL") > 0
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -66,7 +67,7 @@ func TestLeader(t *testing.T) {
 
 		children[i] = process.Start(t, childVariable, childSpec{engine.Driver, db.DSN, db.Inbox(), engine.Dialect})
 		require.Equal(t, "the child is", require.Await(t, "the child to work", children[i].Lines), "archiving")
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 
 		services[i] = s
 	}

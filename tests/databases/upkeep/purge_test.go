@@ -149,10 +149,9 @@ func TestPurge(t *testing.T) {
 	forEachEngine(t, "missing tables are an error that says so", func(t *testing.T, db *testdb.DB) {
 		logged := fixture.NewLog()
 
-		ib, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), inbox.WithRetention(time.Hour), inbox.WithLogger(logged))
-		require.OK(t, err)
+		ib := db.NewUnmigrated(t, inbox.WithRetention(time.Hour), inbox.WithLogger(logged))
 
-		_, err = ib.Purge(t.Context(), time.Hour)
+		_, err := ib.Purge(t.Context(), time.Hour)
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
 		require.Equal(t, "errors in the log", len(logged.Errors()), 0)
 		require.ErrorIs(t, ib.Run(t.Context()), inbox.ErrNotMigrated)

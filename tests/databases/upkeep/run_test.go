@@ -25,7 +25,7 @@ func TestRun(t *testing.T) {
 		s := newService(t, db, inbox.WithRetention(time.Hour))
 		s.process(t, everyKind(2)...)
 		s.makeOld(t, 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 		require.Eventually(t, "old rows are gone", func() bool { return s.Count(t, "inbox") == 0 })
 	})
 
@@ -37,7 +37,7 @@ func TestRun(t *testing.T) {
 		s.Exec(t, "UPDATE "+s.Table("inbox")+" SET processed_at = NULL WHERE event_id = 'stale'")
 		s.shift(t, "inbox", "received_at", time.Hour)
 
-		stop := start(t, s.Inbox)
+		stop := fixture.StartUpkeep(t, s.Inbox)
 
 		require.Eventually(t, "the hook is told of stale events", func() bool {
 			_, stale, _ := s.told()
@@ -49,7 +49,7 @@ func TestRun(t *testing.T) {
 		neighbour.EffectsTable(t)
 		neighbour.process(t, "old")
 		neighbour.makeOld(t, 2*time.Hour)
-		start(t, neighbour.Inbox)
+		fixture.StartUpkeep(t, neighbour.Inbox)
 		require.Eventually(t, "a service with a retention has had the time to purge", func() bool { return neighbour.Count(t, "inbox") == 0 })
 		stop()
 		s.requireRows(t, "inbox", 2)
@@ -65,7 +65,7 @@ func TestRun(t *testing.T) {
 			s.process(t, "e")
 			s.makeOld(t, 2*time.Hour)
 
-			stop := start(t, s.Inbox)
+			stop := fixture.StartUpkeep(t, s.Inbox)
 
 			require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
 			stop()
@@ -87,7 +87,7 @@ func TestRun(t *testing.T) {
 			}}))
 		s.process(t, "e1")
 		s.makeOld(t, 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 		require.Equal(t, "done meanwhile", require.Await(t, "another duty", done), "stale")
 	})
 
@@ -122,7 +122,7 @@ func TestRun(t *testing.T) {
 			}))
 		s.process(t, "e1")
 		s.makeOld(t, 2*time.Hour)
-		start(t, s.Inbox)
+		fixture.StartUpkeep(t, s.Inbox)
 
 		require.Eventually(t, "the archive has failed", func() bool { return failures.Load() > 0 })
 		require.Eventually(t, "the old row is gone", func() bool { return s.Count(t, "inbox") == 0 })
@@ -162,7 +162,7 @@ func TestLeaseLost(t *testing.T) {
 		s.process(t, "e1")
 		s.makeOld(t, 2*time.Hour)
 
-		stop := start(t, s.Inbox)
+		stop := fixture.StartUpkeep(t, s.Inbox)
 		require.Await(t, "the archive to be called", entered)
 
 		other, until := "'00000000-0000-0000-0000-000000000001'", "now() + interval '1 hour'"

@@ -115,24 +115,6 @@ func (s *service) requireRows(t testing.TB, table string, want int) {
 	require.Equal(t, "rows in "+table, s.Count(t, table), want)
 }
 
-// start runs the upkeep until stop is called or the test ends.
-func start(t testing.TB, ib *inbox.Inbox) (stop func()) {
-	t.Helper()
-
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-
-	go func() { ended <- ib.Run(ctx) }()
-
-	stop = sync.OnceFunc(func() {
-		cancel()
-		require.OK(t, require.Await(t, "the end of Run", ended))
-	})
-	t.Cleanup(stop)
-
-	return stop
-}
-
 // everyKind returns n ids whose keys are spread over the whole range: with the current time, without a time, and with
 // times long ago and far in the future.
 func everyKind(n int) (ids []string) {

@@ -202,6 +202,44 @@ func (db *DB) Int(t testing.TB, query string, args ...any) (n int) {
 	return n
 }
 
+// Rows returns the rows of a query, with every column as a string. A NULL fails the test.
+func (db *DB) Rows(t testing.TB, query string) (all [][]string) {
+	t.Helper()
+
+	rows, err := db.QueryContext(context.Background(), query)
+	require.OK(t, err)
+
+	defer rows.Close()
+
+	columns, err := rows.Columns()
+	require.OK(t, err)
+
+	for rows.Next() {
+		row, targets := make([]string, len(columns)), make([]any, len(columns))
+		for i := range row {
+			targets[i] = &row[i]
+		}
+
+		require.OK(t, rows.Scan(targets...))
+		all = append(all, row)
+	}
+
+	require.OK(t, rows.Err())
+
+	return all
+}
+
+// Lines is [DB.Rows] with the columns of each row joined by spaces.
+func (db *DB) Lines(t testing.TB, query string) (lines []string) {
+	t.Helper()
+
+	for _, row := range db.Rows(t, query) {
+		lines = append(lines, strings.Join(row, " "))
+	}
+
+	return lines
+}
+
 // Count returns the number of rows in a table of the test's schema.
 func (db *DB) Count(t testing.TB, table string) int {
 	t.Helper()
@@ -239,18 +277,22 @@ func (db *DB) awaitInnoDBLock(t testing.TB) {
 	})
 }
 
-// New returns an inbox on this database, with its tables migrated.
+// New returns an inbox on this database, with its tables migrated. It has the options of [running.Batching].
 func (db *DB) New(t testing.TB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(db.DB, db.Engine.Dialect, append(append(running.Batching(), inbox.WithTable(db.Inbox())), opts...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ib := db.NewUnmigrated(t, append(running.Batching(), opts...)...)
+	require.OK(t, ib.Migrate(context.Background()))
 
-	if err := ib.Migrate(context.Background()); err != nil {
-		t.Fatal(err)
-	}
+	return ib
+}
+
+// NewUnmigrated returns an inbox on this database, without creating or changing tables.
+func (db *DB) NewUnmigrated(t testing.TB, opts ...inbox.Option) *inbox.Inbox {
+	t.Helper()
+
+	ib, err := inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox())}, opts...)...)
+	require.OK(t, err)
 
 	return ib
 }

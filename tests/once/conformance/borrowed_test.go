@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -12,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -108,7 +108,7 @@ func TestBorrowedMessage(t *testing.T) {
 	})
 
 	forEachEngine(t, "acked by a handler that fails is reported as lost", func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib, failure := newInbox(t, db, inbox.WithLogger(logger)), errors.New("failed")
 
 		_, err := deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
@@ -117,7 +117,7 @@ func TestBorrowedMessage(t *testing.T) {
 			return nil, failure
 		}, delivery("e1"))
 		require.ErrorIs(t, err, failure)
-		require.Equal(t, "reports", len(errorsLogged(logger, "lost")), 1)
+		require.Equal(t, "reports", len(logger.Warnings("lost")), 1)
 
 		recovered(func() {
 			_, _ = deliver(ib, func(msg *message.Message) ([]*message.Message, error) {
@@ -125,7 +125,7 @@ func TestBorrowedMessage(t *testing.T) {
 				panic("oops")
 			}, delivery("e2"))
 		})
-		require.Equal(t, "reports", len(errorsLogged(logger, "lost")), 2)
+		require.Equal(t, "reports", len(logger.Warnings("lost")), 2)
 	})
 }
 
@@ -133,19 +133,19 @@ func TestAcksBeforeTheCommitAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 
 	forEachEngine(t, "by InstantAck inside of the inbox", func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib, w := newInbox(t, db, inbox.WithLogger(logger)), newWorker(db)
 
 		_, err := deliver(ib, w.handle, delivery("e1"))
 		require.OK(t, err)
-		require.Equal(t, "warnings", len(errorsLogged(logger, "before its commit")), 0)
+		require.Equal(t, "warnings", len(logger.Warnings("before its commit")), 0)
 
 		for _, id := range []string{"e2", "e3"} {
 			_, err := deliver(ib, middleware.InstantAck(w.handle), delivery(id))
 			require.OK(t, err)
 		}
 
-		require.Equal(t, "warnings", len(errorsLogged(logger, "before its commit")), 1)
+		require.Equal(t, "warnings", len(logger.Warnings("before its commit")), 1)
 		db.RequireOnce(t, "e1", "e2", "e3")
 	})
 }
@@ -154,7 +154,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 	t.Parallel()
 
 	forEachEngine(t, "copies of the incoming message", func(t *testing.T, db *testdb.DB) {
-		logger := watermill.NewCaptureLogger()
+		logger := fixture.NewLog()
 		ib := newInbox(t, db, inbox.WithLogger(logger))
 
 		split := func(msg *message.Message) ([]*message.Message, error) {
@@ -170,7 +170,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 			require.Equal(t, "outputs", len(outputs), 2)
 		}
 
-		require.Equal(t, "warnings", len(errorsLogged(logger, "event id")), 0) // only their UUIDs identify them
+		require.Equal(t, "warnings", len(logger.Warnings("event id")), 0) // only their UUIDs identify them
 
 		for _, id := range []string{"e3", "e4"} {
 			msg := delivery(id)
@@ -181,7 +181,7 @@ func TestOutputsWithOneEventIDAreWarnedOfOnce(t *testing.T) {
 			require.Equal(t, "outputs", len(outputs), 2)
 		}
 
-		require.Equal(t, "warnings", len(errorsLogged(logger, "event id")), 1)
+		require.Equal(t, "warnings", len(logger.Warnings("event id")), 1)
 	})
 }
 
@@ -216,14 +216,4 @@ func TestInTxThatIsStillRunningIsNotCommitted(t *testing.T) {
 
 		t.Cleanup(func() { <-returned })
 	})
-}
-
-func errorsLogged(logger *watermill.CaptureLoggerAdapter, text string) (entries []watermill.CapturedMessage) {
-	for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-		if strings.Contains(entry.Msg, text) {
-			entries = append(entries, entry)
-		}
-	}
-
-	return entries
 }

@@ -116,8 +116,7 @@ func TestConcurrentDuplicates(t *testing.T) {
 		firstDone := deliverAsync(newInbox(t, db), first.handle, delivery("e1"))
 		require.Await(t, "the first handler", first.entered)
 
-		other, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()), fixture.Consumer(billing))
-		require.OK(t, err)
+		other := db.NewUnmigrated(t, fixture.Consumer(billing))
 
 		secondDone := deliverAsync(other, second.handle, delivery("e1"))
 		awaitClaim(t, db, spy, 1)

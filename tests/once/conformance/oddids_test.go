@@ -125,21 +125,11 @@ func TestOddIDs(t *testing.T) {
 func requirePrintable(t testing.TB, db *testdb.DB) {
 	t.Helper()
 
-	rows, err := db.QueryContext(t.Context(), "SELECT consumer, source, event_id, event_type FROM "+db.Table("inbox"))
-	require.OK(t, err)
-	defer rows.Close()
-
-	for rows.Next() {
-		var columns [4]string
-
-		require.OK(t, rows.Scan(&columns[0], &columns[1], &columns[2], &columns[3]))
-
+	for _, columns := range db.Rows(t, "SELECT consumer, source, event_id, event_type FROM "+db.Table("inbox")) {
 		for _, text := range columns {
 			if len(text) > 255 || !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 				t.Errorf("stored %q (%d bytes)", text, len(text))
 			}
 		}
 	}
-
-	require.OK(t, rows.Err())
 }

@@ -22,10 +22,7 @@ import (
 func newBare(t testing.TB, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(db.DB, db.Engine.Dialect, append([]inbox.Option{inbox.WithTable(db.Inbox()), fixture.Consumer(billing)}, opts...)...)
-	require.OK(t, err)
-
-	return ib
+	return db.NewUnmigrated(t, append([]inbox.Option{fixture.Consumer(billing)}, opts...)...)
 }
 
 // requireWorks fails unless an event with outputs, and its duplicate, are handled correctly.

@@ -6,8 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -157,11 +155,7 @@ func (s *service) requireAtomic(t *testing.T, fn func(ctx context.Context) error
 // requireWarnings requires a number of logged errors that contain text.
 func (s *service) requireWarnings(t *testing.T, text string, want int) {
 	t.Helper()
-
-	logged := slices.DeleteFunc(s.log.Errors(), func(m watermill.CapturedMessage) bool {
-		return !strings.Contains(m.Msg, text)
-	})
-	require.Equal(t, "warnings", len(logged), want)
+	require.Equal(t, "warnings", len(s.log.Warnings(text)), want)
 }
 
 func (s *service) insert() string {

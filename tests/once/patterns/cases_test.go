@@ -17,6 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -24,7 +25,7 @@ import (
 
 // These cases need an observer besides the repository, so they do not fit into the table.
 
-func newJoinedRepository(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*repository, *inbox.Inbox, *watermill.CaptureLoggerAdapter) {
+func newJoinedRepository(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*repository, *inbox.Inbox, fixture.Log) {
 	t.Helper()
 
 	r := newRepository(t, db)
@@ -243,7 +244,7 @@ func TestSnapshot(t *testing.T) {
 			return err
 		}))
 		require.Equal(t, "movements", db.Int(t, r.sql(movements)), 1)
-		require.ErrorNames(t, errors.New(fmt.Sprint(log.Captured()[watermill.ErrorLogLevel])), "SERIALIZABLE", "WithoutTx")
+		require.ErrorNames(t, errors.New(fmt.Sprint(log.Errors())), "SERIALIZABLE", "WithoutTx")
 	})
 
 	for name, handle := range map[string]func(ctx context.Context, r *repository, event int) error{

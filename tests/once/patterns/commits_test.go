@@ -6,15 +6,14 @@ import (
 	"database/sql"
 	"errors"
 	"strconv"
-	"strings"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -48,11 +47,9 @@ func newCommittingHandler(t *testing.T, r *repository) message.NoPublishHandlerF
 	}
 }
 
-func lostEvents(log *watermill.CaptureLoggerAdapter) (ids []any) {
-	for _, logged := range log.Captured()[watermill.ErrorLogLevel] {
-		if strings.Contains(logged.Msg, "has lost the rest") {
-			ids = append(ids, logged.Fields["event_id"])
-		}
+func lostEvents(log fixture.Log) (ids []any) {
+	for _, logged := range log.Warnings("has lost the rest") {
+		ids = append(ids, logged.Fields["event_id"])
 	}
 
 	return ids

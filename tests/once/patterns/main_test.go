@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -112,10 +113,10 @@ func newRepository(t *testing.T, db *testdb.DB) *repository {
 	return r
 }
 
-func newInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*inbox.Inbox, *watermill.CaptureLoggerAdapter) {
+func newInbox(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*inbox.Inbox, fixture.Log) {
 	t.Helper()
 
-	log := watermill.NewCaptureLogger()
+	log := fixture.NewLog()
 	ib := db.New(t, append(opts, inbox.WithLogger(log), inbox.WithConsumer(func(msg *message.Message) string {
 		return cmp.Or(msg.Metadata.Get("consumer"), "billing")
 	}))...)
@@ -152,7 +153,7 @@ func (p pattern) testUnderInbox(t *testing.T, db *testdb.DB, batching int) {
 	r.DB = ib.DB()
 	deliverAll(t, ib.Middleware(p.handlerOn(r)))
 
-	warnings := log.Captured()[watermill.ErrorLogLevel]
+	warnings := log.Errors()
 	if p.warning != "" {
 		require.Equal(t, "warnings", len(warnings), 1)
 		require.ErrorNames(t, errors.New(warnings[0].Msg), p.warning)

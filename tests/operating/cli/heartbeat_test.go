@@ -21,6 +21,7 @@ import (
 	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
 	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -77,30 +78,6 @@ func runService(spec serviceSpec) error {
 	}()
 
 	return ib.Run(ctx)
-}
-
-// startRun runs the inbox until stop is called, or the test ends.
-func startRun(t testing.TB, ib *inbox.Inbox) (stop func()) {
-	t.Helper()
-
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-
-	go func() {
-		defer close(ended)
-
-		if err := ib.Run(ctx); err != nil {
-			t.Error(err)
-		}
-	}()
-
-	stop = func() {
-		cancel()
-		<-ended
-	}
-	t.Cleanup(stop)
-
-	return stop
 }
 
 // awaitStatus repeats inbox status until it has an exit code and prints all words, and returns its output.
@@ -172,7 +149,7 @@ func TestAKilledService(t *testing.T) {
 
 		third := newStation(t, db)
 		third.deliver(t, "e1")
-		startRun(t, third.ib)
+		fixture.StartUpkeep(t, third.ib)
 		require.Eventually(t, "the stopped process is deleted", func() bool {
 			stopped := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE last_error LIKE '%stopped%'")
 
@@ -189,7 +166,7 @@ func TestAHungFirstAttempt(t *testing.T) {
 			db.SetTiming(t, fallSilentSoon)
 
 			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
-			startRun(t, s.ib)
+			fixture.StartUpkeep(t, s.ib)
 
 			router := message.NewDefaultRouter(nil)
 
@@ -236,7 +213,7 @@ func TestActivity(t *testing.T) {
 		s := newStation(t, db)
 		s.failOnce(t, nil, message.NewMessage("waiting", nil))
 
-		stop := startRun(t, s.ib)
+		stop := fixture.StartUpkeep(t, s.ib)
 		require.Eventually(t, "the backlog is measured", func() bool { return strings.Contains(s.page(t, ""), "backlog up to 1") })
 		s.deliver(t, "dead")
 
@@ -250,7 +227,7 @@ func TestActivity(t *testing.T) {
 
 		other := newStation(t, db)
 		other.broken = false
-		startRun(t, other.ib)
+		fixture.StartUpkeep(t, other.ib)
 		other.deliver(t, "e4")
 		s.awaitStatus(t, "1h", done, "billing 1 4 2 1")
 
@@ -269,7 +246,7 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 	db.SetTiming(t, beatFast)
 
 	s := newStation(t, db)
-	startRun(t, s.ib)
+	fixture.StartUpkeep(t, s.ib)
 	s.awaitStatus(t, "1h", done, " alive ") // this heartbeat has no consumer yet
 
 	fail := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("declined") })
@@ -311,7 +288,7 @@ func TestAHeartbeatWithManyConsumers(t *testing.T) {
 			require.OK(t, err)
 		}
 
-		startRun(t, ib)
+		fixture.StartUpkeep(t, ib)
 
 		require.Eventually(t, "all consumers are reported", func() bool {
 			activity, err := ib.Activity(t.Context())

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -200,17 +201,7 @@ func withOldEvent(t testing.TB, db *testdb.DB) *scene {
 // withUpkeep adds a process that does the upkeep.
 func withUpkeep(t testing.TB, s *scene, opts ...inbox.Option) *scene {
 	t.Helper()
-
-	ib := s.New(t, append(opts, inbox.WithRetention(time.Hour))...)
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-
-	go func() { ended <- ib.Run(ctx) }()
-
-	t.Cleanup(func() {
-		cancel()
-		require.OK(t, <-ended)
-	})
+	fixture.StartUpkeep(t, s.New(t, append(opts, inbox.WithRetention(time.Hour))...))
 
 	return s
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -272,7 +273,7 @@ func TestOperatingTablesWithShardKeys(t *testing.T) {
 		require.Equal(t, "steps on the event's shard", db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_steps")+" WHERE shard_key = 'tenant'"), 1)
 		require.Equal(t, "matches", s.searchOneByOne(t, inbox.MessageQuery{Payload: "customer"}), []string{"e1: last error"})
 
-		startRun(t, s.ib)
+		fixture.StartUpkeep(t, s.ib)
 		require.Eventually(t, "the failure is counted", func() bool {
 			activity, err := s.ib.Activity(t.Context())
 			require.OK(t, err)

@@ -64,10 +64,7 @@ func requireNames(t *testing.T, ib *inbox.Inbox, want ...string) {
 func connect(t *testing.T, db *testdb.DB, dsn string) *inbox.Inbox {
 	t.Helper()
 
-	ib, err := inbox.New(testdb.Reopen(t, db.Engine, dsn, db.Schema).DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()))
-	require.OK(t, err)
-
-	return ib
+	return testdb.Reopen(t, db.Engine, dsn, db.Schema).NewUnmigrated(t)
 }
 
 func TestCheckOfSQLite(t *testing.T) {

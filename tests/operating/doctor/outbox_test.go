@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -25,7 +26,7 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 		db = testdb.Reopen(t, db.Engine, db.DSN+"&search_path="+db.Schema, db.Schema)
 		createOutbox(t, db)
 
-		log := watermill.NewCaptureLogger()
+		log := fixture.NewLog()
 		ib := db.New(t, inbox.WithLogger(log), inbox.WithOutbox(func(tx *sql.Tx) (message.Publisher, error) {
 			return wsql.NewPublisher(wsql.TxFromStdSQL(tx), wsql.PublisherConfig{SchemaAdapter: wsql.DefaultPostgreSQLSchema{}}, nil)
 		}))
@@ -45,7 +46,7 @@ func TestAnOutboxFromAnotherClusterIsReportedUntilItIsReset(t *testing.T) {
 
 		upkeep.Go(func() { require.OK(t, ib.Run(ctx)) })
 		require.Eventually(t, "an error log that names the table", func() bool {
-			return slices.ContainsFunc(log.Captured()[watermill.ErrorLogLevel], func(line watermill.CapturedMessage) bool {
+			return slices.ContainsFunc(log.Errors(), func(line watermill.CapturedMessage) bool {
 				return strings.Contains(line.Err.Error(), "watermill_offsets_outbox")
 			})
 		})

@@ -77,19 +77,9 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 func (s *service) requireErased(t *testing.T, id string) {
 	t.Helper()
 
-	rows, err := s.db.QueryContext(t.Context(), "SELECT messages FROM "+s.db.Table("inbox_outputs"))
-	require.OK(t, err)
-
-	defer rows.Close()
-
-	for rows.Next() {
-		var stored []byte
-
-		require.OK(t, rows.Scan(&stored))
-		require.Equal(t, "an output of "+id+" remains after Erase", strings.Contains(string(stored), outputOf(id)), false)
+	for _, stored := range s.db.Lines(t, "SELECT messages FROM "+s.db.Table("inbox_outputs")) {
+		require.Equal(t, "an output of "+id+" remains after Erase", strings.Contains(stored, outputOf(id)), false)
 	}
-
-	require.OK(t, rows.Err())
 }
 
 // expectedLogs are parts of the errors that scripts and deliveries cause.

@@ -215,11 +215,9 @@ func (s *service) addBroadcastHandler(t *testing.T) {
 func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effect string, opts ...inbox.Option) {
 	t.Helper()
 
-	other, err := inbox.New(s.db.DB, s.db.Engine.Dialect, append(opts, inbox.WithTable(s.db.Inbox()), inbox.WithoutPreparedStatements(),
-		fixture.Consumer(name), fixture.Source(topic))...)
-	require.OK(t, err)
+	opts = append(opts, inbox.WithoutPreparedStatements(), fixture.Consumer(name), fixture.Source(topic))
 
-	_, err = other.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+	_, err := s.db.NewUnmigrated(t, opts...).Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return nil, inbox.InTx(msg.Context(), func(tx *sql.Tx) error { return s.insert(msg.Context(), tx, effect) })
 	})(msg)
 	require.OK(t, err)

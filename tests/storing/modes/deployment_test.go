@@ -1,7 +1,6 @@
 package modes_test
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -167,19 +166,10 @@ func (r *runs) of(id string) int {
 func notes(t *testing.T, db *testdb.DB) map[string]string {
 	t.Helper()
 
-	rows, err := db.QueryContext(context.Background(), "SELECT event, note FROM "+db.Table("effects"))
-	require.OK(t, err)
-	defer rows.Close()
-
 	notes := make(map[string]string)
-
-	for rows.Next() {
-		var event, note string
-		require.OK(t, rows.Scan(&event, &note))
-		notes[event] = note
+	for _, row := range db.Rows(t, "SELECT event, note FROM "+db.Table("effects")) {
+		notes[row[0]] = row[1]
 	}
-
-	require.OK(t, rows.Err())
 
 	return notes
 }

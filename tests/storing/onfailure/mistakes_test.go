@@ -3,13 +3,12 @@ package onfailure_test
 import (
 	"database/sql"
 	"slices"
-	"strings"
 	"testing"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -18,18 +17,10 @@ import (
 func (s *station) captureErrors(t *testing.T) func(text string) int {
 	t.Helper()
 
-	logger := watermill.NewCaptureLogger()
+	logger := fixture.NewLog()
 	s.inbox = s.New(t, inbox.WithLogger(logger))
 
-	return func(text string) (n int) {
-		for _, line := range logger.Captured()[watermill.ErrorLogLevel] {
-			if strings.Contains(line.Msg, text) {
-				n++
-			}
-		}
-
-		return n
-	}
+	return func(text string) int { return len(logger.Warnings(text)) }
 }
 
 func TestWiringMistakes(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -37,7 +38,7 @@ var (
 type shop struct {
 	*testdb.DB
 
-	log *watermill.CaptureLoggerAdapter
+	log fixture.Log
 
 	mu        sync.Mutex
 	broken    func(id string) bool
@@ -56,7 +57,7 @@ func newShop(t *testing.T, db *testdb.DB, broken ...string) *shop {
 	t.Helper()
 	db.SetTiming(t, func(d *timing.Durations) { d.Poll = 20 * time.Millisecond })
 
-	s := &shop{DB: db, log: watermill.NewCaptureLogger()}
+	s := &shop{DB: db, log: fixture.NewLog()}
 	s.breakOnly(broken...)
 
 	return s
@@ -156,14 +157,8 @@ func (s *shop) repair(t *testing.T, p shopProcess, id string) {
 	s.awaitDrained(t)
 }
 
-func (s *shop) warningsOfOvertaking() (n int) {
-	for _, entry := range s.log.Captured()[watermill.ErrorLogLevel] {
-		if strings.Contains(entry.Msg, "WithOrderingKey") && strings.Contains(entry.Msg, "WithoutOrder") {
-			n++
-		}
-	}
-
-	return n
+func (s *shop) warningsOfOvertaking() int {
+	return len(s.log.Warnings("WithOrderingKey", "WithoutOrder"))
 }
 
 func TestFailedMessageHoldsItsKey(t *testing.T) {
@@ -185,7 +180,7 @@ func TestFailedMessageHoldsItsKey(t *testing.T) {
 			p.DeliverIDs(t, "a5") // the ack of a direct message follows its commit
 			require.Equal(t, "commits of a", s.commitsOf("a"), "a1 a2 a3 a4 a5")
 			require.Equal(t, "stored messages", s.rows(t), 0)
-			require.Equal(t, "logged errors", len(s.log.Captured()[watermill.ErrorLogLevel]), 0)
+			require.Equal(t, "logged errors", len(s.log.Errors()), 0)
 		})
 	}
 

@@ -149,8 +149,7 @@ func TestSettings(t *testing.T) {
 	})
 
 	forEachEngine(t, "without tables have Subscribe return ErrNotMigrated and take nothing from the broker", func(t *testing.T, db *testdb.DB) {
-		ib, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()))
-		require.OK(t, err)
+		ib := db.NewUnmigrated(t)
 
 		b := newBroker()
 		sub, err := ib.Subscriber(billing, b)

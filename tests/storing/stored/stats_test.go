@@ -175,8 +175,7 @@ func TestStale(t *testing.T) {
 	})
 
 	forEachEngine(t, "of missing tables is ErrNotMigrated, as with Stats", func(t *testing.T, db *testdb.DB) {
-		ib, err := inbox.New(db.DB, db.Engine.Dialect, inbox.WithTable(db.Inbox()))
-		require.OK(t, err)
+		ib := db.NewUnmigrated(t)
 
 		for _, state := range []inbox.State{"", inbox.StateReceived, inbox.StateDead} {
 			for _, err := range ib.Entries(t.Context(), inbox.Filter{State: state}) {
@@ -184,7 +183,7 @@ func TestStale(t *testing.T) {
 			}
 		}
 
-		_, err = ib.Stats(t.Context())
+		_, err := ib.Stats(t.Context())
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)
 		_, err = ib.Requeue(t.Context(), inbox.Key{})
 		require.ErrorIs(t, err, inbox.ErrNotMigrated)

@@ -2,7 +2,6 @@ package cqrs_test
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -72,21 +71,7 @@ func (s *service) deliver(t testing.TB, id string, v any) {
 func (s *service) requireRecorded(t testing.TB, want ...string) {
 	t.Helper()
 
-	rows, err := s.db.QueryContext(t.Context(),
-		"SELECT consumer, event_type, event_id FROM "+s.db.Table("inbox")+" ORDER BY consumer, event_type, event_id")
-	require.OK(t, err)
-
-	defer rows.Close()
-
-	var got []string
-
-	for rows.Next() {
-		var consumer, eventType, id string
-		require.OK(t, rows.Scan(&consumer, &eventType, &id))
-		got = append(got, fmt.Sprintf("%s %s %s", consumer, eventType, id))
-	}
-
-	require.OK(t, rows.Err())
+	got := s.db.Lines(t, "SELECT consumer, event_type, event_id FROM "+s.db.Table("inbox")+" ORDER BY 1, 2, 3")
 	require.Equal(t, "recorded events", got, want)
 }
 
