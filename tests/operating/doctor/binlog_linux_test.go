@@ -1,3 +1,5 @@
+//go:build linux && !sharedservers
+
 package doctor_test
 
 import (
