@@ -23,7 +23,7 @@ func IsPlainRead(query string) bool { return sqltext.IsPlainRead(query) }
 // Router routes statements as Inbox.DB does, for clients that do not use database/sql.
 type Router struct {
 	driver *join.Driver
-	outer  *join.Route // of the caller's own transaction, or nil
+	outer  *join.Route // the route that began the caller's own transaction, or nil
 }
 
 // NewRouter returns the router of db, which must be the result of Inbox.DB.
@@ -54,7 +54,8 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 	return nil, bypassOf(route), nil
 }
 
-// Bypass returns the [Bypass] that has begun the transaction of a router from Begin, or nil.
+// Bypass returns the [Bypass] of a transaction that a handler's goroutine has begun on the pool, or nil. r must be a
+// result of [Router.Begin].
 func (r Router) Bypass() *Bypass { return bypassOf(*r.outer) }
 
 // Bypass keeps a statement that a handler sends to the pool from waiting for that handler.
@@ -77,8 +78,9 @@ func (b *Bypass) Borrow(ctx context.Context, size int, connect func(ctx context.
 // Watch calls send, which runs the statement in a server process, and cancels it if it waits for the handler's locks.
 func (b *Bypass) Watch(pid int64, send func() error) error { return b.statement.Watch(pid, send) }
 
-// Begin returns the router for a new transaction of the caller, and the savepoint that stands for it. The savepoint
-// outlives ctx. If it is nil, the caller has to begin a real transaction.
+// Begin returns the router for the statements of a new transaction of the caller. Under a handler it also returns the
+// savepoint that stands for the transaction, and outlives ctx. If savepoint is nil, the caller begins a real
+// transaction.
 func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Router, savepoint *Scope, err error) {
 	var route join.Route
 
@@ -118,7 +120,7 @@ type Result interface {
 	Discard() error
 }
 
-// Cursor guards a [Result].
+// Cursor serialises the use of a [Result].
 type Cursor interface {
 	// Read calls read with exclusive use of the result. read reports whether the result has freed the connection.
 	Read(read func() (done bool, err error)) error
@@ -136,7 +138,7 @@ func (s *Scope) Query(ctx context.Context, query string, result Result, send fun
 	return cursor, nil
 }
 
-// Locked calls fn while nobody else uses the connection. fn must not send anything.
+// Locked calls fn with exclusive use of the connection. fn must not send anything.
 func (s *Scope) Locked(fn func() error) error { return s.scope.Locked(fn) }
 
 // Raw calls fn with the driver's connection. Only functions that the scope or its cursors call may use it.
