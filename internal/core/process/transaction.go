@@ -132,6 +132,9 @@ func (t *Transaction) Stop(cause error) {
 
 // end stops the transaction, and sets the final outcome of each member. It returns cause as a [store.Failure].
 func (t *Transaction) end(ctx context.Context, cause error) error {
+	// The session asks the connection, which Stop returns to the pool.
+	mayBePartial := cause != nil && t.unfinished != nil && !errors.Is(cause, ErrSkip) && t.Session.MayHaveCommitted()
+
 	t.Stop(cause)
 	t.learnIdleLimit()
 
@@ -156,7 +159,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 		return nil
 	}
 
-	if t.rejectPartialCommit(cause) && !t.Store.Batch {
+	if mayBePartial && t.rejectPartialCommit(cause) && !t.Store.Batch {
 		return nil // the event's outcome is final, so nothing may repeat it
 	}
 
@@ -186,10 +189,6 @@ const CleanupTimeout = 10 * time.Second
 // rejectPartialCommit follows a failed transaction. It reports whether a handler has committed a part of its work, and its
 // event will therefore become a dead letter.
 func (t *Transaction) rejectPartialCommit(cause error) bool {
-	if t.unfinished == nil || errors.Is(cause, ErrSkip) || !t.Session.MayHaveCommitted() {
-		return false
-	}
-
 	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
 	defer cancel()
 
