@@ -61,12 +61,32 @@ func revertDiff(t *testing.T) (flag string) {
 	}
 
 	reverted := filepath.Join(t.TempDir(), "main.go")
-	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {"shop/main.go": reverted}})
+	replace := inheritedOverlay(t)
+	replace["shop/main.go"] = reverted
+
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": replace})
 	require.OK(t, err)
 	require.OK(t, os.WriteFile(reverted, []byte(code), 0o600))
 	require.OK(t, os.WriteFile(reverted+".json", overlay, 0o600))
 
 	return "-overlay=" + reverted + ".json"
+}
+
+var overlayFlag = regexp.MustCompile(`'-overlay=([^']+)'`)
+
+// inheritedOverlay returns the replacements that make test sets on the oldest Go. A second -overlay flag would drop them.
+func inheritedOverlay(t *testing.T) map[string]string {
+	t.Helper()
+
+	overlay := struct{ Replace map[string]string }{Replace: map[string]string{}}
+
+	if match := overlayFlag.FindStringSubmatch(os.Getenv("GOFLAGS")); match != nil {
+		text, err := os.ReadFile(match[1])
+		require.OK(t, err)
+		require.OK(t, json.Unmarshal(text, &overlay))
+	}
+
+	return overlay.Replace
 }
 
 func runGo(t *testing.T, args ...string) string {
