@@ -131,13 +131,35 @@ func statusOf(driverConn any) func() byte {
 }
 
 // pgConnOf returns pgx's connection to the server, or the zero Value if the driver is another one.
-func pgConnOf(driverConn reflect.Value) reflect.Value {
-	v := call(driverConn.MethodByName("Conn"))
-	if v.IsValid() {
-		v = call(v.MethodByName("PgConn"))
+func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
+	known, ok := pgConnGetters.Load(driverConn.Type())
+	if !ok {
+		known = findPgConnGetters(driverConn.Type())
+		pgConnGetters.Store(driverConn.Type(), known)
+	}
+
+	if getters := known.([]reflect.Value); getters != nil {
+		v = getters[1].Call(getters[0].Call([]reflect.Value{driverConn}))[0]
 	}
 
 	return v
+}
+
+// pgConnGetters has the result of findPgConnGetters by type, because finding a method by name is slow, and each event
+// needs these methods.
+var pgConnGetters sync.Map
+
+// findPgConnGetters returns the methods Conn and PgConn as functions of their receivers, or nil if either is missing.
+func findPgConnGetters(driverConn reflect.Type) []reflect.Value {
+	isGetter := func(m reflect.Method) bool { return m.Func.IsValid() && m.Type.NumIn() == 1 && m.Type.NumOut() == 1 }
+
+	if conn, _ := driverConn.MethodByName("Conn"); isGetter(conn) {
+		if pgConn, _ := conn.Type.Out(0).MethodByName("PgConn"); isGetter(pgConn) {
+			return []reflect.Value{conn.Func, pgConn.Func}
+		}
+	}
+
+	return nil
 }
 
 // IsBusy reports whether pgx has an open result. No other driver knows that in every case.
