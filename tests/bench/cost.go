@@ -62,16 +62,8 @@ func cost(ctx context.Context, b bench) (err error) {
 		title   string
 		connect connect
 	}{{"behind a router", throughRouter}, {"called directly", directly}} {
-		err := b.compareCost(ctx, comparison{
-			title: way.title,
-			reset: func(ctx context.Context) error { return execAll(ctx, db, `TRUNCATE `+schema+`.charges`) },
-			variants: []variant{
-				{name: "hand-written", run: costOf(way.connect, byHand, b.duration)},
-				{name: "ib.DB()", run: costOf(way.connect, byInbox, b.duration)},
-			},
-		})
-		if err != nil {
-			return err
+		if err := b.compareCost(ctx, way.title, way.connect, byHand, byInbox); err != nil {
+			return fmt.Errorf("%s: %w", way.title, err)
 		}
 	}
 
@@ -108,19 +100,44 @@ func handWrittenInbox(db *sql.DB, schema, insert string) message.HandlerFunc {
 	}
 }
 
-func (b bench) compareCost(ctx context.Context, c comparison) error {
-	samples, err := c.measure(ctx, b.meter, b.rounds)
-	if err != nil {
-		return fmt.Errorf("%s: %w", c.title, err)
+// costNames are the names of the compared handlers.
+var costNames = [2]string{"hand-written", "ib.DB()"}
+
+func (b bench) compareCost(ctx context.Context, title string, connect connect, byHand, byInbox message.HandlerFunc) (err error) {
+	var delivers [2]func(id string) error
+
+	profiled := comparison{title: title, reset: func(context.Context) error { return nil }}
+
+	for v, handler := range []message.HandlerFunc{byHand, byInbox} {
+		var disconnect func() error
+		if delivers[v], disconnect, err = connect(ctx, handler); err != nil {
+			return err
+		}
+		defer func() { err = firstOf(err, disconnect()) }()
+
+		profiled.variants = append(profiled.variants, variant{name: costNames[v], run: profileOf(delivers[v], b.duration)})
+	}
+
+	samples := make([][]sample, len(delivers))
+
+	for round := -1; round < b.rounds; round++ { // the first round warms up
+		totals, err := takeTurns(ctx, delivers, b.duration)
+		if err != nil {
+			return err
+		}
+
+		for v := 0; v < len(totals) && round >= 0; v++ {
+			samples[v] = append(samples[v], totals[v].sample())
+		}
 	}
 
 	micros := func(s sample) float64 { return s.micros }
 
-	fmt.Printf("\npgx, one INSERT, %s\n  %-14s %9s %13s   %-22s %12s\n", c.title,
+	fmt.Printf("\npgx, one INSERT, %s\n  %-14s %9s %13s   %-22s %12s\n", title,
 		"", "events/s", "CPU µs/event", "of the first [min max]", "allocs/event")
 
-	for v, variant := range c.variants {
-		fmt.Printf("  %-14s %9.0f %13.1f   %-22s %12.1f\n", variant.name,
+	for v, name := range costNames {
+		fmt.Printf("  %-14s %9.0f %13.1f   %-22s %12.1f\n", name,
 			spread(samples[v], func(s sample) float64 { return s.rate }).Median,
 			spread(samples[v], micros).Median, ratio(samples, v, 0, micros),
 			spread(samples[v], func(s sample) float64 { return s.allocs }).Median)
@@ -128,57 +145,74 @@ func (b bench) compareCost(ctx context.Context, c comparison) error {
 
 	fmt.Printf("  the goal is %.2f or less\n", costGoal)
 
-	return b.profileAll(ctx, c)
+	return b.profileAll(ctx, profiled)
 }
 
-// costOf returns a run that delivers new events to handler, one at a time, for this long.
-func costOf(connect connect, handler message.HandlerFunc, duration time.Duration) func(context.Context, *meter) error {
-	return func(ctx context.Context, m *meter) (err error) {
-		deliver, disconnect, err := connect(ctx, handler)
+// eventsPerTurn keeps the turns to a few milliseconds. The speed of a shared machine changes within a second, and both handlers
+// must meet the same changes.
+const eventsPerTurn = 25
+
+// takeTurns delivers events to both handlers in turn, until the first handler has had the given time.
+func takeTurns(ctx context.Context, delivers [2]func(id string) error, duration time.Duration) (totals [2]costs, err error) {
+	for err == nil && totals[0].elapsed < duration {
+		err = firstOf(totals[0].addTurn(ctx, delivers[0]), totals[1].addTurn(ctx, delivers[1]))
+	}
+
+	return totals, err
+}
+
+// costs is the sum of a handler's turns.
+type costs struct {
+	events, allocs float64
+	elapsed, used  time.Duration
+}
+
+// addTurn delivers new events, one at a time.
+func (c *costs) addTurn(ctx context.Context, deliver func(id string) error) error {
+	var before, after runtime.MemStats
+
+	runtime.ReadMemStats(&before)
+
+	began, used := time.Now(), processorTime()
+
+	for range eventsPerTurn {
+		id, err := uuid.NewV7()
+		if err == nil {
+			err = firstOf(deliver(id.String()), ctx.Err())
+		}
+
 		if err != nil {
 			return err
 		}
-		defer func() { err = firstOf(err, disconnect()) }()
+	}
 
-		if m.profiling != nil {
-			if err := m.profiling.start(ctx); err != nil {
-				return err
-			}
-			defer func() { err = firstOf(err, m.profiling.stop(ctx)) }()
+	c.elapsed += time.Since(began)
+	c.used += processorTime() - used
+
+	runtime.ReadMemStats(&after)
+
+	c.events += eventsPerTurn
+	c.allocs += float64(after.Mallocs - before.Mallocs)
+
+	return nil
+}
+
+func (c *costs) sample() sample {
+	return sample{rate: c.events / c.elapsed.Seconds(), micros: float64(c.used.Microseconds()) / c.events, allocs: c.allocs / c.events}
+}
+
+// profileOf returns a run that profiles one handler for the given time.
+func profileOf(deliver func(id string) error, duration time.Duration) func(context.Context, *meter) error {
+	return func(ctx context.Context, m *meter) (err error) {
+		if err := m.profiling.start(ctx); err != nil {
+			return err
 		}
 
-		var (
-			before, after runtime.MemStats
-			events        float64
-		)
-
-		runtime.GC() // so that this run does not pay for the garbage of the previous run
-		runtime.ReadMemStats(&before)
-
-		began, used := time.Now(), processorTime()
-
-		for ; time.Since(began) < duration; events++ {
-			id, err := uuid.NewV7()
-			if err != nil {
-				return err
-			}
-
-			if err := firstOf(deliver(id.String()), ctx.Err()); err != nil {
-				return err
-			}
+		for total := new(costs); err == nil && total.elapsed < duration; {
+			err = total.addTurn(ctx, deliver)
 		}
 
-		elapsed, used := time.Since(began), processorTime()-used
-
-		runtime.ReadMemStats(&after)
-
-		m.sample = sample{
-			rate:   events / elapsed.Seconds(),
-			micros: float64(used.Microseconds()) / events,
-			allocs: float64(after.Mallocs-before.Mallocs) / events,
-		}
-
-		return nil
+		return firstOf(err, m.profiling.stop(ctx))
 	}
 }
 
