@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync"
 	"weak"
-
-	"github.com/watermill-inbox/inbox/internal/base/call"
 )
 
 // SmallestSharedPool is the smallest pool in which handlers leave a connection free.
@@ -18,8 +16,6 @@ const SmallestSharedPool = 3
 // BeginForHandlers is Begin for a transaction in which user code runs. In a pool of [SmallestSharedPool] or more it leaves
 // a connection free, unless isNested reports that the caller runs inside another handler.
 func (db *DB) BeginForHandlers(ctx context.Context, opts *sql.TxOptions, isNested func() bool) (*Tx, error) {
-	call.GrowStack()
-
 	admitted, err := db.gate.enter(ctx, db.Pool.DB, isNested)
 	if err != nil {
 		return nil, err

@@ -73,22 +73,3 @@ func AbortError(recovered any) error {
 
 	return newPanicError("handler panicked", recovered)
 }
-
-// GrowStack makes room for 8 KiB of further frames on the goroutine's stack. A router starts a goroutine with a small stack
-// for each message. The runtime grows a stack by copying it frame by frame, which costs much less now than deep inside a
-// database driver. If the compiler drops the reserve, GrowStack merely has no effect.
-func GrowStack() { reserveFrame(false) }
-
-// reserveFrame has a large frame, but does not spend time on clearing it unless touch is set.
-//
-//go:noinline
-func reserveFrame(touch bool) {
-	if touch {
-		var reserve [8 << 10]byte
-
-		keep(reserve[:])
-	}
-}
-
-//go:noinline
-func keep([]byte) {}
