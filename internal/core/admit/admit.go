@@ -43,7 +43,8 @@ func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
 	}
 
 	c := &process.Call{
-		Context: msg.Context(), Message: msg, Run: a.Run, Scheduler: a.Scheduler, Claimer: a.Claimer, Ticket: ordering.Unordered,
+		Context: msg.Context(), Message: msg, Run: a.Run, MayHaveOutputs: process.MayHaveOutputs(msg),
+		Scheduler: a.Scheduler, Claimer: a.Claimer, Ticket: ordering.Unordered,
 	}
 
 	if position := attempt.From(c.Context); position.Origin(isAny) != nil {

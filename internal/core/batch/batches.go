@@ -167,7 +167,7 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 	b.waiting = append(b.waiting, m)
 	b.mu.Unlock()
 
-	if !c.MayHaveOutputs() && !b.collects.Load() { // otherwise the next message could publish or write first
+	if !c.MayHaveOutputs && !b.collects.Load() { // otherwise the next message could publish or write first
 		c.Ticket.DispatchNext()
 	}
 

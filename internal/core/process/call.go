@@ -24,6 +24,9 @@ type Call struct {
 	InTx    bool // the caller is InTx. It may complete work that cannot be repeated, so it waits although Context has ended
 	Nested  bool // Context comes from another handler call
 
+	// MayHaveOutputs is the result of [MayHaveOutputs] before the call. Later, a batch may be lending the message to its handler.
+	MayHaveOutputs bool
+
 	Scheduler Scheduler
 	Claimer   Claimer
 	Collector Collector        // nil unless the transaction may be shared

@@ -118,7 +118,7 @@ func (tx *Tx) Result() attempt.Result {
 		}
 
 		r.Collides, r.Kept = tx.collides(), outputs.Kept
-		if tx.Call.MayHaveOutputs() { // otherwise an earlier version of the handler has returned them
+		if tx.Call.MayHaveOutputs { // otherwise an earlier version of the handler has returned them
 			r.Outputs = outputs.Returned
 		}
 	}
