@@ -31,3 +31,18 @@ func TestLag_leaves_out_a_delay(t *testing.T) {
 		}
 	})
 }
+
+func TestCopyOf_lets_a_handler_change_its_message_in_place(t *testing.T) {
+	t.Parallel()
+
+	arrived := message.NewMessage("1", []byte("order"))
+	arrived.Metadata.Set("tenant", "a")
+
+	handled := copyOf(arrived)
+	clear(handled.Payload)
+	clear(handled.Metadata)
+
+	if string(arrived.Payload) != "order" || arrived.Metadata["tenant"] != "a" {
+		t.Errorf("the broker's message has become %q with %v", arrived.Payload, arrived.Metadata)
+	}
+}
