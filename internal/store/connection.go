@@ -25,11 +25,12 @@ var errNoTransaction = errors.New("cannot begin a transaction")
 // besides its transaction needs a second connection.
 var ErrPoolInUse = errors.New("all connections of the pool are in use, perhaps by handlers that do not use their transaction")
 
-// poolInUse returns how many connections the pool may have, and whether all of them are in use.
+// poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a connection
+// as in use while it waits for a silent server to accept it, but that is an outage.
 func (db *DB) poolInUse() (size int, all bool) {
 	pool := db.Pool.Stats()
 
-	return pool.MaxOpenConnections, pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections
+	return pool.MaxOpenConnections, pool.MaxOpenConnections > 0 && pool.InUse-int(db.hungConnects.Load()) >= pool.MaxOpenConnections
 }
 
 // begin takes a connection and begins a transaction on it. After a restart of the server or a failover, all idle
@@ -136,26 +137,39 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 		err  error
 	}
 
-	connected := make(chan result)
+	connected := make(chan result, 1)
 
 	go func() {
 		conn, err := db.Pool.Connx(ctx)
-
-		select {
-		case connected <- result{conn, err}:
-		case <-ctx.Done():
-			if err == nil {
-				_ = conn.Close()
-			}
-		}
+		connected <- result{conn, err}
 	}()
 
 	select {
 	case r := <-connected:
 		return r.conn, r.err
 	case <-ctx.Done():
-		return nil, ctx.Err()
 	}
+
+	release := func(r result) {
+		if r.err == nil {
+			_ = r.conn.Close()
+		}
+	}
+
+	select {
+	case r := <-connected: // a wait for a free connection ends with ctx
+		release(r)
+	case <-time.After(lateness):
+		db.hungConnects.Add(1)
+
+		go func() {
+			defer db.hungConnects.Add(-1)
+
+			release(<-connected)
+		}()
+	}
+
+	return nil, ctx.Err()
 }
 
 // Session is a connection of the pool, with the inbox's data that an engine needs to run statements on it.
