@@ -37,5 +37,6 @@
 //	breaker.go       recognises an open circuit breaker; atomics
 //	ids.go           two events with one id, and dead letters whose id is found later
 //	unstorable.go    messages that the database cannot store; unstorable.mu
+//	stray.go         refuses the ack of a stored message that has lost its context; a sync.Map for the process
 //	mistakes.go      wiring mistakes of the service, most of which are passed to package advice
 package worker

@@ -1,0 +1,84 @@
+package worker
+
+import (
+	"database/sql"
+	"errors"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Only its context connects a stored message to its attempt. If a decorator or a middleware replaces that context, the inbox's
+// middleware takes the message for a duplicate from the broker, and acks it because the event is in the queue. That ack must not
+// complete the event.
+//
+// The middleware cannot tell such a stray message from a real duplicate, so it only reports what it has skipped. The report matters
+// only if the stored message is then acked although nothing has completed its event. After a real duplicate, that takes a handler
+// without a transaction, which is repeated.
+
+var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has replaced the " +
+	"message's context; derive the new context from msg.Context()")
+
+// unanswered has the stored messages that await an ack or a nack, as a *delivery by *message.Message and by eventInTables. It covers
+// the process, because the middleware may belong to another inbox on the same tables.
+var unanswered sync.Map
+
+// eventInTables finds the delivery if a decorator has replaced the whole message.
+type eventInTables struct {
+	pool   *sql.DB
+	tables store.Tables
+	key    identity.Key
+}
+
+func eventIn(db *store.DB, key identity.Key) eventInTables {
+	return eventInTables{pool: db.Pool.DB, tables: db.Tables, key: key}
+}
+
+// NoteSkipped is called when the middleware acks msg without calling the handler, because the attempt's event is in the queue.
+func NoteSkipped(a *attempt.Attempt, msg *message.Message) {
+	if a.IsDispatched() {
+		return
+	}
+
+	for _, key := range [...]any{msg, eventIn(a.DB, a.Event.Key)} {
+		if d, ok := unanswered.Load(key); ok {
+			d.(*delivery).skipped.Store(true)
+		}
+	}
+}
+
+// watchForStray precedes the offer of a message to the reader. The caller must call stopWatchingForStray.
+func (d *delivery) watchForStray() {
+	if d.claim().IsLeased() {
+		unanswered.Store(d.Message, d)
+		unanswered.Store(eventIn(d.DB, d.Event.Key), d)
+	}
+}
+
+func (d *delivery) stopWatchingForStray() {
+	if d.claim().IsLeased() {
+		unanswered.Delete(d.Message)
+		unanswered.CompareAndDelete(eventIn(d.DB, d.Event.Key), d)
+	}
+}
+
+// refuseStrayAck follows an ack. It reports whether the attempt has failed instead, because the middleware has skipped the handler.
+func (d *delivery) refuseStrayAck() bool {
+	if !d.skipped.Load() {
+		return false
+	}
+
+	if s := d.State(); s.Stage != attempt.Handling || s.Call.Failed {
+		return false
+	}
+
+	d.NoteFailedCall(errStray)
+	d.warn(advice.ReplacedContext, errStray)
+
+	return true
+}

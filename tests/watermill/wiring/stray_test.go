@@ -1,0 +1,124 @@
+package wiring_test
+
+import (
+	"context"
+	"database/sql"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// strayService has a decorator and a middleware that drop a message's context, until the service is fixed.
+type strayService struct {
+	*service
+
+	fixed atomic.Bool
+}
+
+func newStrayService(t *testing.T, db *testdb.DB) *strayService {
+	t.Helper()
+
+	return &strayService{service: newServiceOn(t, db, fixture.Consumer("billing"), fixture.Source("orders"))}
+}
+
+func (s *strayService) dropContext(msg *message.Message) {
+	if !s.fixed.Load() {
+		msg.SetContext(context.Background())
+	}
+}
+
+func (s *strayService) copyMessage(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		if s.fixed.Load() {
+			return h(msg)
+		}
+
+		return h(msg.Copy())
+	}
+}
+
+func (s *strayService) startStoringFirst(t *testing.T, h message.NoPublishHandlerFunc, middlewares ...message.HandlerMiddleware) {
+	t.Helper()
+
+	sub, err := s.ib.Subscriber("billing", s.pubsub, inbox.WithMaxAttempts(2), quickly)
+	require.OK(t, err)
+
+	s.router.AddMiddleware(middlewares...)
+	s.router.AddConsumerHandler("billing", "orders", sub, h)
+	running.Run(t, s.router)
+}
+
+func (s *strayService) addDecorator() {
+	s.router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(s.dropContext))
+}
+
+func TestStored_message_without_its_context_is_refused(t *testing.T) {
+	t.Parallel()
+
+	for name, start := range map[string]func(t *testing.T, s *strayService){
+		"behind a decorator": func(t *testing.T, s *strayService) {
+			t.Helper()
+			s.addDecorator()
+			s.startStoringFirst(t, s.failing(0), s.ib.Middleware)
+		},
+		"as a copy, behind RecordErrors": func(t *testing.T, s *strayService) {
+			t.Helper()
+			s.startStoringFirst(t, s.failing(0), inbox.RecordErrors, s.copyMessage, s.ib.Middleware)
+		},
+		"in the retry of AddHandler": func(t *testing.T, s *strayService) {
+			t.Helper()
+			s.addDecorator()
+			s.start(t, s.failing(1), inbox.WithMaxAttempts(2))
+		},
+		"in the middleware of another pool": func(t *testing.T, s *strayService) {
+			t.Helper()
+
+			other := newStrayService(t, testdb.Reopen(t, s.db.Engine, s.db.DSN, s.db.Schema))
+
+			s.addDecorator()
+			s.startStoringFirst(t, other.failing(0), other.ib.Middleware)
+		},
+	} {
+		testdb.ForEachDialect(t, name, func(t *testing.T, db *testdb.DB) {
+			s := newStrayService(t, db)
+			start(t, s)
+			s.deliver(t, "e1")
+
+			require.Eventually(t, "the last attempt", func() bool {
+				return db.Count(t, "inbox_payloads") == 0 || len(testdb.Dead(t, s.ib)) == 1
+			})
+			require.Equal(t, "dead letters", len(testdb.Dead(t, s.ib)), 1)
+
+			letter := s.awaitDeadLetter(t, "replaced the message's context")
+			require.Equal(t, "warnings", len(s.log.Warnings("decorator", "msg.Context()")), 1)
+			s.fixed.Store(true)
+
+			_, err := s.ib.Requeue(t.Context(), letter.Key)
+			require.OK(t, err)
+			s.awaitOnce(t, "e1")
+		})
+	}
+}
+
+func TestDuplicate_from_the_broker_does_not_disturb_a_stored_message(t *testing.T) {
+	t.Parallel()
+
+	s := newStrayService(t, testdb.OpenWithEffects(t, testdb.Default()))
+	s.startStoringFirst(t, func(msg *message.Message) error {
+		if err := fixture.Handle(s.ib, msg.Copy(), func(context.Context) error { return errBusiness }); err != nil {
+			return err
+		}
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.failing(0)(msg) })
+	})
+	s.deliver(t, "e1")
+	s.awaitOnce(t, "e1")
+	s.requireQuiet(t)
+}
