@@ -3,6 +3,8 @@ package inbox
 import (
 	"errors"
 	"fmt"
+	"runtime"
+	"weak"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -18,23 +20,45 @@ import (
 //
 // If fn is nil, or returns an error or no inbox, the message is nacked with an error that names its UUID. A database
 // that is down holds up only its own messages, provided that the broker keeps delivering the others. Inboxes can be
-// added and dropped at any time; Pick keeps no reference to them.
+// added and dropped at any time; Pick keeps no reference to them, and they keep none to the handler.
 func Pick(fn func(*message.Message) (*Inbox, error)) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
+		key := weak.Make(&h)
+
 		return func(msg *message.Message) ([]*message.Message, error) {
 			ib, err := pick(fn, msg)
 			if err != nil {
 				return nil, fmt.Errorf("inbox: Pick: message %q: %w", identity.Printable(msg.UUID), err)
 			}
 
-			handler, ok := ib.picked.Load(&h)
-			if !ok {
-				handler, _ = ib.picked.LoadOrStore(&h, ib.Middleware(h))
-			}
+			defer runtime.KeepAlive(&h)
 
-			return handler.(message.HandlerFunc)(msg)
+			return ib.pickedMiddleware(key)(msg)
 		}
 	}
+}
+
+// pickedMiddleware returns the middleware around a handler, which the caller must keep alive. The middleware is cached, because the
+// handler's messages share its batches. The inbox owns the cache and refers to the handler weakly, so neither keeps the other alive.
+func (ib *Inbox) pickedMiddleware(handler weak.Pointer[message.HandlerFunc]) message.HandlerFunc {
+	cached, ok := ib.picked.Load(handler)
+	if ok {
+		return *cached.(*message.HandlerFunc)
+	}
+
+	wrapped := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return (*handler.Value())(msg) })
+
+	if cached, ok = ib.picked.LoadOrStore(handler, &wrapped); !ok {
+		eviction := runtime.AddCleanup(handler.Value(), func(owner weak.Pointer[Inbox]) {
+			if ib := owner.Value(); ib != nil {
+				ib.picked.Delete(handler)
+			}
+		}, weak.Make(ib))
+
+		runtime.AddCleanup(&wrapped, runtime.Cleanup.Stop, eviction) // or a handler would collect a cleanup for each dropped inbox
+	}
+
+	return *cached.(*message.HandlerFunc)
 }
 
 func pick(fn func(*message.Message) (*Inbox, error), msg *message.Message) (*Inbox, error) {
