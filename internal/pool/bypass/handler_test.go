@@ -2,6 +2,7 @@ package bypass
 
 import (
 	"database/sql"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -56,6 +57,42 @@ func TestFind_returns_the_handler_of_the_pool_on_this_goroutine(t *testing.T) {
 	want("after the outer handler", Find(outerPool), nil)
 }
 
+func TestFind_ignores_the_frames_of_an_aborted_handler(t *testing.T) {
+	t.Parallel()
+
+	for name, abort := range map[string]func(){"panic": func() { panic("on purpose") }, "Goexit": runtime.Goexit} {
+		aborted, pool := newHandler()
+		other, nested, found := &Handler{DB: aborted.DB}, &Handler{DB: aborted.DB}, make(chan *Handler, 2)
+
+		go func() {
+			defer func() {
+				_ = recover()
+				slot := running.add(other) // usually gets the number of the aborted handler
+
+				defer running.remove(slot)
+
+				found <- Find(pool)
+
+				_ = nested.Run(func() error {
+					found <- Find(pool)
+
+					return nil
+				})
+			}()
+
+			_ = aborted.Run(func() error {
+				abort()
+
+				return nil
+			})
+		}()
+
+		if after, inside := <-found, <-found; after != nil || inside != nested {
+			t.Errorf("%s: found %p after the handler, and %p instead of %p in the next handler", name, after, inside, nested)
+		}
+	}
+}
+
 func TestNumbers_are_read_from_the_stack(t *testing.T) {
 	t.Parallel()
 
@@ -63,7 +100,7 @@ func TestNumbers_are_read_from_the_stack(t *testing.T) {
 		_ = callWithNumber(1000, func() error {
 			return callWithNumber(number, func() error {
 				atDepth(number, func() {
-					if got := stackMarks.numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
+					if got, _ := stackMarks.numbersOnStack(); !slices.Equal(got, []int{number, 1000}) {
 						t.Errorf("got %v for %d", got, number)
 					}
 				})

@@ -41,10 +41,12 @@ func digit3(rest int, fn func() error) error { return frameFor(rest)(rest/base, 
 //go:noinline
 func start(_ int, fn func() error) error { return fn() }
 
-// marks are the return addresses in start and in the functions of the digits.
+// marks are the return addresses in start, in the functions of the digits, and in the runtime's functions that run
+// deferred calls.
 type marks struct {
-	start  uintptr
-	digits [base]uintptr
+	start   uintptr
+	digits  [base]uintptr
+	unwinds [2]uintptr // of a panic and of runtime.Goexit
 }
 
 // stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds nothing.
@@ -63,10 +65,12 @@ func learnMarks() (m marks) {
 		return nil
 	})
 
+	m.unwinds = [2]uintptr{unwindMark(func() { panic("probe") }), unwindMark(runtime.Goexit)}
+
 	const probe = 1*base*base*base + 0*base*base + 3*base + 2
 
 	_ = callWithNumber(probe, func() error {
-		if !slices.Equal(m.numbersOnStack(), []int{probe}) {
+		if numbers, _ := m.numbersOnStack(); !slices.Equal(numbers, []int{probe}) {
 			m = marks{}
 		}
 
@@ -76,9 +80,34 @@ func learnMarks() (m marks) {
 	return m
 }
 
-// numbersOnStack returns the numbers of the calling goroutine, innermost first.
-func (m *marks) numbersOnStack() (numbers []int) {
-	var stack [128]uintptr
+// unwindMark returns the address from which the runtime runs deferred calls after abort.
+func unwindMark(abort func()) uintptr {
+	mark := make(chan uintptr)
+
+	go func() {
+		defer func() {
+			var caller [1]uintptr
+
+			runtime.Callers(2, caller[:]) // without Callers and this function
+
+			_ = recover()
+			mark <- caller[0]
+		}()
+
+		abort()
+	}()
+
+	return <-mark
+}
+
+// numbersOnStack returns the numbers of the calling goroutine, innermost first. The first of them, up to current, belong
+// to calls that are certainly running. The frames of the other calls may be left over: a panic keeps all frames on the
+// stack until the deferred function that recovers has returned.
+func (m *marks) numbersOnStack() (numbers []int, current int) {
+	var (
+		stack     [128]uintptr
+		unwinding bool
+	)
 
 	for skip, n := 0, len(stack); n == len(stack); skip += n {
 		n = runtime.Callers(skip, stack[:])
@@ -89,8 +118,12 @@ func (m *marks) numbersOnStack() (numbers []int) {
 			} else if digit, last := slices.Index(m.digits[:], address), len(numbers)-1; digit >= 0 && last >= 0 {
 				numbers[last] = numbers[last]*base + digit
 			}
+
+			if unwinding = unwinding || slices.Contains(m.unwinds[:], address); !unwinding {
+				current = len(numbers)
+			}
 		}
 	}
 
-	return numbers
+	return numbers, current
 }
