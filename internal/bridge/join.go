@@ -43,8 +43,9 @@ func (r Router) Route(ctx context.Context, query string) (*Scope, *Bypass, error
 		return nil, nil, err
 	}
 
-	if route.ReportsWrites() && !sqltext.IsPlainRead(query) {
-		route.ReportWrite()
+	if route.MayBeMistake() {
+		parsed := sqltext.Parse(query)
+		route.Report(&parsed)
 	}
 
 	if route.Scope != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -20,10 +21,14 @@ type Statement struct {
 	Deliberate bool // the handler has chosen the pool, for example with inbox.WithoutTx
 }
 
-// ReportWrite logs a statement that may write, if it has lost its context.
-func (s *Statement) ReportWrite() {
-	if !s.Deliberate {
+// Report logs a statement that has lost its context, if the statement may write or may miss the handler's writes.
+func (s *Statement) Report(query *sqltext.Statement) {
+	switch {
+	case s.Deliberate:
+	case !query.PlainRead:
 		s.WarnOfCallSite(advice.WriteWithoutContext)
+	case query.ReadsTable && s.Session.MayHaveWritten():
+		s.WarnOfCallSite(advice.ReadWithoutContext)
 	}
 }
 

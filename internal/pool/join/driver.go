@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
 // Route says where the statements of a context go. The zero value is the pool.
@@ -26,17 +27,17 @@ type Route struct {
 	Bypass *bypass.Statement // set by the driver if a handler's goroutine uses the pool
 }
 
-// ReportsWrites reports whether [Route.ReportWrite] does anything. If not, the caller need not parse its statement.
-func (r Route) ReportsWrites() bool { return r.OnWrite != nil || r.Bypass != nil }
+// MayBeMistake reports whether [Route.Report] does anything. If not, the caller need not parse its statement.
+func (r Route) MayBeMistake() bool { return r.OnWrite != nil || r.Bypass != nil }
 
-// ReportWrite precedes a statement that may write, and logs it if it is a mistake.
-func (r Route) ReportWrite() {
-	if r.OnWrite != nil {
+// Report precedes a statement, and logs it if it does not belong on this route.
+func (r Route) Report(query *sqltext.Statement) {
+	if r.OnWrite != nil && !query.PlainRead {
 		r.OnWrite()
 	}
 
 	if r.Bypass != nil {
-		r.Bypass.ReportWrite()
+		r.Bypass.Report(query)
 	}
 }
 

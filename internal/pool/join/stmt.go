@@ -132,11 +132,11 @@ func (s *stmt) Close() error {
 	return nil
 }
 
-// route routes one execution, and reports it if it is a write that should not go there.
+// route routes one execution, and reports it if it should not go there.
 func (s *stmt) route(ctx context.Context) (Route, error) {
 	route, err := s.conn.route(ctx)
-	if err == nil && route.ReportsWrites() && !s.parse().PlainRead {
-		route.ReportWrite()
+	if err == nil && route.MayBeMistake() {
+		route.Report(s.parse())
 	}
 
 	return route, err

@@ -40,6 +40,8 @@ func (s *Session) BeginCall(mayOmit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	s.wrote.Store(false)
+
 	_, costly := s.dialect.(store.SpareKeeper)
 	s.reuse.omits, s.reuse.callBegan, s.reuse.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}
 }

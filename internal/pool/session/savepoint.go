@@ -172,6 +172,8 @@ func (sc *Scope) end(end func(*savepoint) error, ifAborted error) error {
 // foreign write: a pool would keep it, but their rollback would undo it. The exception is an InTx around the calling
 // code.
 func (sc *Scope) noteWrite() {
+	sc.session.wrote.Store(true)
+
 	own := sc.savepoint
 
 	for _, sp := range sc.session.savepoints {

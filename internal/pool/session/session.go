@@ -41,6 +41,7 @@ type Session struct {
 	reported         atomic.Pointer[error]                   // by Fail; check copies it to failure
 	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
 	mayHaveCommitted atomic.Bool                             // see noteMayCommit
+	wrote            atomic.Bool                             // see MayHaveWritten
 	missed           atomic.Bool                             // a statement has failed or changed no row
 
 	mu     sync.Mutex
@@ -216,6 +217,7 @@ func (s *Session) Explain(returned error) error {
 // Expose is called before user code gets the sql.Tx itself, whose statements the session cannot see. It engages the
 // transaction's [store.Guard]. If that fails, the transaction is rolled back and the session fails.
 func (s *Session) Expose() error {
+	s.wrote.Store(true)
 	s.markExposed()
 
 	if s.tx.Guard == nil || s.tx.Guard.IsEngaged() {
@@ -284,6 +286,9 @@ func (s *Session) noteMayCommit() {
 		s.mayHaveCommitted.Store(detector.EnsureStamp(s.ctx, s.tx) == nil) // after an error the transaction cannot commit
 	}
 }
+
+// MayHaveWritten reports whether the running handler has sent a statement that may write, or has got the sql.Tx itself.
+func (s *Session) MayHaveWritten() bool { return s.wrote.Load() }
 
 // MayHaveCommitted reports whether a handler may have committed the transaction. It must precede the rollback.
 func (s *Session) MayHaveCommitted() bool {

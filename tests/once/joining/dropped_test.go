@@ -140,6 +140,57 @@ func TestDroppedContext(t *testing.T) {
 		s.requireWarnings(t, "", 0)
 	})
 
+	onPool(t, testdb.Servers, 5, "a middleware that recovers a panic can write while another handler runs", func(t *testing.T, s *service) {
+		var written error
+
+		recovering := func(int) error {
+			defer func() {
+				_ = recover()
+				written = s.write(dropped, "recovered")
+			}()
+
+			return errorOf(s.inbox.Middleware(func(*message.Message) ([]*message.Message, error) { panic(errFailed) })(newMessage(dropped)))
+		}
+
+		require.OK(t, s.handle(t, func(context.Context) error { return concurrently(1, recovering) }))
+		require.OK(t, written)
+		s.RequireOnce(t, "recovered")
+		s.requireWarnings(t, "without its context", 0)
+	})
+
+	onPool(t, testdb.All, 5, "a read is reported once the handler has written", func(t *testing.T, s *service) {
+		var site atomic.Value
+
+		require.OK(t, errors.Join(s.handleMany(t, 4, func(ctx context.Context) error {
+			err := cmp.Or(s.read(dropped), s.read(ctx), s.read(dropped), errorOf(s.joined.ExecContext(ctx, s.increment())),
+				s.read(inbox.WithoutTx(ctx)), s.joined.QueryRow("SELECT 1").Scan(new(int)))
+
+			site.Store(nextLine())
+			return cmp.Or(err, s.joined.QueryRow("SELECT n FROM "+s.Table("counter")).Scan(new(int)))
+		})...))
+		require.Equal(t, "call sites", s.reportedSites(), []any{site.Load()})
+		s.requireWarnings(t, "read without its context", 1)
+	})
+
+	onPool(t, testdb.Servers, 5, "a read is reported after TxFromContext", func(t *testing.T, s *service) {
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			tx, _ := inbox.TxFromContext(ctx)
+
+			return cmp.Or(s.writeWith(ctx, tx, "unseen"), s.read(dropped))
+		}))
+		s.log.RequireWarnings(t, "read without its context")
+	})
+
+	onPool(t, []testdb.Engine{testdb.PQ, testdb.PGX}, 5, "generating an id is no write", func(t *testing.T, s *service) {
+		s.Exec(t, "CREATE SEQUENCE "+s.Table("ids"))
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			return cmp.Or(s.write(ctx, "own"), s.joined.QueryRow("SELECT nextval($1)", s.Table("ids")).Scan(new(int)),
+				s.joined.QueryRow("SELECT gen_random_uuid()").Scan(new(string)))
+		}))
+		s.log.RequireWarnings(t)
+	})
+
 	for _, size := range []int{3, 5} {
 		onPool(t, testdb.All, size, fmt.Sprintf("handlers leave a connection free in a pool of %d", size), func(t *testing.T, s *service) {
 			require.OK(t, errors.Join(s.handleMany(t, 40, func(ctx context.Context) error {
