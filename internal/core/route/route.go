@@ -5,6 +5,7 @@ package route
 import (
 	"context"
 	"database/sql"
+	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -76,6 +77,11 @@ func (r *Statements) warnOfWrite(w advice.Warning, a *attempt.Attempt) func() {
 			r.Advice.WarnAt(w, a.Event.Event, nil)
 		}
 	}
+}
+
+// WarnOfLimit warns of a connection limit on Inbox.DB.
+func (r *Statements) WarnOfLimit(limit int) {
+	r.Advice.WarnIn("", advice.LimitOnDB, fmt.Errorf("the limit was %d, and the pool's is %d", limit, r.Pool.Stats().MaxOpenConnections), nil)
 }
 
 // Messages routes the messages of Inbox.Publisher.

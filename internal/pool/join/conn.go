@@ -146,8 +146,13 @@ func (c *conn) IsValid() bool {
 	return true
 }
 
-// ResetSession exists so that database/sql keeps the connection when a transaction's context ends.
-func (*conn) ResetSession(context.Context) error { return nil }
+// ResetSession is called by database/sql before it reuses the connection. Without this method, it would also discard
+// the connection when a transaction's context ends.
+func (c *conn) ResetSession(context.Context) error {
+	c.driver.limit.move()
+
+	return nil
+}
 
 func (c *conn) Close() error {
 	c.session.end()

@@ -45,6 +45,7 @@ func (r Route) Report(query *sqltext.Statement) {
 type Driver struct {
 	pool  *sql.DB
 	route func(context.Context) (Route, error)
+	limit limitMover
 
 	mu       sync.Mutex
 	prepared map[string]*poolStmt
@@ -54,15 +55,23 @@ type Driver struct {
 const maxIdle = 1024
 
 // Open returns a virtual pool, which calls route with each statement's context to find the statement's destination.
-func Open(pool *sql.DB, route func(context.Context) (Route, error)) *sql.DB {
-	db := sql.OpenDB(&Driver{pool: pool, route: route, prepared: make(map[string]*poolStmt)})
+// It calls onLimit when it has removed a connection limit that the user has set on it.
+func Open(pool *sql.DB, route func(context.Context) (Route, error), onLimit func(limit int)) *sql.DB {
+	d := &Driver{pool: pool, route: route, prepared: make(map[string]*poolStmt)}
+
+	db := sql.OpenDB(d)
 	db.SetMaxIdleConns(maxIdle)
+	d.limit = limitMover{virtual: db, pool: pool, onLimit: onLimit}
 
 	return db
 }
 
 // Connect returns a virtual connection.
-func (d *Driver) Connect(context.Context) (driver.Conn, error) { return &conn{driver: d}, nil }
+func (d *Driver) Connect(context.Context) (driver.Conn, error) {
+	d.limit.move()
+
+	return &conn{driver: d}, nil
+}
 
 // Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections leak.
 func (*Driver) Open(string) (driver.Conn, error) {

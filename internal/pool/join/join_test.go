@@ -41,7 +41,7 @@ func newFixture(t *testing.T) *fixture {
 		route, _ := ctx.Value(routeKey{}).(Route)
 
 		return route, nil
-	})
+	}, func(int) {})
 	t.Cleanup(func() { _ = f.db.Close() })
 
 	return f
