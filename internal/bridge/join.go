@@ -108,9 +108,7 @@ type Scope struct{ scope *session.Scope }
 
 // Exec calls send, which runs query, when the connection is free.
 func (s *Scope) Exec(ctx context.Context, query string, send func() error) error {
-	parsed := sqltext.Parse(query)
-
-	return s.scope.Exec(ctx, &parsed, send)
+	return s.scope.Exec(ctx, sqltext.Cached(query), send)
 }
 
 // Result is the result of a query. Both methods free the connection, and return the query's error.
@@ -129,9 +127,7 @@ type Cursor interface {
 
 // Query calls send, which runs query and opens result, when the connection is free.
 func (s *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (Cursor, error) {
-	parsed := sqltext.Parse(query)
-
-	cursor, err := s.scope.Query(ctx, &parsed, nil, result, send)
+	cursor, err := s.scope.Query(ctx, sqltext.Cached(query), nil, result, send)
 	if err != nil {
 		return nil, err
 	}

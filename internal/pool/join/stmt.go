@@ -14,18 +14,18 @@ import (
 type stmt struct {
 	conn       *conn
 	query      string
-	parsed     sqltext.Statement // see parse
-	onPool     *poolStmt         // nil unless the real pool has prepared the text
-	preparedIn int               // the value of conn.uses when the statement was prepared
+	parsed     *sqltext.Statement // see parse
+	onPool     *poolStmt          // nil unless the real pool has prepared the text
+	preparedIn int                // the value of conn.uses when the statement was prepared
 }
 
 // parse parses the text on first use. A statement that goes straight to the pool is never parsed.
 func (s *stmt) parse() *sqltext.Statement {
-	if s.parsed.Text != s.query {
-		s.parsed = sqltext.Parse(s.query)
+	if s.parsed == nil {
+		s.parsed = sqltext.Cached(s.query)
 	}
 
-	return &s.parsed
+	return s.parsed
 }
 
 // poolStmt is a statement that is prepared on the real pool, and shared by all virtual connections.
