@@ -30,6 +30,9 @@ type Durations struct {
 	// Slot is how long a function may run before its batch slot is given away, and the events that share its transaction
 	// are processed without it. The function may be waiting for one of them. A slower commit only gives its slot away.
 	Slot time.Duration
+	// Throttle is how long a transaction of a consumer with conflicts waits for other transactions while none of them ends. The
+	// running handler may be waiting for it.
+	Throttle time.Duration
 	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
 	Reserve time.Duration
 	// Idle is how long a handler's transaction may be silent before the server ends it, unless WithTxTimeout is longer.
@@ -73,6 +76,7 @@ func Default() Durations {
 		CloseGrace:      10 * time.Second,
 		CloseTimeout:    30 * time.Second, // the default of Watermill's router
 		Slot:            5 * time.Second,
+		Throttle:        5 * time.Second,
 		Reserve:         5 * time.Second,
 		Idle:            time.Minute,
 		Bypass:          time.Second,
