@@ -158,7 +158,7 @@ func (r *batch) runHandler(ctx context.Context, tx *process.Tx) error {
 		r.batches.p.AvoidBatches(tx.Call)
 	}
 
-	return r.Session.Explain(err)
+	return err
 }
 
 func (r *batch) confirmDuplicates(ctx context.Context) error {

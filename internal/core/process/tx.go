@@ -16,7 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -66,8 +65,7 @@ func (tx *Tx) RunHandler(ctx context.Context) (err error) {
 	c.Bind(c.Context, tx)
 	defer tx.Revoke()
 
-	tx.outputs.Returned, err = c.Run(ctx, tx)
-	if err = t.Session.Explain(identity.Usable(err)); err == nil {
+	if tx.outputs.Returned, err = tx.runUserCode(ctx); err == nil {
 		t.unfinished = nil
 		c.consumer.learnSavepoints(t.Session.SavepointUse(), t.Store.Batch)
 	}

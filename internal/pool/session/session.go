@@ -199,15 +199,15 @@ func (s *Session) handlerError() error {
 func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
 
 // Explain returns the error of a handler's call, given the error that the handler has returned. After [ErrMustRetry]
-// the result is the original failure, even if the handler has replaced or ignored that error.
+// the result wraps only the original failure, so that nothing which the handler has added to it decides the outcome.
 func (s *Session) Explain(returned error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	switch {
-	case !s.mustRetry || errors.Is(returned, s.failure):
+	case !s.mustRetry:
 		return returned
-	case returned == nil:
+	case returned == nil || errors.Is(s.failure, returned):
 		return s.failure
 	default:
 		return fmt.Errorf("%w; the handler then returned: %s", s.failure, returned.Error())

@@ -1,0 +1,35 @@
+package process
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// runUserCode calls the handler. If the session has met a failure that needs a new transaction, such as a deadlock, that failure
+// is the result. The handler would not have met it on a pool, so its reaction does not count: its error, ErrSkip, a verdict such
+// as inbox.Reject, or a panic. Any other panic continues.
+func (tx *Tx) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
+	defer func() {
+		session := tx.transaction.Session
+		if session.Explain(nil) == nil {
+			return
+		}
+
+		if value := recover(); value != nil {
+			err = call.AbortError(value)
+		}
+
+		tx.Call.NoteVerdict(attempt.Verdict{}, nil)
+
+		err = session.Explain(err)
+	}()
+
+	outputs, err = tx.Call.Run(ctx, tx)
+
+	return outputs, identity.Usable(err)
+}
