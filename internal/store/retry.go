@@ -35,9 +35,7 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 			db.checkErrorCode(err)
 		}
 
-		conflict := err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
-		transient := conflict || errors.Is(err, errRerouted)
-
+		transient := db.IsConflict(err) || errors.Is(err, errRerouted)
 		if !transient || retry == cmp.Or(db.Settings.MaxRetries, maxRetries) {
 			return err
 		}
@@ -50,6 +48,11 @@ func (db *DB) Retry(transaction func() error, beforeRetry func(error)) error {
 
 		pause = min(2*pause, maxRetryPause)
 	}
+}
+
+// IsConflict reports whether err is a deadlock or a serialization failure, which a new transaction may avoid.
+func (db *DB) IsConflict(err error) bool {
+	return err != nil && db.Engine.ClassifyError(err) == Conflict && !errors.Is(err, ErrInFlight)
 }
 
 // Sleep returns after d, or when ctx ends.

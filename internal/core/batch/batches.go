@@ -142,6 +142,8 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 
 	if t.slot != nil {
 		t.tx, err = b.runAlone(c, t.slot, used)
+	} else if t.tx != nil {
+		c.NoteBatched()
 	}
 
 	switch {
@@ -280,6 +282,7 @@ func (b *Batches) take(size int) (members []*member) {
 	for ; i < len(b.waiting) && !last; i++ {
 		m := b.waiting[i]
 		ticket := m.call.Ticket
+		m.alone = m.alone || m.call.IsThrottled()
 
 		switch {
 		case ticket.PredecessorFailed():

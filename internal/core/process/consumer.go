@@ -23,6 +23,8 @@ type consumer struct {
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	beginsWithSavepoint atomic.Bool  // so the claim sets a savepoint in advance
 	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
+
+	throttle throttle
 }
 
 // settings are the transaction settings that the inbox has chosen for one event.

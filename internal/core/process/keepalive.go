@@ -70,9 +70,9 @@ func (t *Transaction) logFields() watermill.LogFields {
 	return t.Members[0].Call.Event.LogFields()
 }
 
-// isNested reports whether the transaction begins inside a running handler, which holds a connection.
-func (t *Transaction) isNested() bool {
+// isNested reports whether the call is made inside a running handler, which holds a connection.
+func (c *Call) isNested() bool {
 	isRunning := func(p *attempt.Position) bool { return p.Call != nil && p.Call.Open() }
 
-	return attempt.From(t.Members[0].Call.Context).Origin(isRunning) != nil || bypass.Find(t.p.DB.Pool.DB) != nil
+	return attempt.From(c.Context).Origin(isRunning) != nil || bypass.Find(c.DB.Pool.DB) != nil
 }

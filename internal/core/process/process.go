@@ -6,6 +6,7 @@
 //	Process           runs a call, and reports its result
 //	Run               repeats after a database outage
 //	RunAlone          repeats after a conflict with another transaction
+//	runThrottled      waits while the consumer's transactions keep conflicting
 //	Transaction.Run   begins and ends one transaction
 //	claimRunCommit    claims the event, runs the handler, and commits
 //
@@ -93,31 +94,58 @@ func (p *Processor) RunAlone(c *Call) (tx *Tx, err error) {
 	retried := func(err error) { p.Reporter.Retried(c.Context, c.Event.Event, err) }
 
 	err = p.DB.Retry(func() error {
-		if err := c.CheckTimeout(); err != nil {
-			return err
-		}
-
-		ctx, cancel := p.WithTimeout(c.txContext())
-		defer cancel()
-
 		for c.settings.refused = nil; ; {
-			t := p.NewTransaction(c)
-			tx = t.Members[0]
-
-			err := t.Run(ctx, c.Claimer.Prepare, tx.claimRunCommit)
-			if err == nil {
-				p.learnGuards(c)
-			}
-
-			if err == nil || !p.adapt(c, t) {
+			if err := c.CheckTimeout(); err != nil {
 				return err
 			}
 
-			retried(err)
+			t, err := p.runThrottled(c)
+			tx = t.Members[0]
+
+			switch {
+			case err == nil:
+				p.learnGuards(c)
+
+				return nil
+			case errors.Is(err, errOutdated): // before the claim, so there is nothing to report
+			case p.adapt(c, t):
+				retried(err)
+			default:
+				return err
+			}
 		}
 	}, retried)
 
 	return tx, err
+}
+
+// errOutdated ends a transaction whose consumer has been throttled, or has got another isolation level, while it was waiting for a
+// connection. Otherwise each waiting event would waste a call of the handler.
+var errOutdated = errors.New("the consumer's settings have changed")
+
+// runThrottled runs one transaction. It waits first if the consumer's transactions keep conflicting, see [throttle].
+func (p *Processor) runThrottled(c *Call) (t *Transaction, err error) {
+	permit := c.consumer.throttle.acquire(c.Context, p.DB.Timing.Throttle, c.isNested)
+	isolation := c.consumer.isolation.Load()
+	t = p.NewTransaction(c)
+
+	defer func() {
+		conflict := err != nil && t.Members[0].HasRun() && p.DB.IsConflict(err)
+		if persistent := c.consumer.throttle.release(permit, conflict); persistent {
+			p.Advice.WarnAt(advice.PersistentConflicts, c.Event.Event, nil)
+		}
+	}()
+
+	ctx, cancel := p.WithTimeout(c.txContext())
+	defer cancel()
+
+	return t, t.Run(ctx, c.Claimer.Prepare, func(ctx context.Context) error {
+		if c.consumer.throttle.isRevoked(permit) || c.consumer.isolation.Load() != isolation {
+			return errOutdated
+		}
+
+		return t.Members[0].claimRunCommit(ctx)
+	})
 }
 
 // Run calls prepare, begins the transaction, and calls body, which commits. If body fails or panics, Run rolls back, and so

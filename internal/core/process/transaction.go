@@ -60,7 +60,7 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	first := t.Members[0].Call
 
 	if err = prepare(ctx); err == nil {
-		t.Store, err = t.p.DB.BeginForHandlers(ctx, t.options, t.isNested)
+		t.Store, err = t.p.DB.BeginForHandlers(ctx, t.options, first.isNested)
 	}
 
 	if err != nil {

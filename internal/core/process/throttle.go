@@ -1,0 +1,224 @@
+package process
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A handler's transaction keeps the locks that a pool would release after each statement. Handlers that never conflict on a
+// pool can therefore deadlock in almost every transaction, and repeating them concurrently only causes the next deadlock.
+
+const (
+	// Each conflict adds conflictDebt to a consumer's debt, and each other transaction subtracts 1. So the debt exceeds
+	// maxDebt only if more than about a tenth of the transactions conflict, and not before the third conflict.
+	conflictDebt = 10
+	maxDebt      = 2 * conflictDebt
+
+	// The length of a serial phase, in transactions. It doubles each time the conflicts return before the debt is repaid.
+	firstPhase      = 16
+	persistentPhase = 4 * firstPhase
+	longestPhase    = 64 * firstPhase
+
+	// phaseTime is the time that a serial phase has for each of its transactions. Slow handlers end the phase early.
+	phaseTime = time.Second / firstPhase
+
+	// maxWait limits a wait during which other transactions keep ending, as a multiple of the caller's patience.
+	maxWait = 4
+)
+
+// throttle limits the concurrency of a consumer whose transactions keep conflicting:
+//
+//	state       transactions begin                  the state ends
+//	open        at once, without a lock             when the debt exceeds maxDebt
+//	serial      one at a time, in order of arrival  after the phase's transactions or its time
+//	recovering  two for each transaction that ends  when the debt is repaid (open) or exceeds maxDebt again (serial)
+//
+// Recovery is gradual, like TCP's slow start, so that a relapse costs one or two transactions and not all that were waiting.
+// The throttle only delays transactions, and no guarantee depends on it. Its zero value is open. It is safe for concurrent use.
+type throttle struct {
+	running atomic.Pointer[atomic.Int32] // counts the permits that a serial transaction waits for; replaced after a stall
+
+	// These fields are changed under mu, and also read without it.
+	debt  atomic.Int32
+	phase atomic.Int32 // the length of the latest serial phase; 0 while the throttle is open
+	ended atomic.Int64 // counts released permits, as a sign of progress
+
+	mu       sync.Mutex
+	left     int32         // the transactions that the serial phase has yet to admit
+	deadline time.Time     // of the serial phase; zero until it has admitted a transaction
+	waiting  []chan permit // in order of arrival; each has room for its permit
+}
+
+// permit is the right to run one transaction.
+type permit struct {
+	running   *atomic.Int32 // the counter that includes this permit
+	revocable bool          // it was granted while the throttle was open
+}
+
+// IsThrottled reports whether the call's consumer is limited because of conflicts. A batch would evade that limit.
+func (c *Call) IsThrottled() bool { return !c.consumer.throttle.isOpen() }
+
+// NoteBatched records that a batch has processed the call's event, which lowers its consumer's share of conflicts.
+func (c *Call) NoteBatched() { c.consumer.throttle.repay() }
+
+func (t *throttle) isOpen() bool { return t.phase.Load() == 0 }
+
+// acquire waits until a transaction may begin. The caller must pass the permit to release.
+//
+// The running handler may be waiting for the caller, so acquire always succeeds in the end: when no transaction has ended for
+// the duration of patience, after maxWait times that duration, when ctx ends, or when half of its time is used up. A nested
+// caller does not wait at all.
+func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested func() bool) permit {
+	if open := t.isOpen(); open || isNested() {
+		return t.newPermit(open)
+	}
+
+	limit := maxWait * patience
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	granted := t.enqueue()
+
+	for {
+		ended := t.ended.Load()
+
+		select {
+		case p := <-granted:
+			return p
+		case <-ctx.Done():
+			return t.skipQueue(granted)
+		case <-time.After(patience):
+			if t.ended.Load() == ended {
+				t.running.Store(nil) // a handler that hangs must not delay every later transaction
+
+				return t.skipQueue(granted)
+			}
+		}
+	}
+}
+
+// isRevoked reports whether the throttle has closed since it granted p. The holder may have waited for a connection meanwhile,
+// together with any number of other holders. It should release p and acquire another permit before it calls the handler.
+func (t *throttle) isRevoked(p permit) bool { return p.revocable && !t.isOpen() }
+
+// release follows the end of a transaction, and reports whether the transaction's conflict has outlasted several serial phases.
+func (t *throttle) release(p permit, conflict bool) (persistent bool) {
+	if p.running.Add(-1); !conflict && t.debt.Load() == 0 {
+		return false
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.ended.Add(1)
+
+	switch {
+	case t.isSerial(): // conflicts come from transactions that began earlier, and their absence proves nothing
+	case !conflict:
+		t.repayLocked()
+	case t.debt.Add(conflictDebt) > maxDebt:
+		t.beginPhase()
+		persistent = t.phase.Load() >= persistentPhase
+	}
+
+	t.admit(2)
+
+	return persistent
+}
+
+// repay records an event that has succeeded without a permit.
+func (t *throttle) repay() {
+	if t.debt.Load() == 0 || !t.isOpen() {
+		return
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.isOpen() {
+		t.repayLocked()
+	}
+}
+
+func (t *throttle) repayLocked() {
+	if t.debt.Store(max(0, t.debt.Load()-1)); t.debt.Load() == 0 {
+		t.phase.Store(0)
+		t.admit(len(t.waiting))
+	}
+}
+
+func (t *throttle) beginPhase() {
+	t.left, t.deadline = min(max(firstPhase, 2*t.phase.Load()), longestPhase), time.Time{}
+	t.phase.Store(t.left)
+	t.debt.Store(maxDebt)
+}
+
+func (t *throttle) isSerial() bool {
+	return t.left > 0 && (t.deadline.IsZero() || time.Now().Before(t.deadline))
+}
+
+func (t *throttle) enqueue() chan permit {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	granted := make(chan permit, 1)
+	if t.waiting = append(t.waiting, granted); len(t.waiting) == 1 {
+		t.admit(1)
+	}
+
+	return granted
+}
+
+// admit grants permits to at most n waiting callers.
+func (t *throttle) admit(n int) {
+	for ; n > 0 && len(t.waiting) > 0 && (!t.isSerial() || t.counter().Load() == 0); n-- {
+		t.grant(0)
+	}
+}
+
+// skipQueue returns the permit of a caller that cannot wait any longer.
+func (t *throttle) skipQueue(granted chan permit) permit {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if i := slices.Index(t.waiting, granted); i >= 0 {
+		t.grant(i)
+	}
+
+	return <-granted
+}
+
+// grant gives a permit to the waiting caller with index i. The time of a serial phase begins with its first permit, because the
+// earlier transactions can take long to end: PostgreSQL needs a second to detect each of their deadlocks.
+func (t *throttle) grant(i int) {
+	if t.deadline.IsZero() {
+		t.deadline = time.Now().Add(time.Duration(t.left) * phaseTime)
+	}
+
+	t.waiting[i] <- t.newPermit(t.isOpen())
+	t.waiting, t.left = slices.Delete(t.waiting, i, i+1), max(0, t.left-1)
+}
+
+func (t *throttle) newPermit(revocable bool) permit {
+	p := permit{running: t.counter(), revocable: revocable}
+	p.running.Add(1)
+
+	return p
+}
+
+func (t *throttle) counter() *atomic.Int32 {
+	for {
+		if running := t.running.Load(); running != nil {
+			return running
+		}
+
+		t.running.CompareAndSwap(nil, new(atomic.Int32))
+	}
+}
