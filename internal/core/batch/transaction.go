@@ -106,7 +106,24 @@ func (r *batch) claimRunCommit(ctx context.Context) error {
 		return err
 	}
 
-	return r.Commit(ctx, claimed[0], func(ctx context.Context) error { return r.checkBeforeCommit(ctx, claimed[0]) })
+	return r.Commit(ctx, claimed[0], func(ctx context.Context) error { return r.mayCommit(ctx, claimed[0]) })
+}
+
+// mayCommit is checkBeforeCommit, but accepts a second transaction that a handler has begun after it has committed the claims. A
+// rollback would lose the writes of the later handlers, whose events count as processed.
+func (r *batch) mayCommit(ctx context.Context, tx *process.Tx) error {
+	err := r.checkBeforeCommit(ctx, tx)
+
+	detector, ok := r.batches.p.DB.Engine.(store.CommitDetector)
+	if !ok || !errors.Is(err, sql.ErrTxDone) || tx.Check() != nil {
+		return err
+	}
+
+	if committed, _ := detector.IsClaimedBy(ctx, r.Store, r.Store.Stamp, tx.Call.Event.Key); !committed { // err explains a failure here too
+		return err
+	}
+
+	return nil
 }
 
 var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
@@ -232,6 +249,7 @@ func (r *batch) giveUp() {
 	disband := running != nil || started && r.Members[0].Call.Watchdog != nil
 	if disband {
 		r.Stop(errOverdue)
+		r.RescueOutputs()
 	}
 
 	r.batches.mu.Lock()

@@ -133,10 +133,14 @@ func (t *Transaction) Stop(cause error) {
 // end stops the transaction, and sets the final outcome of each member. It returns cause as a [store.Failure].
 func (t *Transaction) end(ctx context.Context, cause error) error {
 	// The session asks the connection, which Stop returns to the pool.
-	mayBePartial := cause != nil && t.unfinished != nil && !errors.Is(cause, ErrSkip) && t.Session.MayHaveCommitted()
+	mayHaveCommitted := cause != nil && t.Session.MayHaveCommitted()
 
 	t.Stop(cause)
 	t.learnIdleLimit()
+
+	if mayHaveCommitted || cause != nil && t.mayHideCommit(ctx) {
+		t.RescueOutputs()
+	}
 
 	for _, tx := range t.Members {
 		switch {
@@ -159,6 +163,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 		return nil
 	}
 
+	mayBePartial := mayHaveCommitted && t.unfinished != nil && !errors.Is(cause, ErrSkip)
 	if mayBePartial && t.rejectPartialCommit(cause) && !t.Store.Batch {
 		return nil // the event's outcome is final, so nothing may repeat it
 	}

@@ -42,6 +42,7 @@ type Tx struct {
 	open        atomic.Bool // the handler is running
 	afterCommit []func(context.Context)
 	kept        keptMessages
+	succeeded   bool          // the handler has returned no error, so outputs.Returned is final
 	onceNames   attempt.Names // of the steps of inbox.Once
 }
 
@@ -67,6 +68,7 @@ func (tx *Tx) RunHandler(ctx context.Context) (err error) {
 
 	if tx.outputs.Returned, err = tx.runUserCode(ctx); err == nil {
 		t.unfinished = nil
+		tx.noteSuccess()
 		c.consumer.learnSavepoints(t.Session.SavepointUse(), t.Store.Batch)
 	}
 

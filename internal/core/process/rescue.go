@@ -1,0 +1,80 @@
+package process
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A handler that commits the transaction by itself commits the claims before the inbox has stored any messages: its own claim, and
+// in a batch the claims of the other events. The transaction then fails, and the next attempts find duplicates, which publish only
+// the messages on record.
+
+// RescueOutputs follows the Stop of a failed transaction. It stores the messages of the handlers that have succeeded, if their
+// claims are committed. Any goroutine may call it, also repeatedly.
+func (t *Transaction) RescueOutputs() {
+	detector, ok := t.p.DB.Engine.(store.CommitDetector)
+	if !ok {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
+	defer cancel()
+
+	for _, tx := range t.Members {
+		outputs := tx.finalOutputs()
+		if len(outputs.Returned) == 0 && len(outputs.Kept) == 0 {
+			continue
+		}
+
+		db, event, committed := t.p.DB, tx.Call.Event, false
+
+		err := db.Within(ctx, store.Limits{ShardKey: event.ShardKey}, func(own *store.Tx) (err error) {
+			if committed, err = detector.IsClaimedBy(ctx, own, t.Store.Stamp, event.Key); err != nil || !committed {
+				return err
+			}
+
+			record, err := db.Ledger.Record(ctx, own, event.Key, true)
+			if err == nil && record.Processed && len(record.Outputs) == 0 {
+				_, err = db.Ledger.StoreOutputs(ctx, own, event.Key, wire.AppendOutputs(nil, outputs))
+			}
+
+			return err
+		})
+
+		switch {
+		case err == nil:
+		case !committed: // as far as is known; the next attempt meets the same error
+			return
+		default:
+			db.Settings.Logger.Error("Inbox has lost the messages of an event, because a handler committed the transaction; "+
+				"publish them by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler", err, event.LogFields())
+		}
+	}
+}
+
+// mayHideCommit reports whether a commit could have escaped the session: the end of ctx has closed the connection, or a statement
+// was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's commit.
+func (t *Transaction) mayHideCommit(ctx context.Context) bool {
+	return t.Store.Stamp != "" && (ctx.Err() != nil || t.Store.Guard != nil && t.Store.Guard.IsEngaged())
+}
+
+func (tx *Tx) noteSuccess() {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+
+	tx.succeeded = true
+}
+
+// finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.
+func (tx *Tx) finalOutputs() wire.Outputs {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+
+	if !tx.succeeded || tx.kept.failure != nil {
+		return wire.Outputs{}
+	}
+
+	return wire.Outputs{Returned: tx.outputs.Returned, Kept: tx.kept.publications}
+}
