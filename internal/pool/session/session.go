@@ -280,6 +280,20 @@ func (s *Session) execOwn(statement string) error {
 	return err
 }
 
+var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, which other events share")
+
+// checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone. Only a server
+// that needs a [store.Guard] also commits implicitly.
+func (s *Session) checkCommit(effects sqltext.Effects) error {
+	if mayCommit := effects.Commits || effects.MayCommit && s.tx.Guard != nil; !mayCommit || !s.tx.Batch {
+		return nil
+	}
+
+	s.failForRetry(errCommitInBatch)
+
+	return s.handlerError()
+}
+
 // noteMayCommit precedes a statement that may commit the transaction.
 func (s *Session) noteMayCommit() {
 	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {

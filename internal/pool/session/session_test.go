@@ -230,12 +230,35 @@ func TestGuard_learns_which_statements_may_end_the_transaction(t *testing.T) {
 		f.scope.Tx().Guard, f.scope.Tx().Batch = guard, batch
 
 		f.ok(f.exec(f.scope, insert))
-		f.ok(f.exec(f.scope, "CALL charge()"))
+		f.ok(f.exec(f.scope, "DO charge()"))
 		f.ok(f.exec(f.scope, "SAVEPOINT own"))
 		f.beginIn(f.scope)
 
 		if want := []bool{false, true, batch, batch}; !slices.Equal(guard.mayEndTx, want) {
 			t.Errorf("batch %t: mayEndTx = %v, want %v", batch, guard.mayEndTx, want)
 		}
+	}
+}
+
+func TestBatch_fails_before_a_statement_that_may_commit(t *testing.T) {
+	t.Parallel()
+
+	for _, c := range []struct {
+		statement string
+		guard     store.Guard
+		want      error
+	}{
+		{"COMMIT", nil, errCommitInBatch},
+		{"CALL charge()", nil, nil},
+		{"CALL charge()", new(recordingGuard), errCommitInBatch},
+	} {
+		f := newFixture(t, fakedb.Engine{})
+		f.scope.Tx().Guard, f.scope.Tx().Batch = c.guard, true
+
+		if f.exec(f.scope, c.statement) != nil {
+			f.Expect()
+		}
+
+		f.is(f.session.Check(), c.want)
 	}
 }

@@ -29,6 +29,10 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 		return st, err
 	}
 
+	if err := sc.session.checkCommit(query.Effects); err != nil {
+		return st, err
+	}
+
 	if err := sc.session.admitByGuard(query.Command); err != nil {
 		return st, err
 	}

@@ -7,6 +7,7 @@ type Effects struct {
 	ReadsTable bool // it is a query with FROM
 	LocksRows  bool // FOR UPDATE, FOR SHARE, their KEY variants, or LOCK IN SHARE MODE
 	MayCommit  bool // it commits on some server, as DDL and procedures can on MySQL
+	Commits    bool // it commits on every server that accepts it: COMMIT or END
 
 	// Session locks, such as pg_advisory_lock and GET_LOCK, outlast transactions.
 	TakesLock    bool
@@ -50,6 +51,7 @@ func (c *effectsCheck) add(t token) {
 		c.verb, c.table = "", ""
 	case verb == "" && t != "(":
 		c.verb, e.MayCommit = t, e.MayCommit || t.isAny(commitVerbs)
+		e.Commits = e.Commits || t.is("commit") || t.is("end")
 	case previous == verb && (verb.is("set") || verb.is("use")):
 		e.ChangesSession = e.ChangesSession || !t.is("local")
 	case t == "(":

@@ -25,7 +25,7 @@ func TestEffects(t *testing.T) {
 		"DO RELEASE_LOCK('a')":                                       {ReleasesLock: true},
 		"CREATE TEMP TABLE t (a int) ON COMMIT PRESERVE ROWS":        {MayCommit: true},
 		"CREATE TABLE temporary (a int)":                             {MayCommit: true},
-		"INSERT INTO t VALUES (1); commit":                           {MayCommit: true},
+		"INSERT INTO t VALUES (1); commit":                           {MayCommit: true, Commits: true},
 		"UPDATE t SET a = CASE WHEN b THEN '; commit' END":           {},
 		`CREATE TEMP TABLE pg_temp."a.b" ON COMMIT DROP AS SELECT 1`: {MayCommit: true, Staging: []Staging{{`"a.b"`, true}}},
 		"create temp table a (n int); create temporary table if not exists pg_temp.b (n int not null) on commit delete rows": {
