@@ -22,13 +22,15 @@ var errStorage = errors.New("storage failed")
 
 // reactions are the ways in which a handler treats the error of a statement. other is an earlier error of the driver.
 var reactions = map[string]func(ctx context.Context, err, other error) error{
-	"formats":            func(_ context.Context, err, _ error) error { return fmt.Errorf("saving: %v", err) }, //nolint:errorlint // under test
-	"replaces":           func(context.Context, error, error) error { return errStorage },
-	"joins":              func(_ context.Context, err, other error) error { return errors.Join(other, err) },
-	"panics":             func(_ context.Context, err, _ error) error { panic(err.Error()) },
-	"swallows":           func(context.Context, error, error) error { return nil },
-	"rejects":            func(ctx context.Context, _, _ error) error { return inbox.Reject(ctx, errStorage) },
-	"postpones":          func(ctx context.Context, _, _ error) error { return inbox.RetryAfter(ctx, require.Patience, errStorage) },
+	"formats":  func(_ context.Context, err, _ error) error { return fmt.Errorf("saving: %v", err) }, //nolint:errorlint // under test
+	"replaces": func(context.Context, error, error) error { return errStorage },
+	"joins":    func(_ context.Context, err, other error) error { return errors.Join(other, err) },
+	"panics":   func(_ context.Context, err, _ error) error { panic(err.Error()) },
+	"swallows": func(context.Context, error, error) error { return nil },
+	"rejects":  func(ctx context.Context, _, _ error) error { return inbox.Reject(ctx, errStorage) },
+	"postpones": func(ctx context.Context, _, _ error) error {
+		return inbox.RetryAfter(ctx, require.Patience, errStorage)
+	},
 	"skips":              func(context.Context, error, error) error { return inbox.ErrSkip },
 	"skips with a cause": func(_ context.Context, err, _ error) error { return fmt.Errorf("%w: %w", inbox.ErrSkip, err) },
 }
@@ -114,7 +116,9 @@ func testRepetition(t *testing.T, db *testdb.DB, cause repetition, batching int)
 	db.SetMaxOpenConns(3)
 
 	ib := db.New(t, inbox.WithBatching(batching), inbox.WithHooks(inbox.Hooks{
-		Failed: func(_ context.Context, ev inbox.Event, err error) { t.Errorf("an attempt at %s failed: %v", ev.ID, err) },
+		Failed: func(_ context.Context, ev inbox.Event, err error) {
+			t.Errorf("an attempt at %s failed: %v", ev.ID, err)
+		},
 	}))
 	r.DB = ib.DB()
 	t.Cleanup(func() { r.Close() })
@@ -147,4 +151,24 @@ func testRepetition(t *testing.T, db *testdb.DB, cause repetition, batching int)
 
 	require.Equal(t, "dead letters", len(testdb.Dead(t, ib)), 0)
 	db.RequireOnce(t, ids...)
+}
+
+func TestRejectOfAConflictMakesNoDeadLetter(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "also after the last repetition", func(t *testing.T, db *testdb.DB) {
+		r, ib, _ := newJoinedRepository(t, db, inbox.WithBatching(1))
+		router, broker := running.NewRouter(t), running.NewBroker()
+
+		const callsPerAttempt = 11
+
+		handle := afterDeadlocks(r, callsPerAttempt, func(ctx context.Context) error { return db.WriteEffect(ctx, r, "e1") })
+		require.OK(t, errorOf(ib.AddConsumerHandler(router, "billing", "orders", broker, func(msg *message.Message) error {
+			return inbox.Reject(msg.Context(), handle(msg.Context()))
+		}, inbox.WithBackoff(1, 1))))
+
+		running.Run(t, router)
+		broker.DeliverIDs(t, "e1")
+		db.AwaitOnce(t, "e1")
+	})
 }
