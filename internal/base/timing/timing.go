@@ -39,6 +39,10 @@ type Durations struct {
 	Idle time.Duration
 	// Bypass is how often a statement that a handler has sent to the pool is checked for waiting for that handler.
 	Bypass time.Duration
+	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting for its end.
+	Turn time.Duration
+	// LongTurn replaces Turn when the handler is repeated because that transaction has continued afterwards.
+	LongTurn time.Duration
 	// Erase is how long an erasure waits for running handlers.
 	Erase time.Duration
 
@@ -80,6 +84,8 @@ func Default() Durations {
 		Reserve:         5 * time.Second,
 		Idle:            time.Minute,
 		Bypass:          time.Second,
+		Turn:            time.Second,
+		LongTurn:        30 * time.Second,
 		Erase:           5 * time.Second,
 		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
 		MaxProbeBackoff: 3 * time.Second,
