@@ -108,9 +108,10 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // processed, InTx returns nil without calling fn. If the worker has lost the message, it returns [ErrLeaseLost]. As
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
-// Calls may be nested. In an open transaction, the calls of several goroutines take turns. They overlap if a call takes
-// more than a second; a rollback then fails the whole attempt. Cancelling ctx does not end the transaction. InTx
-// returns an error if fn is nil or ctx does not belong to an inbox's handler.
+// Calls may be nested. In an open transaction, the calls of several goroutines take turns. If a turn takes more than a
+// second, the handler is repeated with turns of up to 30 s; a longer turn fails the attempt. So fn must not wait for another
+// goroutine's InTx. Cancelling ctx does not end the transaction. InTx returns an error if fn is nil or ctx does not belong
+// to an inbox's handler.
 func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	if fn == nil {
 		return errors.New("inbox: InTx: function is nil")

@@ -29,6 +29,7 @@ type consumer struct {
 
 // settings are the transaction settings that the inbox has chosen for one event.
 type settings struct {
+	longTurns bool                 // the handler's goroutines wait longer for each other's transactions
 	guarded   bool                 // each statement gets a savepoint
 	isolation sql.IsolationLevel   // sql.LevelDefault if none was chosen
 	final     bool                 // no other isolation level is left to try
@@ -58,6 +59,12 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 	}
 
 	s := &c.settings
+
+	if t.Session.NeedsLongerTurns() && !s.longTurns {
+		s.longTurns = true
+
+		return true
+	}
 
 	if t.Session.NeedsGuards() && !s.guarded {
 		s.guarded = true

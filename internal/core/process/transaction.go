@@ -73,6 +73,10 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	t.Store.Batch, t.Store.ShardKey = len(t.Members) > 1, first.Event.ShardKey
 	t.Session = session.New(ctx, t.Store, t.p.DB.Engine, t.options)
 
+	if t.Session.SetTurnLimit(t.p.DB.Timing.Turn); first.settings.longTurns {
+		t.Session.SetTurnLimit(t.p.DB.Timing.LongTurn)
+	}
+
 	if t.isolation != sql.LevelDefault {
 		t.Session.Adapt(t.final)
 	}

@@ -31,10 +31,12 @@ type savepoint struct {
 	wrote         bool // its own statements may have written
 	undoable      bool // see Scope.noteUndoable
 	foreignWrites bool // its rollback may also undo writes from outside its scope
-	shared        bool // other goroutines no longer wait for it, see maxTurnIdle
+	shared        bool // other goroutines no longer wait for it, see Session.SetTurnLimit
+	used          bool // a statement has run in its scope, so on a pool it may have locks or a snapshot
 	ended         bool
-	abortedBy     error // after this error the server accepts only a rollback; kept until Commit or Rollback
-	statements    int   // counted for checkSnapshot
+	overtakenBy   []string // see Scope.overtake
+	abortedBy     error    // after this error the server accepts only a rollback; kept until Commit or Rollback
+	statements    int      // counted for checkSnapshot
 }
 
 // InTxPrefix begins the name of an inbox.InTx's savepoint. A number follows, which is 1 for the outermost savepoint.
@@ -83,6 +85,7 @@ func (sc *Scope) begin(sp *savepoint) (*Scope, error) {
 
 	if sp.ofInTx {
 		sc.noteWrite()
+		sc.overtake(true)
 	}
 
 	if err := s.push(sp); err != nil {
@@ -227,6 +230,10 @@ func (s *Session) push(sp *savepoint) error {
 
 func (s *Session) commit(sp *savepoint) error {
 	err := s.handlerError()
+	if err == nil && sp.ofInTx { // its statements are unseen, so it may have continued
+		err = s.resume(sp)
+	}
+
 	if err == nil {
 		err = s.clearStaging(sp)
 	}

@@ -84,10 +84,6 @@ func (sc *Scope) run(ctx context.Context, send func() error, start func() (state
 	return st.finish(send())
 }
 
-// maxTurnIdle is how long a savepoint may be idle before other goroutines stop waiting for its end, because its
-// goroutine may be waiting for them. Their statements then run inside the savepoint, see [Scope.noteWrite].
-const maxTurnIdle = time.Second
-
 // EnterCallback declares that the running statement waits for user code on the calling goroutine, such as the source of
 // a COPY. Until leave is called, that goroutine gets an error from the session instead of a deadlock.
 func (sc *Scope) EnterCallback() (leave func()) {
@@ -163,7 +159,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			return s.handlerError()
 		}
 
-		if remaining := maxTurnIdle - time.Since(s.lastUse); remaining > 0 {
+		if remaining := s.turnLimit - time.Since(s.lastUse); remaining > 0 {
 			s.awaitRelease(ctx, remaining)
 		} else {
 			blocker.shared = true
@@ -208,7 +204,7 @@ func (s *Session) wakeWaiters() {
 	}
 }
 
-// noteUse restarts the time of [maxTurnIdle].
+// noteUse restarts the time of [Session.SetTurnLimit].
 func (s *Session) noteUse() {
 	if len(s.savepoints) > 0 {
 		s.lastUse = time.Now()

@@ -51,7 +51,7 @@ func TestTurn_an_idle_savepoint_is_shared(t *testing.T) {
 		f.ok(inner.Commit())
 		f.Expect(setFirst, insertB, closeFirst)
 
-		if waited := time.Since(began); waited != maxTurnIdle {
+		if waited := time.Since(began); waited != f.session.turnLimit {
 			t.Errorf("the statement has waited %s", waited)
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -30,6 +31,8 @@ type Session struct {
 	ctx     context.Context // limits the transaction
 	tx      *store.Tx
 	dialect store.Dialect
+
+	turnLimit time.Duration // see SetTurnLimit
 
 	isOwner func() bool // see RecogniseOwner; may be nil
 	adapted bool        // see Adapt
@@ -66,7 +69,7 @@ type Session struct {
 
 // New returns the session of a transaction that began with ctx and opts, which may be nil.
 func New(ctx context.Context, tx *store.Tx, dialect store.Dialect, opts *sql.TxOptions) *Session {
-	s := &Session{ctx: ctx, tx: tx, dialect: dialect}
+	s := &Session{ctx: ctx, tx: tx, dialect: dialect, turnLimit: timing.Default().Turn}
 	if opts != nil {
 		s.isolation = opts.Isolation
 	}

@@ -42,6 +42,10 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 		return st, err
 	}
 
+	if err := sc.checkOvertaking(mayWrite || effects.LocksRows); err != nil {
+		return st, err
+	}
+
 	if mayWrite {
 		sc.noteWrite()
 	}

@@ -1,0 +1,72 @@
+package session
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+// A goroutine waits for another goroutine's nested transaction only while that transaction is in use, because an idle transaction
+// may be waiting for the goroutine. That is a guess. On a pool, the goroutine's write might have waited for the transaction's locks
+// or have failed its commit, but one connection does not conflict with itself.
+//
+// If the overtaken transaction only commits afterwards, the result is as if the write had waited. If it continues, it may act on
+// rows that have changed under its locks. So the session fails, and the inbox repeats the handler with a longer wait.
+
+var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows while a BeginTx or InTx of the handler was idle, " +
+	"and that transaction then continued, which could lose an update; let the goroutine use the same sql.Tx, or end the transaction first")
+
+// SetTurnLimit sets how long a savepoint may be idle before other goroutines stop waiting for its end. It must precede the first
+// handler.
+func (s *Session) SetTurnLimit(limit time.Duration) { s.turnLimit = limit }
+
+// NeedsLongerTurns reports whether the session failed for a reason that a higher [Session.SetTurnLimit] may prevent.
+func (s *Session) NeedsLongerTurns() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return errors.Is(s.failure, errOvertaken)
+}
+
+// checkOvertaking precedes a statement. mayConflict says that the statement may write or lock rows.
+func (sc *Scope) checkOvertaking(mayConflict bool) error {
+	for sp := sc.savepoint; sp != nil; sp = sp.parent {
+		if err := sc.session.resume(sp); err != nil {
+			return err
+		}
+
+		sp.used = true
+	}
+
+	if mayConflict {
+		sc.overtake(false)
+	}
+
+	return nil
+}
+
+// overtake records the calling goroutine in the open transactions outside the scope. Only an InTx overtakes another InTx, because
+// a statement may come from a goroutine that the function of the InTx has started.
+func (sc *Scope) overtake(byInTx bool) {
+	for _, sp := range sc.session.savepoints {
+		if sp.contains(sc.savepoint) || !sp.used && (!sp.ofInTx || !byInTx) {
+			continue
+		}
+
+		if goroutine := sc.session.goroutine(); !slices.Contains(sp.overtakenBy, goroutine) {
+			sp.overtakenBy = append(sp.overtakenBy, goroutine)
+		}
+	}
+}
+
+// resume fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not conflicted with sp,
+// or they would wait for ever on a pool.
+func (s *Session) resume(sp *savepoint) error {
+	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != s.goroutine() }) {
+		return nil
+	}
+
+	s.failForRetry(errOvertaken)
+
+	return s.handlerError()
+}
