@@ -16,6 +16,8 @@ type Statement struct {
 	DataOnly bool
 	// Command is the kind of the text, if it is certain to be a single statement.
 	Command Command
+	// Access is how the text reaches InnoDB's rows.
+	Access Access
 
 	Effects
 }
@@ -26,16 +28,19 @@ func Parse(text string) Statement {
 		read    readCheck
 		data    = dataCheck{single: !strings.Contains(text, ";")}
 		effects effectsCheck
+		access  accessCheck
 	)
 
 	for t := range tokens(text) {
 		read.add(t)
 		data.add(t)
 		effects.add(t)
+		access.add(t)
 	}
 
 	return Statement{
-		Text: text, PlainRead: read.result(), DataOnly: data.result(), Command: commandOf(text), Effects: effects.found,
+		Text: text, PlainRead: read.result(), DataOnly: data.result(), Command: commandOf(text),
+		Access: access.result(effects.found), Effects: effects.found,
 	}
 }
 
@@ -65,7 +70,9 @@ var (
 		abs array_agg avg cast ceil char_length coalesce concat connection_id count current_setting date date_format
 		date_trunc datetime decimal extract floor greatest group_concat if ifnull json_agg json_build_object json_extract
 		jsonb_agg jsonb_build_object least length lower max min now nullif numeric pg_backend_pid rank round row_number
-		strftime string_agg substr substring sum to_char trim unnest upper varchar version`)
+		strftime string_agg substr substring sum to_char trim unnest upper varchar version
+		bin_to_uuid concat_ws current_timestamp database date_add date_sub from_unixtime hex index json_contains json_object
+		json_unquote last_insert_id unhex unix_timestamp utc_timestamp uuid uuid_to_bin value`)
 )
 
 // readCheck finds [Statement.PlainRead].

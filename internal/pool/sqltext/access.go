@@ -1,0 +1,99 @@
+package sqltext
+
+import "strings"
+
+// Access is how a text reaches the rows of MySQL's InnoDB. At REPEATABLE READ, a query without locks reads the transaction's
+// snapshot, whereas writes and locking reads act on current rows. Triggers and the definitions of views are not in the text.
+type Access uint8
+
+// The kinds of access.
+const (
+	UnknownAccess Access = iota // a procedure, DDL, several statements, or text that is not understood
+	NoAccess                    // such as SET, SAVEPOINT or SELECT 1
+	SnapshotRead                // a query without locks
+	ValuesInsert                // an INSERT or REPLACE of given values
+	CurrentAccess               // an UPDATE, a DELETE, a locking read, or the call of a session lock
+	MixedAccess                 // one statement that may both read the snapshot and lock, through a subquery or a stored function
+)
+
+var rowlessVerbs = strings.Fields(`do release savepoint select set show signal use with`)
+
+// accessCheck finds the [Access].
+type accessCheck struct {
+	verb, second, previous token
+
+	queries   int  // SELECT and TABLE clauses
+	hasValues bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
+	hidden    bool // a stored function or a partial lock may read the snapshot
+	writes    bool // UPDATE or DELETE after WITH
+	refuted   bool
+}
+
+func (c *accessCheck) add(t token) {
+	previous := c.previous
+	c.previous = t
+
+	switch {
+	case t == ambiguous, t == "#", previous == ";": // # begins a comment on MySQL only
+		c.refuted = true
+	case c.verb == "" && t != "(":
+		c.verb = t
+	case c.second == "" && c.verb != "":
+		c.second = t
+	}
+
+	switch {
+	case t.is("select"), t.is("table") && !previous.is("temporary"):
+		c.queries++
+	case t.is("values"), t.is("value"), t.is("set"):
+		c.hasValues = true
+	case t.is("update") && !previous.is("for"), t.is("delete"):
+		c.writes = true
+	case t.is("of") && (previous.is("update") || previous.is("share")):
+		c.hidden = true
+	case t == "(" && previous.isName() && (c.hasValues || !c.inserts() && !c.second.is("temporary")):
+		c.hidden = c.hidden || !previous.isAny(harmlessCalls) && !previous.isAny(lockCalls) && !previous.isAny(unlockCalls)
+	}
+}
+
+func (c *accessCheck) inserts() bool { return c.verb.is("insert") || c.verb.is("replace") }
+
+// isKnown reports whether the text is a single statement that runs no other statements, and that does not end the transaction.
+func (c *accessCheck) isKnown() bool {
+	switch verb := c.verb; {
+	case c.refuted:
+		return false
+	case verb.is("create"), verb.is("drop"):
+		return c.second.is("temporary")
+	case verb.is("rollback"):
+		return c.second.is("to")
+	case verb.is("set"):
+		return !c.second.is("statement") // MariaDB's prefix for any other statement
+	default:
+		return verb.isAny(rowlessVerbs) || c.inserts() || verb.is("update") || verb.is("delete")
+	}
+}
+
+func (c *accessCheck) result(e Effects) Access {
+	current := c.inserts() || c.writes || e.LocksRows || e.TakesLock || e.ReleasesLock
+
+	subqueries := c.queries
+	if c.verb.is("select") {
+		subqueries--
+	}
+
+	switch {
+	case !c.isKnown():
+		return UnknownAccess
+	case !c.hidden && !current && e.ReadsTable:
+		return SnapshotRead
+	case c.hidden, subqueries > 0, e.ReadsTable && !e.LocksRows:
+		return MixedAccess
+	case c.inserts():
+		return ValuesInsert
+	case current:
+		return CurrentAccess
+	default:
+		return NoAccess
+	}
+}
