@@ -8,6 +8,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jmoiron/sqlx"
@@ -49,11 +50,21 @@ func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) er
 	return nil
 }
 
+// mayTakeSnapshot reports whether a query of the inbox may read a table without a lock.
+func mayTakeSnapshot(query string) bool {
+	locks := strings.HasSuffix(query, "FOR UPDATE") && strings.Count(query, "SELECT") == 1
+
+	return !locks && strings.Contains(query, "FROM")
+}
+
 // Each calls row for each row that a statement returns.
 func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
 	var rows *sql.Rows
 
-	tx.HasRead.Store(true)
+	if mayTakeSnapshot(statement) {
+		tx.HasRead.Store(true)
+	}
+
 	tx.NoteStatement()
 
 	tx.openResults.Add(1)

@@ -80,6 +80,8 @@ func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
 		defer tx.Revoke()
 	}
 
+	r.Session.BeginCall(c.members[0], false)
+
 	run := func() error {
 		return identity.Usable((*c.fn)(process.Values{Context: ctx, Of: c.messages[0].Context()}, c.members[0].SQL(), c.messages))
 	}

@@ -171,10 +171,6 @@ func (r *batch) runHandler(ctx context.Context, tx *process.Tx) error {
 		return tx.CheckOpen(ctx)
 	}
 
-	if r.Session.NeededIsolation() != sql.LevelDefault { // alone, the handler may need no other level
-		r.batches.p.AvoidBatches(tx.Call)
-	}
-
 	return err
 }
 

@@ -1,9 +1,10 @@
 package process
 
 import (
+	"context"
 	"database/sql"
-	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 
@@ -17,8 +18,9 @@ import (
 // consumer is what the inbox has learned about a handler. Each finding saves a later event a repeated transaction or a round
 // trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
-	guarded   atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
-	isolation atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot; then it also avoids batches
+	guarded         atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
+	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot; then it also avoids batches
+	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	beginsWithSavepoint atomic.Bool  // so the claim sets a savepoint in advance
@@ -29,11 +31,11 @@ type consumer struct {
 
 // settings are the transaction settings that the inbox has chosen for one event.
 type settings struct {
-	longTurns bool                 // the handler's goroutines wait longer for each other's transactions
-	guarded   bool                 // each statement gets a savepoint
-	isolation sql.IsolationLevel   // sql.LevelDefault if none was chosen
-	final     bool                 // no other isolation level is left to try
-	refused   []sql.IsolationLevel // the levels that have failed since the last conflict
+	longTurns bool               // the handler's goroutines wait longer for each other's transactions
+	guarded   bool               // each statement gets a savepoint
+	isolation sql.IsolationLevel // sql.LevelDefault if none was chosen
+	patience  time.Duration      // see [session.Session.Patience]
+	polled    bool               // the handler has kept repeating a read at SERIALIZABLE
 }
 
 func (p *Processor) consumerOf(c *Call) *consumer {
@@ -77,12 +79,11 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 		return false
 	}
 
-	if s.refused = append(s.refused, t.isolation); slices.Contains(s.refused, needed) {
-		needed, s.final = sql.LevelSerializable, true
+	if s.polled && needed == sql.LevelSerializable {
 		p.Advice.WarnAt(advice.Polling, c.Event.Event, nil)
 	}
 
-	s.isolation = needed
+	s.isolation, s.patience, s.polled = needed, t.Session.Patience(), t.isolation == sql.LevelSerializable
 	p.learnIsolation(c, needed)
 
 	return true
@@ -97,21 +98,68 @@ func (p *Processor) learnGuards(c *Call) {
 	}
 }
 
+// chooseBatchIsolation raises a batch from the server's REPEATABLE READ to SERIALIZABLE, because its later members would read from
+// the snapshot of the first. It asks for the server's level once per consumer.
+func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
+	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
+	if len(t.Members) == 1 || !ok || t.options != nil && t.options.Isolation != sql.LevelDefault {
+		return nil
+	}
+
+	known := &t.Members[0].Call.consumer.serverIsolation
+	if known.Load() == nil {
+		tx, err := t.p.DB.Begin(ctx, nil)
+		if err != nil {
+			return err
+		}
+
+		level, err := keeper.DefaultIsolation(ctx, tx)
+		if tx.End(err); err != nil {
+			return err
+		}
+
+		known.Store(&level)
+	}
+
+	if *known.Load() == sql.LevelRepeatableRead {
+		t.options, t.isolation = &sql.TxOptions{Isolation: sql.LevelSerializable}, sql.LevelSerializable
+	}
+
+	return nil
+}
+
+// learnFromBatch follows a transaction. A handler that has needed another level in a batch may need no other level alone.
+func (t *Transaction) learnFromBatch(cause error) {
+	if cause != nil && t.Store.Batch && t.Session.NeededIsolation() != sql.LevelDefault {
+		t.p.AvoidBatches(t.running.Load().Call)
+	}
+}
+
 // AvoidBatches makes the consumer of a call run its events alone, at their usual isolation level.
 func (p *Processor) AvoidBatches(c *Call) { p.learnIsolation(c, sql.LevelDefault) }
 
 // AvoidsBatches reports whether the call's consumer has needed a newer snapshot than a batch can give it.
 func (c *Call) AvoidsBatches() bool { return c.consumer.isolation.Load() != nil }
 
-// learnIsolation sets the level for a consumer's next events. sql.LevelDefault does not replace another level.
+// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
+// handler may take another path.
 func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
-	if before := c.consumer.isolation.Load(); before != nil && (level == sql.LevelDefault || level == *before) ||
-		!c.consumer.isolation.CompareAndSwap(before, &level) {
+	if before := c.consumer.isolation.Load(); before != nil && level <= *before || !c.consumer.isolation.CompareAndSwap(before, &level) {
 		return
 	}
 
-	p.DB.Settings.Logger.Info("Inbox now runs a handler without batches and at this isolation level, because it would read from an outdated "+
+	p.DB.Settings.Logger.Info("Inbox now runs a handler without batches and at this isolation level, because it could read from an outdated "+
 		"snapshot; WithConsumerTxOptions sets a level from the start", c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
+}
+
+// NoteUnfitIsolation implements [session.Handler].
+func (tx *Tx) NoteUnfitIsolation(kept sql.IsolationLevel) {
+	warning := advice.OutdatedSnapshot
+	if kept == sql.LevelSerializable {
+		warning = advice.Polling
+	}
+
+	tx.transaction.p.Advice.WarnAt(warning, tx.Call.Event.Event, nil)
 }
 
 // txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and

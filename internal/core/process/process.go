@@ -94,7 +94,7 @@ func (p *Processor) RunAlone(c *Call) (tx *Tx, err error) {
 	retried := func(err error) { p.Reporter.Retried(c.Context, c.Event.Event, err) }
 
 	err = p.DB.Retry(func() error {
-		for c.settings.refused = nil; ; {
+		for {
 			if err := c.CheckTimeout(); err != nil {
 				return err
 			}

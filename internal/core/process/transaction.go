@@ -25,7 +25,6 @@ type Transaction struct {
 	p         *Processor
 	options   *sql.TxOptions
 	isolation sql.IsolationLevel // if the inbox has chosen it
-	final     bool               // see settings
 	steps     *stopwatch
 
 	running    atomic.Pointer[Tx] // the member whose handler was called last; nil if no user code has run
@@ -45,7 +44,7 @@ type Transaction struct {
 
 // NewTransaction returns a transaction that has not begun. All calls must have the same transaction options.
 func (p *Processor) NewTransaction(calls ...*Call) *Transaction {
-	t := &Transaction{p: p, Members: make([]*Tx, len(calls)), steps: p.Timed.stopwatch(calls...), final: calls[0].settings.final}
+	t := &Transaction{p: p, Members: make([]*Tx, len(calls)), steps: p.Timed.stopwatch(calls...)}
 	t.options, t.isolation = p.txOptions(calls[0])
 	t.ended.Add(1)
 
@@ -60,6 +59,10 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	first := t.Members[0].Call
 
 	if err = prepare(ctx); err == nil {
+		err = t.chooseBatchIsolation(ctx)
+	}
+
+	if err == nil {
 		t.Store, err = t.p.DB.BeginForHandlers(ctx, t.options, first.isNested)
 	}
 
@@ -78,7 +81,7 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	}
 
 	if t.isolation != sql.LevelDefault {
-		t.Session.Adapt(t.final)
+		t.Session.Adapt(first.settings.patience)
 	}
 
 	if ctx.Done() != nil { // a handler that overruns its time may be waiting for something that needs this connection
@@ -141,6 +144,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 
 	t.Stop(cause)
 	t.learnIdleLimit()
+	t.learnFromBatch(cause)
 
 	if mayHaveCommitted || cause != nil && t.mayHideCommit(ctx) {
 		t.RescueOutputs()

@@ -60,7 +60,7 @@ func (tx *Tx) RunHandler(ctx context.Context) (err error) {
 	tx.ran, tx.steps = true, t.p.Timed.stopwatch(c)
 	t.unfinished = tx
 	t.running.Store(tx)
-	t.Session.BeginCall(t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0) // any failure repeats a batch, so it may omit savepoints
+	t.Session.BeginCall(tx, t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0) // any failure repeats a batch, so it may omit savepoints
 
 	tx.Grant()
 	c.Bind(c.Context, tx)

@@ -88,7 +88,7 @@ func (s *Server) take() (received []string) {
 
 // Handler is a session.Handler whose answers the test sets.
 type Handler struct {
-	Returned, Guards, UnlockedEarly atomic.Bool
+	Returned, Guards, UnlockedEarly, UnfitIsolation atomic.Bool
 }
 
 // Open reports that the handler has not returned.
@@ -99,6 +99,9 @@ func (h *Handler) GuardsStatements() bool { return h.Guards.Load() }
 
 // NoteEarlyUnlock sets UnlockedEarly.
 func (h *Handler) NoteEarlyUnlock() { h.UnlockedEarly.Store(true) }
+
+// NoteUnfitIsolation sets UnfitIsolation.
+func (h *Handler) NoteUnfitIsolation(sql.IsolationLevel) { h.UnfitIsolation.Store(true) }
 
 // Engine has the methods of a [store.Engine] that transactions need. The other methods panic.
 type Engine struct{ store.Engine }

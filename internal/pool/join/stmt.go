@@ -162,9 +162,6 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 
 	err = route.Scope.Exec(ctx, s.parse(), func() (err error) {
 		result, err = s.runnerIn(ctx, route.Scope.Tx().SQL.Tx).ExecContext(ctx, s.query, arguments(args)...)
-		if err == nil && changedNothing(result) {
-			route.Scope.NoteNoRows()
-		}
 
 		return err
 	})
@@ -173,12 +170,6 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 	}
 
 	return result, err
-}
-
-func changedNothing(result sql.Result) bool {
-	changed, err := result.RowsAffected()
-
-	return changed == 0 && err == nil
 }
 
 func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (driver.Rows, error) {

@@ -36,11 +36,12 @@ type savepointReuse struct {
 }
 
 // BeginCall precedes the call of a handler. mayOmit allows omitting savepoints, at the risk of a failed transaction.
-func (s *Session) BeginCall(mayOmit bool) {
+func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.wrote.Store(false)
+	s.beginReads(h)
 
 	_, costly := s.dialect.(store.SpareKeeper)
 	s.reuse.omits, s.reuse.callBegan, s.reuse.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}

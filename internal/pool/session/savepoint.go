@@ -36,7 +36,6 @@ type savepoint struct {
 	ended         bool
 	overtakenBy   []string // see Scope.overtake
 	abortedBy     error    // after this error the server accepts only a rollback; kept until Commit or Rollback
-	statements    int      // counted for checkSnapshot
 }
 
 // InTxPrefix begins the name of an inbox.InTx's savepoint. A number follows, which is 1 for the outermost savepoint.
@@ -120,7 +119,7 @@ func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 		return err
 	}
 
-	if s.adapted { // the inbox has lowered the level, and can raise it again
+	if s.adapted && s.isolation != sql.LevelSerializable { // the inbox has lowered the level, and can raise it again
 		s.failForRetry(&IsolationError{Needed: sql.LevelSerializable})
 
 		return ErrMustRetry

@@ -162,7 +162,7 @@ func TestBatch_omits_savepoints_until_a_rollback_needs_one(t *testing.T) {
 	t.Parallel()
 
 	f := newFixture(t, spareEngine{})
-	f.session.BeginCall(true)
+	f.session.BeginCall(f.handler, true)
 
 	f.ok(f.write(insert, (*Scope).Commit))
 	f.ok(f.write(selectOne, (*Scope).Rollback))

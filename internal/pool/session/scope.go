@@ -21,6 +21,8 @@ type Handler interface {
 	// NoteEarlyUnlock is called when the handler releases a session lock, such as an advisory lock, although its
 	// writes under that lock are not committed yet.
 	NoteEarlyUnlock()
+	// NoteUnfitIsolation is called when the handler needs another isolation level, but must keep the given level.
+	NoteUnfitIsolation(kept sql.IsolationLevel)
 }
 
 // Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.

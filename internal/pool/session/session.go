@@ -33,10 +33,9 @@ type Session struct {
 	dialect store.Dialect
 
 	turnLimit time.Duration // see SetTurnLimit
-
-	isOwner func() bool // see RecogniseOwner; may be nil
-	adapted bool        // see Adapt
-	final   bool        // see Adapt
+	isOwner   func() bool   // see RecogniseOwner; may be nil
+	requested bool          // the transaction began with an isolation level
+	adapted   bool          // see Adapt
 
 	// These fields are used without mu.
 	callback         atomic.Pointer[string]                  // see Scope.EnterCallback
@@ -45,7 +44,6 @@ type Session struct {
 	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
 	mayHaveCommitted atomic.Bool                             // see noteMayCommit
 	wrote            atomic.Bool                             // see MayHaveWritten
-	missed           atomic.Bool                             // a statement has failed or changed no row
 
 	mu     sync.Mutex
 	cursor *Cursor // the result that occupies the connection, or nil
@@ -61,8 +59,9 @@ type Session struct {
 	reuse          savepointReuse
 
 	isolation sql.IsolationLevel // LevelDefault until it is known
-	hasRead   bool               // a handler has read a table without a lock
+	handler   Handler            // see BeginCall
 	snapshot  snapshot
+	polling   pollDetector
 	locks     sessionLocks
 	staging   []sqltext.Staging // see Scope.noteStaging
 }
@@ -71,7 +70,7 @@ type Session struct {
 func New(ctx context.Context, tx *store.Tx, dialect store.Dialect, opts *sql.TxOptions) *Session {
 	s := &Session{ctx: ctx, tx: tx, dialect: dialect, turnLimit: timing.Default().Turn}
 	if opts != nil {
-		s.isolation = opts.Isolation
+		s.isolation, s.requested = opts.Isolation, opts.Isolation != sql.LevelDefault
 	}
 
 	return s
@@ -90,6 +89,7 @@ func (s *Session) Settle() {
 	}
 
 	s.rollBackCanceled()
+	_ = s.checkExposure() // Check returns the error
 
 	if len(s.savepoints) > 0 {
 		s.fail(errors.New("inbox: an InTx was still running, or a transaction of BeginTx was neither committed nor rolled back, " +
@@ -222,6 +222,10 @@ func (s *Session) Explain(returned error) error {
 func (s *Session) Expose() error {
 	s.wrote.Store(true)
 	s.markExposed()
+
+	if err := s.admitExposure(); err != nil {
+		return err
+	}
 
 	if s.tx.Guard == nil || s.tx.Guard.IsEngaged() {
 		return nil

@@ -9,29 +9,20 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// At REPEATABLE READ, InnoDB answers all plain reads of a transaction from the snapshot of its first read. On a pool, each
-// statement and each transaction gets a new snapshot, and repositories rely on that. No level gives a shared transaction all
-// that the pool offers, so the session watches for a read that the old snapshot could falsify, and asks for another level:
+// On a pool, each statement and each transaction gets a new snapshot. In a shared transaction at REPEATABLE READ, InnoDB answers
+// all plain reads from the snapshot of the first read. So the session admits only what is known to give the pool's result:
 //
-//	the running level  the handler                                       needs
-//	REPEATABLE READ    reads under a lock that is newer than the snapshot  SERIALIZABLE: current data, and gap locks
-//	REPEATABLE READ    repeats a read, or reads after a write has missed   READ COMMITTED: current data without locks
-//	READ COMMITTED     has a transaction of several statements             SERIALIZABLE, for its gap locks and its stable view
-//	SERIALIZABLE       keeps repeating a read                              READ COMMITTED, since its locks block the awaited change
+//	REPEATABLE READ  one unbroken run of reads, with any writes and locks before and after it
+//	READ COMMITTED   reads outside the user's transactions, and inserts of given values
 //
-// The last two rows apply only to a level that the inbox has chosen.
+// Anything else needs SERIALIZABLE. Only a handler that may be waiting for another commit gets READ COMMITTED, because a snapshot
+// hides that commit, and the locks of SERIALIZABLE block it.
 
-// snapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
-type snapshotKeeper interface{ KeepsSnapshot() }
-
-// A read counts as waiting for another commit if it is repeated this often and this long, without a write between.
-const (
-	pollingReads = 5
-	pollingTime  = time.Second
-)
-
-// maxReads limits the memory for a handler's reads.
-const maxReads = 4096
+// SnapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
+type SnapshotKeeper interface {
+	isolationReader
+	KeepsSnapshot()
+}
 
 // IsolationError asks for a new transaction at another isolation level.
 type IsolationError struct{ Needed sql.IsolationLevel }
@@ -40,25 +31,37 @@ func (e *IsolationError) Error() string {
 	return fmt.Sprintf("inbox: the handler needs isolation level %s to read what it would read on a pool", e.Needed)
 }
 
-// snapshot follows the reads of one handler.
+// snapshot follows the snapshot that the transaction has at REPEATABLE READ.
 type snapshot struct {
-	handler Handler
-	reads   map[string]read // by text and arguments
-	writes  int
-
-	lockedIn *savepoint // the user's transaction that has locked rows since the snapshot
-	locked   bool       // a lock since the snapshot lasts for the rest of the call
+	taken    bool // a statement may have taken it
+	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
 }
 
-type read struct {
-	in      *savepoint // or nil
-	writes  int        // the handler's, at that time
-	repeats int        // since the last write
-	since   time.Time  // of the first of these repeats
+// admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.
+func (s *snapshot) admit(access sqltext.Access) (ok bool) {
+	switch access {
+	case sqltext.NoAccess:
+		return true
+	case sqltext.SnapshotRead:
+		s.taken = true
+
+		return !s.outdated
+	case sqltext.ValuesInsert, sqltext.CurrentAccess:
+		s.outdated = s.taken
+
+		return true
+	default:
+		ok = access == sqltext.MixedAccess && !s.taken
+		s.taken, s.outdated = true, true
+
+		return ok
+	}
 }
 
-// Adapt declares that the inbox has chosen the isolation level after an [IsolationError]. A final level is not lowered again.
-func (s *Session) Adapt(final bool) { s.adapted, s.final = true, final }
+// Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's previous transaction.
+func (s *Session) Adapt(patience time.Duration) {
+	s.adapted, s.polling.began, s.polling.patience = true, time.Now(), patience
+}
 
 // NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
 func (s *Session) NeededIsolation() sql.IsolationLevel {
@@ -72,111 +75,96 @@ func (s *Session) NeededIsolation() sql.IsolationLevel {
 	return sql.LevelDefault
 }
 
-// NoteNoRows records that a write has changed no row.
-func (sc *Scope) NoteNoRows() { sc.session.missed.Store(true) }
+// beginReads precedes a handler, for which the snapshot of an earlier handler is outdated.
+func (s *Session) beginReads(h Handler) {
+	s.snapshot.taken = s.snapshot.taken || s.exposed.Load()
+	s.snapshot.outdated = s.snapshot.taken
+	s.handler, s.polling.reads = h, nil
+}
 
 // checkSnapshot fails the session with an [IsolationError] if a statement could give another result than on a pool.
-func (sc *Scope) checkSnapshot(query string, args []any, effects sqltext.Effects, mayWrite bool) error {
+func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	s := sc.session
-	if _, ok := s.dialect.(snapshotKeeper); !ok || s.hasOwnLevel() {
+	if !s.followsSnapshot() {
 		return nil
 	}
 
-	if s.snapshot.handler != sc.handler {
-		s.snapshot = snapshot{handler: sc.handler, reads: make(map[string]read)}
-		s.missed.Store(false)
-	}
+	repeated, polling := s.polling.note(query, args)
 
-	needed := sc.neededIsolation(query, args, effects, mayWrite)
-	if needed == sql.LevelDefault {
+	switch {
+	case !s.admits(query.Access, sc.savepoint != nil):
+		return s.requireIsolation(sql.LevelSerializable)
+	case repeated && !s.adapted, polling && s.isolation == sql.LevelSerializable:
+		return s.requireIsolation(sql.LevelReadCommitted)
+	default:
+		return nil
+	}
+}
+
+// admitExposure stops a handler before it uses the sql.Tx itself at the wrong level. The caller may be inside a statement, so
+// admitExposure does not wait for the lock, and then leaves the check to [Session.Settle].
+func (s *Session) admitExposure() error {
+	if !s.mu.TryLock() {
+		return nil
+	}
+	defer s.mu.Unlock()
+
+	return s.failAndRollBack(s.checkExposure())
+}
+
+// checkExposure is checkSnapshot for the statements that user code sends unseen, on the sql.Tx itself.
+func (s *Session) checkExposure() error {
+	if !s.exposed.Load() || s.failure != nil || !s.followsSnapshot() || s.admits(sqltext.NoAccess, false) {
 		return nil
 	}
 
-	if err := s.readIsolation(); err != nil || s.hasOwnLevel() {
+	s.bufferResult()
+
+	return s.requireIsolation(sql.LevelSerializable)
+}
+
+// followsSnapshot is false if the pool's own level is known to keep no snapshot, or the user has chosen such a level.
+func (s *Session) followsSnapshot() bool {
+	_, keeps := s.dialect.(SnapshotKeeper)
+
+	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
+}
+
+// admits records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its own at the
+// default level, so it must be alone with the snapshot.
+func (s *Session) admits(access sqltext.Access, nested bool) bool {
+	switch s.isolation {
+	case sql.LevelSerializable:
+		return true
+	case sql.LevelReadCommitted:
+		return !s.exposed.Load() && (access == sqltext.NoAccess || access == sqltext.ValuesInsert || access == sqltext.SnapshotRead && !nested)
+	default:
+		if s.tx.HasRead.Load() {
+			s.snapshot = snapshot{taken: true, outdated: true}
+		}
+
+		return s.snapshot.admit(access) && (!s.snapshot.taken || !s.exposed.Load())
+	}
+}
+
+// requireIsolation fails the session, unless the handler must keep its level: the user has chosen the level, or a repetition would
+// repeat work that the handler may have committed.
+func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
+	if err := s.readIsolation(); err != nil {
+		s.fail(err)
+
 		return err
 	}
 
-	s.failForRetry(&IsolationError{Needed: needed})
-
-	return ErrMustRetry
-}
-
-// hasOwnLevel reports whether the user is known to have chosen a level that keeps no snapshot.
-func (s *Session) hasOwnLevel() bool {
-	return !s.adapted && s.isolation != sql.LevelDefault && s.isolation != sql.LevelRepeatableRead
-}
-
-// neededIsolation applies the table above to the next statement, and returns sql.LevelDefault if the running level will do.
-func (sc *Scope) neededIsolation(query string, args []any, effects sqltext.Effects, mayWrite bool) sql.IsolationLevel {
-	s, state, in := sc.session, &sc.session.snapshot, sc.savepoint
-	exists := s.hasRead || s.tx.HasRead.Load() || s.exposed.Load()
-	plain := effects.ReadsTable && !effects.LocksRows
-
-	if s.adapted && s.isolation == sql.LevelReadCommitted {
-		if in != nil {
-			if in.statements++; in.statements > 1 {
-				return sql.LevelSerializable
-			}
-		}
-
-		return sql.LevelDefault
-	}
-
-	if !plain {
-		state.noteChange(in, effects, mayWrite, exists)
-
-		return sql.LevelDefault
-	}
-
-	s.hasRead = true
-	repeated, polling := state.noteRead(in, query, args)
-
 	switch {
-	case s.adapted && polling && !s.final:
-		return sql.LevelReadCommitted
-	case s.adapted, !exists:
-		s.missed.Store(false)
-
-		return sql.LevelDefault
-	case state.locked, state.lockedIn != nil && !state.lockedIn.ended:
-		return sql.LevelSerializable
-	case repeated, s.missed.Load():
-		return sql.LevelReadCommitted
+	case !s.followsSnapshot():
+	case s.requested && !s.adapted && !s.tx.Batch, s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load():
+		s.handler.NoteUnfitIsolation(s.isolation)
 	default:
-		return sql.LevelDefault
-	}
-}
+		s.failForRetry(&IsolationError{Needed: needed})
 
-// noteChange records a statement that is no plain read. Outside the user's transactions, a pool releases the locks of a write at once.
-func (state *snapshot) noteChange(in *savepoint, effects sqltext.Effects, mayWrite, afterSnapshot bool) {
-	if mayWrite {
-		state.writes++
+		return ErrMustRetry
 	}
 
-	switch {
-	case !afterSnapshot:
-	case effects.TakesLock, effects.LocksRows && in == nil:
-		state.locked = true
-	case in != nil && (effects.LocksRows || mayWrite):
-		state.lockedIn = in
-	}
-}
-
-// noteRead records a plain read, and reports whether a pool would answer it from a newer snapshot than its predecessor.
-func (state *snapshot) noteRead(in *savepoint, query string, args []any) (repeated, polling bool) {
-	key := fmt.Sprintf("%s %v", query, args)
-	last, known := state.reads[key]
-	current := read{in: in, writes: state.writes, since: time.Now()}
-
-	if repeated = known && (in == nil || in != last.in); repeated && last.writes == state.writes {
-		current.repeats, current.since = last.repeats+1, last.since
-	}
-
-	if len(state.reads) >= maxReads {
-		clear(state.reads)
-	}
-
-	state.reads[key] = current
-
-	return repeated, current.repeats >= pollingReads && time.Since(current.since) >= pollingTime
+	return nil
 }

@@ -38,7 +38,7 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 	}
 
 	effects, mayWrite := query.Effects, !query.PlainRead
-	if err := sc.checkSnapshot(query.Text, args, effects, mayWrite); err != nil {
+	if err := sc.checkSnapshot(query, args); err != nil {
 		return st, err
 	}
 
@@ -113,7 +113,6 @@ func (st statement) finish(err error) error {
 func (st statement) failed(err error) error {
 	s := st.scope.session
 
-	s.missed.Store(true)
 	st.noteFailedLock()
 	st.scope.noteUndoable()
 

@@ -249,10 +249,10 @@ func TestSnapshot(t *testing.T) {
 
 	for name, handle := range map[string]func(ctx context.Context, r *repository, event int) error{
 		"a lock before the first read": withdraw,
-		"reads of different rows, and writes": func(ctx context.Context, r *repository, event int) error {
+		"reads of different rows, and then writes": func(ctx context.Context, r *repository, event int) error {
 			byID := "SELECT count(*) FROM {accounts} WHERE id = $1"
 
-			return cmp.Or(errorOf(r.number(ctx, r, byID, 1)), shareMutex(ctx, r, event), errorOf(r.number(ctx, r, byID, 2)), incrementUnderRowLock(ctx, r, event))
+			return cmp.Or(errorOf(r.number(ctx, r, byID, 1)), errorOf(r.number(ctx, r, byID, 2)), shareMutex(ctx, r, event), incrementUnderRowLock(ctx, r, event))
 		},
 	} {
 		testdb.ForEach(t, mysql, name+" need no second call", func(t *testing.T, db *testdb.DB) {

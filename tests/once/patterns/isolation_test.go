@@ -1,0 +1,306 @@
+package patterns_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const (
+	anyRow      = "SELECT count(*) FROM {accounts} WHERE id = 9"
+	closeFirst  = "UPDATE {accounts} SET version = 1 WHERE id = 1"
+	sumOfFirst  = "SELECT coalesce(sum(amount), 0) FROM {movements} WHERE account = 1"
+	saveBalance = "UPDATE {accounts} SET balance = $1 WHERE id = 1"
+
+	// meanwhile stands for another session, which adds a movement of 5 the first time that a handler gets there.
+	meanwhile = "meanwhile"
+)
+
+// runSteps runs statements, and saves the number that the last query returns as the balance.
+func runSteps(ctx context.Context, r *repository, q querier, other func() error, steps ...string) (err error) {
+	var number *int
+
+	for _, step := range steps {
+		switch {
+		case step == meanwhile:
+			err = other()
+		case strings.HasPrefix(step, "SELECT"):
+			number = new(int)
+			*number, err = r.number(ctx, q, step)
+		default:
+			number, err = nil, r.exec(ctx, q, step)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	if number == nil {
+		return nil
+	}
+
+	return r.exec(ctx, q, saveBalance, *number)
+}
+
+// readTwice makes a consumer learn READ COMMITTED.
+func readTwice(ctx context.Context, r *repository) error {
+	return cmp.Or(errorOf(r.number(ctx, r, anyRow)), errorOf(r.number(ctx, r, anyRow)))
+}
+
+// onPoolAndInbox runs a test with three ways to call a handler, which must give the same result.
+func onPoolAndInbox(t *testing.T, name string, test func(t *testing.T, r *repository, call func(handle func(context.Context) error) error)) {
+	t.Helper()
+
+	testdb.ForEach(t, mysql, name+" on the pool", func(t *testing.T, db *testdb.DB) {
+		test(t, newRepository(t, db), func(handle func(context.Context) error) error { return handle(t.Context()) })
+	})
+
+	for mode, learnt := range map[string]bool{" under the inbox": false, " after an event that needed READ COMMITTED": true} {
+		testdb.ForEach(t, mysql, name+mode, func(t *testing.T, db *testdb.DB) {
+			r, ib, log := newJoinedRepository(t, db)
+			if learnt {
+				require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error { return readTwice(ctx, r) }))
+			}
+
+			test(t, r, func(handle func(context.Context) error) error { return deliver(t, ib, "billing", handle) })
+			log.RequireWarnings(t)
+		})
+	}
+}
+
+// bookOnce books 10, and returns the function for the step meanwhile.
+func bookOnce(t *testing.T, r *repository) func() error {
+	t.Helper()
+	r.tables.Exec(t, r.sql(book), 10)
+
+	return sync.OnceValue(func() error { return r.exec(t.Context(), r.tables.DB, book, 5) })
+}
+
+func TestSumAfterAnotherCommit(t *testing.T) {
+	t.Parallel()
+
+	const (
+		function  = "CREATE FUNCTION total() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; " + sumOfFirst + " INTO n; RETURN n; END"
+		opening   = "CREATE FUNCTION opening() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; " + anyRow + " INTO n; RETURN n; END"
+		procedure = "CREATE PROCEDURE settle() BEGIN DECLARE n integer; " + closeFirst + "; " + sumOfFirst + " INTO n; " +
+			"UPDATE {accounts} SET balance = n WHERE id = 1; END"
+	)
+
+	for name, c := range map[string]struct {
+		define string
+		steps  []string
+	}{
+		"an update":            {steps: []string{anyRow, meanwhile, closeFirst, sumOfFirst}},
+		"an insert":            {steps: []string{anyRow, meanwhile, "INSERT INTO {accounts} (id, balance) VALUES (2, 0)", sumOfFirst}},
+		"a subquery in a lock": {steps: []string{anyRow, meanwhile, "SELECT (" + sumOfFirst + ") FROM {accounts} WHERE id = 1 FOR UPDATE"}},
+		"a subquery in a write": {steps: []string{
+			anyRow, meanwhile, "UPDATE {accounts} SET balance = (" + sumOfFirst + ") WHERE id = 1",
+		}},
+		"a join in a write": {steps: []string{
+			anyRow, meanwhile, "UPDATE {accounts} a JOIN {movements} m ON m.amount = 5 SET a.balance = 10 + m.amount",
+		}},
+		"a stored function":        {function, []string{anyRow, meanwhile, "UPDATE {accounts} SET balance = total() WHERE id = 1"}},
+		"a snapshot of a function": {opening, []string{"SELECT opening()", meanwhile, closeFirst, sumOfFirst}},
+		"a procedure":              {procedure, []string{anyRow, meanwhile, "CALL settle()"}},
+		"several statements in a text": {steps: []string{
+			anyRow, meanwhile, closeFirst + "; " + sumOfFirst + " INTO @n; UPDATE {accounts} SET balance = @n WHERE id = 1",
+		}},
+	} {
+		onPoolAndInbox(t, name, func(t *testing.T, r *repository, call func(func(context.Context) error) error) {
+			t.Helper()
+
+			if c.define != "" {
+				r.tables.Exec(t, r.sql(c.define))
+			}
+
+			other := bookOnce(t, r)
+
+			require.OK(t, call(func(ctx context.Context) error { return runSteps(ctx, r, r, other, c.steps...) }))
+			require.Equal(t, "sum", r.tables.Int(t, r.sql(balance)), 15)
+		})
+	}
+
+	for name, exposesFirst := range map[string]bool{"the transaction itself after a read": false, "a read after the transaction itself": true} {
+		onPoolAndInbox(t, name, func(t *testing.T, r *repository, call func(func(context.Context) error) error) {
+			t.Helper()
+
+			other := bookOnce(t, r)
+
+			require.OK(t, call(func(ctx context.Context) error {
+				first, second := func() querier { return r }, func() querier { return txOrPool(ctx, r) }
+				if exposesFirst {
+					first, second = second, first
+				}
+
+				return cmp.Or(errorOf(r.number(ctx, first(), anyRow)), other(), runSteps(ctx, r, second(), nil, closeFirst, sumOfFirst))
+			}))
+			require.Equal(t, "sum", r.tables.Int(t, r.sql(balance)), 15)
+		})
+	}
+
+	testdb.ForEach(t, mysql, "a step of Once, whose lookup takes the snapshot", func(t *testing.T, db *testdb.DB) {
+		r, ib, _ := newJoinedRepository(t, db)
+		other := bookOnce(t, r)
+
+		require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error {
+			_, err := inbox.Once(ctx, "book", func(context.Context) ([]byte, error) { return nil, other() })
+
+			return cmp.Or(err, runSteps(ctx, r, r, nil, sumOfFirst))
+		}))
+		require.Equal(t, "sum", db.Int(t, r.sql(balance)), 15)
+	})
+}
+
+func txOrPool(ctx context.Context, r *repository) querier {
+	if tx, ok := inbox.TxFromContext(ctx); ok {
+		return tx
+	}
+
+	return r
+}
+
+// At READ COMMITTED, these statements would overlook the other transaction's movement instead of waiting for it.
+func TestWriteBesideAnOpenTransaction(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		statement string
+		sum       int
+	}{
+		"a bonus is paid once": {
+			"INSERT INTO {movements} SELECT id, 50 FROM {accounts} WHERE NOT EXISTS (SELECT 1 FROM {movements} WHERE account = 1)", 50,
+		},
+		"an update reaches every row": {"UPDATE {movements} SET amount = 7 WHERE amount = 50", 7},
+	} {
+		onPoolAndInbox(t, name, func(t *testing.T, r *repository, call func(func(context.Context) error) error) {
+			t.Helper()
+
+			other, err := r.tables.BeginTx(t.Context(), nil)
+			require.OK(t, err)
+			require.OK(t, r.exec(t.Context(), other, book, 50))
+
+			handled := make(chan error, 1)
+
+			go func() {
+				handled <- call(func(ctx context.Context) error { return runSteps(ctx, r, r, nil, anyRow, c.statement, anyRow) })
+			}()
+
+			require.Eventually(t, "the statement waits or has ended", func() bool {
+				return len(handled) > 0 || r.tables.Int(t, "SELECT count(*) FROM information_schema.processlist WHERE info = ?", r.sql(c.statement)) > 0
+			})
+			require.OK(t, cmp.Or(other.Commit(), <-handled))
+			require.Equal(t, "sum", r.tables.Int(t, r.sql(sumOfFirst)), c.sum)
+		})
+	}
+}
+
+// Each event sums the movements of its own account, to which another session adds just before the event's UPDATE.
+func TestSnapshotOfAnEarlierMember(t *testing.T) {
+	t.Parallel()
+
+	viaPool := func(_ context.Context, r *repository) querier { return r }
+
+	for name, c := range map[string]struct {
+		querier func(ctx context.Context, r *repository) querier
+		options []inbox.Option
+	}{
+		"through the pool":               {querier: viaPool},
+		"through the transaction itself": {querier: txOrPool},
+		"at a level that the user chose": {querier: viaPool, options: []inbox.Option{inbox.WithTxOptions(repeatableRead)}},
+	} {
+		testdb.ForEach(t, mysql, "is not read "+name, func(t *testing.T, db *testdb.DB) {
+			r, ib, _ := newJoinedRepository(t, db, append(c.options, inbox.WithBatching(events))...)
+			other := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+
+			db.SetMaxOpenConns(1)
+
+			var booked [events]sync.Once
+
+			for event := range events {
+				// The rows of the odd accounts keep the gap locks of one event away from the next.
+				db.Exec(t, r.sql("INSERT INTO {accounts} (id, balance) VALUES ($1, 0)"), 10+2*event)
+				db.Exec(t, r.sql("INSERT INTO {movements} VALUES ($1, 10), ($2, 0)"), 10+2*event, 11+2*event)
+			}
+
+			deliverAll(t, ib.Middleware(func(msg *message.Message) (_ []*message.Message, err error) {
+				ctx, event := msg.Context(), int(msg.Payload[0])
+				account := 10 + 2*event
+
+				if booked[event].Do(func() { err = r.exec(t.Context(), other, "INSERT INTO {movements} VALUES ($1, 5)", account) }); err != nil {
+					return nil, err
+				}
+
+				q := c.querier(ctx, r)
+				if err := r.exec(ctx, q, "UPDATE {accounts} SET version = 1 WHERE id = $1", account); err != nil {
+					return nil, err
+				}
+
+				sum, err := r.number(ctx, q, "SELECT sum(amount) FROM {movements} FORCE INDEX (by_account) WHERE account = $1", account)
+				if err != nil {
+					return nil, err
+				}
+
+				return nil, r.exec(ctx, q, "UPDATE {accounts} SET balance = $1 WHERE id = $2", sum, account)
+			}))
+			require.Equal(t, "right sums", db.Int(t, r.sql("SELECT count(*) FROM {accounts} WHERE balance = 15")), events)
+		})
+	}
+}
+
+var repeatableRead = &sql.TxOptions{Isolation: sql.LevelRepeatableRead}
+
+func TestChosenIsolationLevel(t *testing.T) {
+	t.Parallel()
+
+	for level, warnings := range map[sql.IsolationLevel]int{sql.LevelReadCommitted: 0, sql.LevelRepeatableRead: 1, sql.LevelSerializable: 0} {
+		testdb.ForEach(t, mysql, "stays at "+level.String(), func(t *testing.T, db *testdb.DB) {
+			r, ib, log := newJoinedRepository(t, db, inbox.WithTxOptions(&sql.TxOptions{Isolation: level}))
+			calls := 0
+
+			require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error {
+				calls++
+
+				return runSteps(ctx, r, r, nil, anyRow, closeFirst, sumOfFirst)
+			}))
+			require.Equal(t, "calls", calls, 1)
+			require.Equal(t, "warnings", len(log.Warnings("REPEATABLE READ as configured")), warnings)
+		})
+	}
+}
+
+func TestHandlerThatWritesAndThenWaits(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, mysql, "releases its locks, so that the awaited change can commit", func(t *testing.T, db *testdb.DB) {
+		r, ib, _ := newJoinedRepository(t, db)
+		deposited := make(chan error, 1)
+		deposit := sync.OnceFunc(func() { go func() { deposited <- countUp(t.Context(), r, 0) }() })
+
+		require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error {
+			if err := runSteps(ctx, r, r, nil, anyRow, "UPDATE {movements} SET amount = 0"); err != nil {
+				return err
+			}
+
+			for {
+				if amount, err := r.number(ctx, r, balance); err != nil || amount > 100 {
+					return err
+				}
+
+				deposit()
+				time.Sleep(20 * time.Millisecond)
+			}
+		}))
+		require.OK(t, <-deposited)
+	})
+}
