@@ -115,18 +115,27 @@ func (s *Session) checkIsolation(wanted sql.IsolationLevel) error {
 		return nil
 	}
 
-	if err := s.readIsolation(); err != nil || wanted <= s.isolation {
+	if err := s.readIsolation(); err != nil {
 		return err
 	}
 
-	if s.adapted && s.isolation != sql.LevelSerializable { // the inbox has lowered the level, and can raise it again
+	level := s.isolation
+	if s.adapted && s.tx.Batch { // a handler that fails alone must not succeed only because its batch has a stricter level
+		level = min(level, sql.LevelRepeatableRead)
+	}
+
+	if wanted <= level {
+		return nil
+	}
+
+	if s.adapted && level == sql.LevelReadCommitted { // the inbox has lowered the level, and can raise it again
 		s.failForRetry(&IsolationError{Needed: sql.LevelSerializable})
 
 		return ErrMustRetry
 	}
 
 	return fmt.Errorf("inbox: BeginTx asks for isolation level %s, but the handler's transaction runs at %s; "+
-		"raise it for this handler with inbox.WithConsumerTxOptions, or for all with inbox.WithTxOptions", wanted, s.isolation)
+		"raise it for this handler with inbox.WithConsumerTxOptions, or for all with inbox.WithTxOptions", wanted, level)
 }
 
 // Commit keeps the writes of a nested transaction. If it fails, they are undone.

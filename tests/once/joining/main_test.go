@@ -101,16 +101,19 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 
 	handler := s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		role := msg.Payload[0]
+		if role == blocker {
+			close(blocking)
+			<-queued
+
+			return nil, nil
+		}
+
 		if firstTx[role] == nil {
 			firstTx[role], _ = inbox.TxFromContext(msg.Context())
 		}
 
-		switch role {
-		case subject:
+		if role == subject {
 			return nil, fn(msg.Context())
-		case blocker:
-			close(blocking)
-			<-queued
 		}
 
 		return nil, s.read(msg.Context())
