@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"testing"
@@ -181,10 +182,12 @@ func deliverAll(t *testing.T, handler message.HandlerFunc) {
 	defer cancel()
 
 	require.OK(t, running.Concurrently(events, func(event int) (err error) {
-		for range deliveries {
+		for delivery := range deliveries {
 			if _, err = handler(message.NewMessageWithContext(ctx, strconv.Itoa(event), []byte{byte(event)})); err == nil {
 				break
 			}
+
+			time.Sleep(rand.N(time.Millisecond<<min(delivery, 10))) // without a backoff, deadlocks on the pool can recur for ever
 		}
 
 		return err
