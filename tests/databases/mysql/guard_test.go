@@ -32,6 +32,9 @@ func newJoined(t *testing.T, db *testdb.DB, opts ...inbox.Option) *inbox.Inbox {
 	return ib
 }
 
+// fixedLevel saves the call in which the inbox would find that a handler needs SERIALIZABLE.
+var fixedLevel = inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelSerializable})
+
 func insertEffect(id string) string { return "INSERT INTO effects (event) VALUES ('" + id + "')" }
 
 func TestPlainStatementsNeedNoGuard(t *testing.T) {
@@ -81,7 +84,7 @@ func TestRollbackUnderInboxDB(t *testing.T) {
 			db.Exec(t, "CREATE FUNCTION careless_function() RETURNS integer DETERMINISTIC BEGIN "+ignoreErrors+updateAccounts+"id = 2; "+
 				insertEffect("e1")+"; RETURN 1; END")
 
-			ib, calls := newJoined(t, db), 0
+			ib, calls := newJoined(t, db, fixedLevel), 0
 
 			deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				run := runIn(msg.Context(), ib.DB())
@@ -166,7 +169,7 @@ func TestTransactionIsRequestedWhileRowsAreOpen(t *testing.T) {
 	t.Parallel()
 
 	db := openWithAccounts(t)
-	ib, read := newJoined(t, db), 0
+	ib, read := newJoined(t, db, fixedLevel), 0
 
 	failures := deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		rows, err := ib.DB().QueryContext(msg.Context(), "SELECT id FROM accounts")
