@@ -236,11 +236,10 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	if tx != nil {
 		db, event, isNew = tx.DB(), tx.Call.Event, tx.AddOnceName(step)
 		ctx = attempt.EnterOnce(ctx)
-		err = tx.Scope().Use(ctx, func() (err error) {
-			kept, err = db.Ledger.Steps(ctx, tx.StoreTx(), event.Key)
 
-			return err
-		})
+		if err = tx.Scope().Use(ctx, func() error { return nil }); err == nil { // a failed transaction makes no call
+			kept, err = db.ReadStepsBeside(ctx, event)
+		}
 	} else {
 		db, event, isNew = a.DB, a.Event, a.AddOnceName(step)
 		kept, duplicate, err = readSteps(ctx, a)

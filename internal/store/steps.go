@@ -66,7 +66,7 @@ func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result 
 	}
 
 	if k.conn != nil {
-		err := attempt(k.writeOnConn)
+		err := attempt(k.runOnConn)
 		k.conn = nil
 
 		if err == nil {
@@ -88,8 +88,8 @@ func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bo
 	return record.Processed, err
 }
 
-// writeOnConn runs a transaction on the connection, and then returns that to the pool.
-func (k *StepKeeper) writeOnConn(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
+// runOnConn runs a transaction on the connection, and then returns that to the pool.
+func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
 	tx, err := k.db.beginOn(ctx, k.conn, "", readCommitted, &l)
 	if err != nil {
 		return err
@@ -115,6 +115,23 @@ func (db *DB) ReadSteps(ctx context.Context, event Event) (kept []Step, err erro
 
 	err = db.Outages.For(event.ShardKey).Hold(ctx, func() error {
 		return db.Retry(func() error { return db.inTx(ctx, Limits{ShardKey: event.ShardKey}, read) }, nil)
+	})
+
+	return kept, err
+}
+
+// ReadStepsBeside is ReadSteps for a caller that is in a transaction, and needs a second connection as a [StepKeeper] does. In the
+// caller's transaction, MySQL would fix the snapshot before the step, or at SERIALIZABLE lock the gap that Keep has to fill.
+func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, err error) {
+	keeper, err := db.StepKeeper(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+
+	err = keeper.runOnConn(ctx, Limits{ShardKey: event.ShardKey}, func(tx *Tx) (err error) {
+		kept, err = db.Ledger.Steps(ctx, tx, event.Key)
+
+		return err
 	})
 
 	return kept, err

@@ -149,7 +149,7 @@ func TestSumAfterAnotherCommit(t *testing.T) {
 		})
 	}
 
-	testdb.ForEach(t, mysql, "a step of Once, whose lookup takes the snapshot", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, mysql, "a step of Once", func(t *testing.T, db *testdb.DB) {
 		r, ib, _ := newJoinedRepository(t, db)
 		other := bookOnce(t, r)
 
@@ -277,6 +277,32 @@ func TestChosenIsolationLevel(t *testing.T) {
 			require.Equal(t, "warnings", len(log.Warnings("REPEATABLE READ as configured")), warnings)
 		})
 	}
+}
+
+func TestOnceAtSerializable(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.Servers, "keeps its result for the next attempt", func(t *testing.T, db *testdb.DB) {
+		_, ib, log := newJoinedRepository(t, db, inbox.WithTxOptions(serializable))
+		calls := 0
+
+		handler := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			_, err := inbox.Once(msg.Context(), "charge", func(context.Context) ([]byte, error) {
+				calls++
+
+				return nil, nil
+			})
+
+			return nil, cmp.Or(err, errStorage)
+		})
+
+		for range 2 {
+			require.ErrorIs(t, errorOf(handler(message.NewMessage("e1", nil))), errStorage)
+		}
+
+		require.Equal(t, "calls", calls, 1)
+		log.RequireWarnings(t)
+	})
 }
 
 func TestHandlerThatWritesAndThenWaits(t *testing.T) {
