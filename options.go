@@ -136,8 +136,8 @@ func WithEventTime(fn func(*message.Message) (time.Time, bool)) Option {
 
 // WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own, READ COMMITTED
 // on PostgreSQL. At REPEATABLE READ and above, a concurrent duplicate causes a serialization failure on PostgreSQL, and
-// the inbox retries. On MySQL, the inbox chooses another level than REPEATABLE READ for a consumer that would read outdated
-// rows through [Inbox.DB].
+// the inbox retries. On MySQL, the inbox replaces the server's REPEATABLE READ for batches, and for a consumer that could
+// read outdated rows. It never changes a level that is set here.
 // SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
 func WithTxOptions(o *sql.TxOptions) Option {
 	return optionFunc(func(c *config) (err error) {
