@@ -34,9 +34,12 @@ type Durations struct {
 	// running handler may be waiting for it.
 	Throttle time.Duration
 	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
+	// It is also how long a handler leaves the pool's last connection to others while no further handler is admitted.
 	Reserve time.Duration
 	// Idle is how long a handler's transaction may be silent before the server ends it, unless WithTxTimeout is longer.
 	Idle time.Duration
+	// Resume is how soon after a rollback a handler must return to show that it was deadlocked, and not slow.
+	Resume time.Duration
 	// Bypass is how often a statement that a handler has sent to the pool is checked for waiting for that handler.
 	Bypass time.Duration
 	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting for its end.
@@ -83,6 +86,7 @@ func Default() Durations {
 		Throttle:        5 * time.Second,
 		Reserve:         5 * time.Second,
 		Idle:            time.Minute,
+		Resume:          time.Second,
 		Bypass:          time.Second,
 		Turn:            time.Second,
 		LongTurn:        30 * time.Second,
