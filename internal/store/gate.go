@@ -7,7 +7,10 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 	"weak"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // SmallestSharedPool is the smallest pool in which handlers leave a connection free.
@@ -22,24 +25,44 @@ func (db *DB) BeginForHandlers(ctx context.Context, opts *sql.TxOptions, isNeste
 	}
 
 	tx, err := db.Begin(ctx, opts)
-
-	switch {
-	case err == nil:
-		tx.admitted = admitted
-	case admitted:
-		db.gate.leave(db.Pool.DB)
+	if !admitted {
+		return tx, err
 	}
 
-	return tx, err
+	if db.gate.connected(db.Pool.DB); err != nil {
+		db.gate.leave(db.Pool.DB)
+
+		return nil, err
+	}
+
+	tx.admitted = true
+
+	return tx, nil
 }
 
-// gate keeps handlers' transactions from taking the last connection of a pool. A handler that needs a second connection
-// can then always get it, and so can the rest of the service. A gate has no reference to its pool, see gates.
+// AdmitFewerHandlers is called when the pool has run dry. For the time of Timing.Idle, one handler fewer than now may
+// hold a connection. It reports false if at most one handler holds a connection, which the gate always allows.
+func (db *DB) AdmitFewerHandlers() bool { return db.gate.narrow(db.Timing.Idle) }
+
+// gate keeps handlers' transactions from taking the last connection of a pool, so that a handler which needs a second
+// connection can get it, and so can the rest of the service. The pool's other users do not pass the gate, and may still
+// take that connection; see [DB.AdmitFewerHandlers]. A gate has no lasting reference to its pool, see gates.
 type gate struct {
-	mu       sync.Mutex
-	admitted int
-	waiting  []chan struct{} // in order of arrival; closed on admission
+	mu         sync.Mutex
+	admitted   int
+	connecting int             // admitted handlers that the pool's statistics may not count yet
+	waiting    []chan struct{} // in order of arrival; closed on admission
+
+	heldSince time.Time // since when the pool's other users have kept the first waiting handler out, or zero
+	poolWaits int64     // the pool's WaitCount at the latest check
+	polling   bool      // a timer will check the pool again
+
+	limit      int // of admitted handlers, until limitUntil
+	limitUntil time.Time
 }
+
+// gatePoll is how often a gate checks whether the pool's other users have returned a connection, which nothing signals.
+const gatePoll = 10 * time.Millisecond
 
 // gates maps a weak.Pointer[sql.DB] to its *gate, so that inboxes which share a pool share its gate. An entry is removed
 // when its pool is garbage collected.
@@ -56,15 +79,16 @@ func gateOf(pool *sql.DB) *gate {
 	return g.(*gate)
 }
 
-// enter waits until a handler may take a connection. If admitted is true, the caller calls leave when it has returned the
-// connection. A nested caller is not admitted to a full gate, but passes it: the handler around it cannot end first.
+// enter waits until a handler may take a connection. If admitted is true, the caller calls connected when it has tried
+// to take the connection, and leave when it no longer has it. A nested caller is not admitted to a full gate, but
+// passes it: the handler around it cannot end first.
 func (g *gate) enter(ctx context.Context, pool *sql.DB, isNested func() bool) (admitted bool, err error) {
 	size := pool.Stats().MaxOpenConnections
 	if size < SmallestSharedPool {
 		return false, nil
 	}
 
-	turn := g.admitOrQueue(size)
+	turn := g.admitOrQueue(pool)
 	if turn == nil {
 		return true, nil
 	}
@@ -78,6 +102,7 @@ func (g *gate) enter(ctx context.Context, pool *sql.DB, isNested func() bool) (a
 		return true, nil
 	case <-ctx.Done():
 		if g.stopWaiting(turn) {
+			g.connected(pool)
 			g.leave(pool)
 		}
 
@@ -86,18 +111,16 @@ func (g *gate) enter(ctx context.Context, pool *sql.DB, isNested func() bool) (a
 }
 
 // admitOrQueue returns nil if the caller is admitted at once, and otherwise the channel to wait for.
-func (g *gate) admitOrQueue(size int) chan struct{} {
+func (g *gate) admitOrQueue(pool *sql.DB) chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	if g.admitWaiting(size); g.hasRoom(size) { // the pool may have grown
-		g.admitted++
-
-		return nil
-	}
-
 	turn := make(chan struct{})
 	g.waiting = append(g.waiting, turn)
+
+	if g.admitWaiting(pool); len(g.waiting) == 0 {
+		return nil
+	}
 
 	return turn
 }
@@ -112,23 +135,78 @@ func (g *gate) stopWaiting(turn chan struct{}) (admitted bool) {
 		g.waiting = slices.Delete(g.waiting, i, i+1)
 	}
 
+	if len(g.waiting) == 0 {
+		g.heldSince = time.Time{}
+	}
+
 	return i < 0
 }
 
-func (g *gate) leave(pool *sql.DB) {
+func (g *gate) connected(pool *sql.DB) { g.update(pool, func() { g.connecting-- }) }
+
+func (g *gate) leave(pool *sql.DB) { g.update(pool, func() { g.admitted-- }) }
+
+// update calls change with the lock, and then admits the handlers that have room.
+func (g *gate) update(pool *sql.DB, change func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	if g.admitted--; len(g.waiting) > 0 {
-		g.admitWaiting(pool.Stats().MaxOpenConnections)
-	}
+	change()
+	g.admitWaiting(pool)
 }
 
-func (g *gate) admitWaiting(size int) {
-	for len(g.waiting) > 0 && g.hasRoom(size) {
+func (g *gate) narrow(duration time.Duration) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	holders := g.admitted - g.connecting
+	if holders < 2 {
+		return false
+	}
+
+	g.limit, g.limitUntil = holders-1, time.Now().Add(duration)
+
+	return true
+}
+
+func (g *gate) admitWaiting(pool *sql.DB) {
+	if len(g.waiting) == 0 {
+		return
+	}
+
+	stats := pool.Stats()
+	contended := stats.WaitCount != g.poolWaits
+	g.poolWaits = stats.WaitCount
+
+	for len(g.waiting) > 0 && g.hasRoom(pool, stats, contended) {
 		close(g.waiting[0])
-		g.admitted, g.waiting = g.admitted+1, g.waiting[1:]
+		g.admitted, g.connecting, g.waiting, g.heldSince = g.admitted+1, g.connecting+1, g.waiting[1:], time.Time{}
+	}
+
+	if len(g.waiting) > 0 && g.admitted < stats.MaxOpenConnections-1 && !g.polling {
+		g.polling = true
+
+		time.AfterFunc(gatePoll, func() { g.update(pool, func() { g.polling = false }) })
 	}
 }
 
-func (g *gate) hasRoom(size int) bool { return g.admitted < size-1 || size < SmallestSharedPool }
+// hasRoom reports whether the first waiting handler may take a connection. contended says that users of the pool have had
+// to wait since the previous check.
+func (g *gate) hasRoom(pool *sql.DB, stats sql.DBStats, contended bool) bool {
+	size := stats.MaxOpenConnections
+
+	switch free := size - stats.InUse - g.connecting; {
+	case size < SmallestSharedPool, g.admitted == 0:
+		return true
+	case g.admitted >= size-1, g.admitted >= g.limit && time.Now().Before(g.limitUntil):
+		return false
+	case free > 1, free < 1 && contended: // in a saturated pool, other users would take any free connection
+		return true
+	case g.heldSince.IsZero():
+		g.heldSince = time.Now()
+
+		return false
+	default: // the admitted handlers may be waiting for this handler
+		return time.Since(g.heldSince) >= timing.For(pool).Reserve
+	}
+}

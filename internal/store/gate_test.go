@@ -23,6 +23,8 @@ func fullGate(t *testing.T) (*gate, *sql.DB) {
 		if admitted, err := gateOf(pool).enter(t.Context(), pool, notNested); !admitted || err != nil {
 			t.Fatalf("enter = %t, %v", admitted, err)
 		}
+
+		gateOf(pool).connected(pool)
 	}
 
 	return gateOf(pool), pool
@@ -40,6 +42,7 @@ func TestGate_admits_waiting_handlers_in_order_of_arrival(t *testing.T) {
 		for i := range 2 {
 			go func() {
 				_, _ = g.enter(t.Context(), pool, notNested)
+				g.connected(pool)
 				entered <- i
 			}()
 
@@ -78,6 +81,36 @@ func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
 
 	if admitted, err := g.enter(ctx, pool, notNested); !admitted || err != nil {
 		t.Errorf("after a handler has left: enter = %t, %v", admitted, err)
+	}
+}
+
+func TestGate_has_room(t *testing.T) {
+	t.Parallel()
+
+	const size = 5
+
+	soon, longAgo := time.Now().Add(time.Hour), time.Now().Add(-time.Hour)
+
+	for name, c := range map[string]struct {
+		gate      *gate
+		inUse     int
+		contended bool
+		want      bool
+	}{
+		"while a connection stays free":             {gate: &gate{admitted: 1}, inUse: 3, want: true},
+		"not for the last connection":               {gate: &gate{admitted: 1}, inUse: 4},
+		"not for a connection that is promised":     {gate: &gate{admitted: 1, connecting: 1}, inUse: 3},
+		"not while the last connection is borrowed": {gate: &gate{admitted: 1}, inUse: 5},
+		"always for one handler":                    {gate: &gate{}, inUse: 4, want: true},
+		"in a saturated pool":                       {gate: &gate{admitted: 1}, inUse: 5, contended: true, want: true},
+		"after a long wait for other users":         {gate: &gate{admitted: 1, heldSince: longAgo}, inUse: 4, want: true},
+		"never for the whole pool":                  {gate: &gate{admitted: 4, heldSince: longAgo}, inUse: 5, contended: true},
+		"not above a temporary limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: soon}, inUse: 2},
+		"after the end of that limit":               {gate: &gate{admitted: 2, limit: 2, limitUntil: longAgo}, inUse: 2, want: true},
+	} {
+		if got := c.gate.hasRoom(nil, sql.DBStats{MaxOpenConnections: size, InUse: c.inUse}, c.contended); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }
 
