@@ -25,6 +25,9 @@ type LockInspector interface {
 	OwnBackendID(ctx context.Context, conn IdleConn) (int64, error)
 	// FindBlocker returns what the running statement of a backend waits for.
 	FindBlocker(ctx context.Context, conn IdleConn, backend int64) (Blocker, error)
+	// FindWaiters returns the text of each statement that waits for a lock of the transaction; the text may be cut or
+	// missing. If the role cannot see locks, it may return the statements that have been running for minWait.
+	FindWaiters(ctx context.Context, conn IdleConn, minWait time.Duration) ([]string, error)
 	// CancelStatement ends the running statement of a backend. Closing its connection would not do: the server could
 	// still run and commit the statement once it gets the lock.
 	CancelStatement(ctx context.Context, conn IdleConn, backend int64) error

@@ -43,7 +43,9 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 
 	db.prepare(ctx)
 
-	for tries := db.Pool.Stats().Idle; ; tries-- {
+	pool := db.Pool.Stats()
+
+	for tries := pool.Idle; ; tries-- {
 		conn, err := db.connect(ctx)
 		if err != nil {
 			if size, all := db.poolInUse(); all {
@@ -54,6 +56,9 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		}
 
 		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
+		if err == nil {
+			tx.poolWaits = pool.WaitCount
+		}
 
 		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
 		if !blameConn || tries <= 0 || ctx.Err() != nil {

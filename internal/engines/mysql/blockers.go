@@ -32,13 +32,15 @@ func (Engine) OwnBackendID(ctx context.Context, conn store.IdleConn) (int64, err
 	return conn.QueryInt(ctx, `SELECT CONNECTION_ID()`)
 }
 
-// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, and the asking
-// connection. They need SELECT on performance_schema and PROCESS respectively.
+// lockWaits are the statements of MySQL and of MariaDB that return a waiting connection, its blocker, the asking
+// connection, and the waiting statement. They need SELECT on performance_schema and PROCESS respectively.
 var lockWaits = []string{
-	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID() FROM performance_schema.data_lock_waits AS w
+	`SELECT r.processlist_id, b.processlist_id, CONNECTION_ID(), r.processlist_info
+		FROM performance_schema.data_lock_waits AS w
 		JOIN performance_schema.threads AS r ON r.thread_id = w.requesting_thread_id
 		JOIN performance_schema.threads AS b ON b.thread_id = w.blocking_thread_id`,
-	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, CONNECTION_ID() FROM information_schema.innodb_lock_waits AS w
+	`SELECT r.trx_mysql_thread_id, b.trx_mysql_thread_id, CONNECTION_ID(), r.trx_query
+		FROM information_schema.innodb_lock_waits AS w
 		JOIN information_schema.innodb_trx AS r ON r.trx_id = w.requesting_trx_id
 		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
 }
@@ -56,21 +58,75 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (s
 		return store.UnknownBlocker, err
 	}
 
+	if waits, visible := readLockWaits(ctx, conn); visible {
+		return followWaits(waits, strconv.FormatInt(id, 10), conn.TxBackend), nil
+	}
+
+	waiting, err := hasLockWaits(ctx, conn)
+	if waiting {
+		return store.UnknownBlocker, nil
+	}
+
+	return store.NoBlocker, err
+}
+
+// FindWaiters asks for the waits for row locks. Without the privilege for that, it returns the user's own long statements
+// if anybody waits. It finds nothing on Vitess, which limits the time of transactions.
+func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, minWait time.Duration) (statements []string, err error) {
+	if isVitess(conn.Tx) {
+		return nil, nil
+	}
+
+	if waiting, err := hasLockWaits(ctx, conn); !waiting { // saves the wait for lockWaitsTurn
+		return nil, err
+	}
+
+	waits, visible := readLockWaits(ctx, conn)
+	if !visible {
+		running, err := conn.Query(ctx, fmt.Sprintf(`SELECT info FROM information_schema.processlist
+			WHERE command IN ('Query', 'Execute') AND id <> CONNECTION_ID() AND time >= %d`, minWait/time.Second))
+
+		return slices.Concat(running...), err
+	}
+
+	for _, wait := range waits {
+		if isBlockedByTx(wait, conn.TxBackend) {
+			statements = append(statements, wait[3])
+		}
+	}
+
+	return statements, nil
+}
+
+// readLockWaits returns the rows of lockWaits, if the role may read them.
+func readLockWaits(ctx context.Context, conn store.IdleConn) (waits [][]string, visible bool) {
 	lockWaitsTurn.Lock()
 	defer func() { time.AfterFunc(lockWaitsPause, lockWaitsTurn.Unlock) }()
 
 	for _, statement := range lockWaits {
 		if waits, err := conn.Query(ctx, statement); err == nil {
-			return followWaits(waits, strconv.FormatInt(id, 10), conn.TxBackend), nil
+			return waits, true
 		}
 	}
 
+	return nil, false
+}
+
+// hasLockWaits reports whether any statement on the server waits for a row lock. It needs no privilege.
+func hasLockWaits(ctx context.Context, conn store.IdleConn) (bool, error) {
 	waiting, err := conn.Query(ctx, `SHOW GLOBAL STATUS WHERE Variable_name = 'Innodb_row_lock_current_waits' AND Value <> '0'`)
-	if len(waiting) > 0 {
-		return store.UnknownBlocker, nil
+
+	return len(waiting) > 0, err
+}
+
+// isBlockedByTx reports whether the blocker in a row of lockWaits is the handler's transaction. For txBackend, see
+// [store.IdleConn].
+func isBlockedByTx(wait []string, txBackend int64) bool {
+	if txBackend == 0 {
+		return wait[1] == wait[2]
 	}
 
-	return store.NoBlocker, err
+	return wait[1] == strconv.FormatInt(txBackend, 10)
 }
 
 // followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see [store.IdleConn].
@@ -79,14 +135,9 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 
 	for i := 0; i < len(reached); i++ {
 		for _, wait := range waits {
-			waiter, blocker, own := wait[0], wait[1], wait[2]
-			if txBackend != 0 {
-				own = strconv.FormatInt(txBackend, 10)
-			}
-
-			switch {
+			switch waiter, blocker := wait[0], wait[1]; {
 			case waiter != reached[i] || slices.Contains(reached, blocker):
-			case blocker == own:
+			case isBlockedByTx(wait, txBackend):
 				return store.OwnBlocker
 			default:
 				found, reached = store.OtherBlocker, append(reached, blocker)

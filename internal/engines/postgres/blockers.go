@@ -3,8 +3,10 @@ package postgres
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -37,6 +39,31 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, pid int64) (
 	default:
 		return store.OtherBlocker, nil
 	}
+}
+
+// FindWaiters needs no privilege, but sees the text only of the statements of its own role.
+func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Duration) (statements []string, err error) {
+	if conn.TxBackend == 0 { // a server that hides these views must not abort the handler's transaction
+		if _, err := conn.Query(ctx, `SAVEPOINT inbox_waiters`); err != nil {
+			return nil, err
+		}
+
+		defer func() {
+			_, undone := conn.Query(ctx, `ROLLBACK TO SAVEPOINT inbox_waiters`)
+			_, released := conn.Query(ctx, `RELEASE SAVEPOINT inbox_waiters`)
+			err = errors.Join(err, undone, released)
+		}()
+
+		if _, err := conn.Query(ctx, `SELECT pg_stat_clear_snapshot()`); err != nil { // a transaction keeps its first view
+			return nil, err
+		}
+	}
+
+	rows, err := conn.Query(ctx, fmt.Sprintf(`SELECT (SELECT query FROM pg_stat_activity AS a WHERE a.pid = l.pid)
+		FROM pg_locks AS l WHERE CASE WHEN granted THEN false
+			ELSE COALESCE(NULLIF(%d, 0), pg_backend_pid()) = ANY(pg_blocking_pids(pid)) END`, conn.TxBackend))
+
+	return slices.Concat(rows...), err
 }
 
 // CancelStatement needs no privilege for a backend of the same role.

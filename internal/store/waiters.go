@@ -1,0 +1,63 @@
+package store
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+)
+
+// BlocksStatement reports whether a statement of the service waits for a lock of the transaction. The inbox's own
+// statements do not count, such as the claim of a duplicate: no handler waits for them. If in doubt, the result is false.
+func (c IdleConn) BlocksStatement(ctx context.Context, minWait time.Duration) bool {
+	db := c.Tx.db
+
+	inspector, ok := db.Engine.(LockInspector)
+	if !ok {
+		return false
+	}
+
+	waiters, _ := inspector.FindWaiters(ctx, c, minWait) // a server that does not tell shows no waiter
+
+	return slices.ContainsFunc(waiters, func(statement string) bool { return !db.Tables.areNamedIn(statement) })
+}
+
+// areNamedIn reports whether a statement has the quoted name of one of the tables, as the inbox's own statements do.
+func (t Tables) areNamedIn(statement string) bool {
+	statement = strings.ReplaceAll(statement, "`", `"`)
+
+	return slices.ContainsFunc(t.All(), func(name string) bool { return strings.Contains(statement, Quote(name)) })
+}
+
+// BlocksPool reports whether users of the pool seem to wait for the transaction's connection: somebody has had to wait
+// since the transaction asked for it, and no connection becomes free before ctx ends. The pool's statistics do not tell
+// who is still waiting.
+func (tx *Tx) BlocksPool(ctx context.Context) bool {
+	if _, all := tx.db.poolInUse(); !all || tx.db.Pool.Stats().WaitCount == tx.poolWaits {
+		return false
+	}
+
+	conn, err := tx.db.connect(ctx)
+	if err == nil {
+		_ = conn.Close()
+	}
+
+	return err != nil
+}
+
+// PoolSize returns the limit of the pool's connections, or 0 if it has none.
+func (tx *Tx) PoolSize() int { return tx.db.Pool.Stats().MaxOpenConnections }
+
+// WatchPool returns a function that reports whether the pool is stuck: all connections are in use, and no wait for a
+// connection has ended since the function's previous call.
+func (db *DB) WatchPool() (isStuck func() bool) {
+	waited := db.Pool.Stats().WaitDuration
+
+	return func() bool {
+		before := waited
+		waited = db.Pool.Stats().WaitDuration
+		_, all := db.poolInUse()
+
+		return all && waited == before
+	}
+}
