@@ -187,14 +187,16 @@ func (c *config) copyTxOptions(o *sql.TxOptions) (*sql.TxOptions, error) {
 
 // WithTxTimeout limits the time from begin to commit. When it expires, the transaction is rolled back and the message
 // is nacked with an error that names the option; the handler's context has the same deadline. By default there is no
-// limit, and a handler that never returns keeps its transaction open. Cancelling the message's context, as
-// [message.Router.Close] does, never ends the transaction.
+// limit: the inbox only rolls back a transaction that stays unused for up to 45 s while others wait for its locks or its
+// connection, because the handler may be deadlocked with them. This option replaces that rule. Cancelling the
+// message's context, as [message.Router.Close] does, never ends the transaction.
 //
 // On PostgreSQL, the server ends a transaction that is silent for a minute, or for d plus 15 s if that is longer. Without
 // this, the events of a process whose host has vanished would stay locked for hours. While a handler runs, the inbox pings
-// the server four times in that period, and logs a warning if the handler outlasts it. An idle_in_transaction_session_timeout
-// of the server, the role or the connection has precedence, and must be longer than the interval of the pings. With lib/pq,
-// no ping is possible after [TxFromContext]. If the server ends such a transaction, the handler runs again without the limit.
+// the server four or five times in that period, and logs a warning if the handler outlasts it. An
+// idle_in_transaction_session_timeout of the server, the role or the connection has precedence, and must be longer than the
+// interval of the pings. With lib/pq, no ping is possible after [TxFromContext]. If the server ends such a transaction, the
+// handler runs again without the limit.
 func WithTxTimeout(d time.Duration) Option {
 	return optionFunc(checked(d > 0, func(c *config) { c.txTimeout = d }, "WithTxTimeout(%s) must be positive", d))
 }

@@ -23,6 +23,8 @@ type consumer struct {
 	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
+	hasDeadlocked       atomic.Bool  // see deadlockWatch
+	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
 	beginsWithSavepoint atomic.Bool  // so the claim sets a savepoint in advance
 	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
 
@@ -36,6 +38,8 @@ type settings struct {
 	isolation sql.IsolationLevel // sql.LevelDefault if none was chosen
 	patience  time.Duration      // see [session.Session.Patience]
 	polled    bool               // the handler has kept repeating a read at SERIALIZABLE
+
+	rolledBack bool // a deadlockWatch has ended an earlier transaction
 }
 
 func (p *Processor) consumerOf(c *Call) *consumer {
@@ -56,7 +60,7 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 		return false
 	}
 
-	if t.hitIdleLimit() {
+	if t.wasCutShort() {
 		return true
 	}
 

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -17,8 +18,8 @@ import (
 // pingsPerIdleLimit is more than 1, because a ping is omitted while the connection is busy.
 const pingsPerIdleLimit = 4
 
-// keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction, and
-// lets package bypass find the handler.
+// keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction,
+// unless the handler seems to be deadlocked, and lets package bypass find the handler.
 func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	db, began := t.p.DB, time.Now()
 
@@ -30,24 +31,45 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 		t.idleLimitLifted = true
 	}
 
-	stop := call.Every(db.Settings.Idle/pingsPerIdleLimit, func() bool {
-		warning := advice.SlowHandler
-		if prevented := t.Session.KeepAlive(db.Settings.Idle); prevented {
-			warning, t.missedPing = advice.UnpingedHandler, true
-		}
-
-		if tx := t.running.Load(); tx != nil && time.Since(began) >= db.Settings.Idle { // otherwise the claim waits for a duplicate
-			t.p.Advice.WarnAt(warning, tx.Call.Event.Event, fmt.Errorf("the transaction has been open for %s", db.Settings.Idle))
-		}
-
-		return true
-	})
-	defer stop()
-
 	handler := &bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Fields: t.logFields}
 	t.Session.RecogniseOwner(handler.IsCalling)
 
+	watch := &deadlockWatch{t: t, handler: handler, began: began}
+
+	stop := call.Every(pingInterval(db.Settings.Idle), func() bool {
+		t.ping(began)
+
+		return !watch.check()
+	})
+	defer watch.conclude() // also after a panic
+	defer stop()
+
 	return handler.Run(fn)
+}
+
+// pingInterval is slightly random. Otherwise deadlocked handlers would all be rolled back at once, and a slow handler could
+// happen to return right after the rollback in every attempt.
+func pingInterval(idleLimit time.Duration) time.Duration {
+	longest := idleLimit / pingsPerIdleLimit
+
+	return longest - rand.N(longest/5+1)
+}
+
+// ping restarts the server's idle limit, and warns of a handler that outlasts the limit.
+func (t *Transaction) ping(began time.Time) {
+	limit, warning := t.p.DB.Settings.Idle, advice.SlowHandler
+	if prevented := t.Session.KeepAlive(limit); prevented {
+		warning, t.missedPing = advice.UnpingedHandler, true
+	}
+
+	if tx := t.running.Load(); tx != nil && time.Since(began) >= limit { // otherwise the claim waits for a duplicate
+		t.p.Advice.WarnAt(warning, tx.Call.Event.Event, fmt.Errorf("the transaction has been open for %s", limit))
+	}
+}
+
+// wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be repeated.
+func (t *Transaction) wasCutShort() bool {
+	return t.hitIdleLimit() || t.Session.HasGivenWay() && !t.deadlocked
 }
 
 // hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.

@@ -125,7 +125,7 @@ var errOutdated = errors.New("the consumer's settings have changed")
 
 // runThrottled runs one transaction. It waits first if the consumer's transactions keep conflicting, see [throttle].
 func (p *Processor) runThrottled(c *Call) (t *Transaction, err error) {
-	permit := c.consumer.throttle.acquire(c.Context, p.DB.Timing.Throttle, c.isNested)
+	permit := c.consumer.throttle.acquire(c.Context, p.throttlePatience(c), c.isNested)
 	isolation := c.consumer.isolation.Load()
 	t = p.NewTransaction(c)
 

@@ -154,6 +154,15 @@ func (t *throttle) repayLocked() {
 	}
 }
 
+// beginLongestPhase follows a conflict that has cost so much time that it must not recur soon.
+func (t *throttle) beginLongestPhase() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.phase.Store(longestPhase)
+	t.beginPhase()
+}
+
 func (t *throttle) beginPhase() {
 	t.left, t.deadline = min(max(firstPhase, 2*t.phase.Load()), longestPhase), time.Time{}
 	t.phase.Store(t.left)

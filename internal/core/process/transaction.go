@@ -32,6 +32,7 @@ type Transaction struct {
 
 	idleLimitLifted bool // see learnIdleLimit
 	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
+	deadlocked      bool // see deadlockWatch
 
 	stopTimeout func() bool    // detaches the transaction from its context; nil if the context cannot end
 	undo        []func() error // see OnFailure

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/ThreeDotsLabs/watermill"
+
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
@@ -44,28 +46,38 @@ func (s *Statement) fail(problem, fix string) error {
 	return err
 }
 
-var errStarved = errors.New("handlers hold all connections")
+// The reasons why a statement stops waiting for a connection.
+var (
+	errHeldByHandlers = errors.New("handlers hold all connections")
+	errGivingWay      = errors.New("the pool is stuck, and the handler gives its connection to another handler")
+)
 
-// starvedChecks is how many checks in a row must find that handlers hold the whole pool.
+// starvedChecks is how many checks in a row must find that no connection is coming.
 const starvedChecks = 3
 
-// Borrow calls connect, which takes a connection from a pool of the given size. It fails if handlers keep holding the
-// whole pool. The caller calls giveBack when it has returned the connection.
+// Borrow calls connect, which takes a connection from a pool of the given size. The caller calls giveBack when it has
+// returned the connection.
+//
+// Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
+// waiting for the handlers, as a subscriber of watermill-sql does. The handler then gives way, unless it is the only handler.
 func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
 	s.waiting.Store(true)
 
-	starved := 0
+	held, stuck, isStuck := 0, 0, s.DB.WatchPool()
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
-		if starved++; size == 0 || s.heldByHandlers() < size {
-			starved = 0
-		} else if starved == starvedChecks {
-			cancel(errStarved)
+		held, stuck = countIf(held, size > 0 && s.heldByHandlers() >= size), countIf(stuck, isStuck() && !s.isLentToOthers())
+
+		switch {
+		case held >= starvedChecks:
+			cancel(errHeldByHandlers)
+		case stuck >= starvedChecks && s.Session.CanGiveWay() && s.DB.AdmitFewerHandlers():
+			cancel(errGivingWay)
 		}
 
-		return true
+		return ctx.Err() == nil
 	})
 
 	err = connect(ctx)
@@ -73,18 +85,41 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 	stop()
 	s.waiting.Store(false)
 
-	if err == nil {
+	switch cause := context.Cause(ctx); {
+	case err == nil:
 		s.borrowed.Add(1)
 
 		return func() { s.borrowed.Add(-1) }, nil
-	}
-
-	if errors.Is(context.Cause(ctx), errStarved) {
-		err = s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", size),
+	case errors.Is(cause, errHeldByHandlers):
+		return nil, s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", size),
 			fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", max(size+1, store.SmallestSharedPool)))
+	case errors.Is(cause, errGivingWay):
+		return nil, s.giveWay(size)
+	default:
+		return nil, err
+	}
+}
+
+// giveWay makes the inbox repeat the handler. That is no warning, because correct code can need a second connection too.
+func (s *Statement) giveWay(size int) error {
+	site := callSite()
+	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and gets no connection "+
+		"of the pool of %d", site, size)
+
+	s.Session.GiveWay(err)
+	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, because the pool had no second "+
+		"connection for it; passing msg.Context() or a larger pool avoids that", s.Fields().Add(watermill.LogFields{"call_site": site}))
+
+	return err
+}
+
+// countIf returns the length of a series of checks after a further check.
+func countIf(series int, found bool) int {
+	if !found {
+		return 0
 	}
 
-	return nil, err
+	return series + 1
 }
 
 // heldByHandlers counts the pool's connections that no handler can give back before it gets another connection: the
@@ -101,6 +136,17 @@ func (h *Handler) heldByHandlers() (held int) {
 	}
 
 	return held
+}
+
+// isLentToOthers reports whether another handler is using a second connection of the pool, which it will give back.
+func (h *Handler) isLentToOthers() bool {
+	for other := range running.all() {
+		if other.DB.Pool.DB == h.DB.Pool.DB && other.borrowed.Load() > 0 && !other.waiting.Load() {
+			return true
+		}
+	}
+
+	return false
 }
 
 // BackendID returns the server's id of a connection for [Statement.Watch], or 0 if the server has no such ids.
@@ -139,6 +185,9 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 	if !ok || backend == 0 {
 		return send()
 	}
+
+	s.watched.Store(true)
+	defer s.watched.Store(false)
 
 	w := &lockWatch{db: s.DB, inspector: inspector, backend: backend}
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {

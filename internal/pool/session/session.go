@@ -40,7 +40,7 @@ type Session struct {
 	// These fields are used without mu.
 	callback         atomic.Pointer[string]                  // see Scope.EnterCallback
 	exposed          atomic.Bool                             // user code has the sql.Tx itself, see Expose
-	reported         atomic.Pointer[error]                   // by Fail; check copies it to failure
+	reported         atomic.Pointer[error]                   // by Fail; see takeReported
 	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
 	mayHaveCommitted atomic.Bool                             // see noteMayCommit
 	wrote            atomic.Bool                             // see MayHaveWritten
@@ -106,9 +106,7 @@ func (s *Session) Check() error {
 }
 
 func (s *Session) check() error {
-	if reason := s.reported.Load(); reason != nil {
-		s.fail(*reason)
-	}
+	s.takeReported()
 
 	if s.abortedBy != nil { // not wrapped: callers would mistake it for the error of their own statement
 		s.failForRetry(fmt.Errorf("%w: %s", errIgnoredFailure, s.abortedBy.Error()))
@@ -207,7 +205,7 @@ func (s *Session) Explain(returned error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	switch {
+	switch s.takeReported(); {
 	case !s.mustRetry:
 		return returned
 	case returned == nil || errors.Is(s.failure, returned):

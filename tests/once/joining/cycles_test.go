@@ -3,12 +3,21 @@ package joining_test
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
+	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -64,4 +73,376 @@ func TestLimitOfDB(t *testing.T) {
 
 		s.log.RequireWarnings(t, "SetMaxOpenConns")
 	})
+}
+
+// newWatchedService returns a service whose inbox soon suspects a deadlock. resume is [timing.Durations].Resume.
+func newWatchedService(t *testing.T, db *testdb.DB, size int, resume time.Duration, opts ...inbox.Option) *service {
+	t.Helper()
+
+	if db.Engine.Dialect == inbox.Postgres { // the server must not end the transaction first
+		db = testdb.Reopen(t, db.Engine, db.DSN+"&idle_in_transaction_session_timeout=600000", db.Schema)
+	}
+
+	db.SetTiming(t, func(d *timing.Durations) { d.Idle, d.Resume = 2*idleLimit, resume })
+
+	return newCounterService(t, db, size, opts...)
+}
+
+const rollbackWarning = "has rolled back the transaction"
+
+// guardedCounter is a repository with a mutex.
+type guardedCounter struct {
+	sync.Mutex
+
+	s *service
+}
+
+func (c *guardedCounter) add(ctx context.Context) error {
+	c.Lock()
+	defer c.Unlock()
+
+	return c.s.raise(ctx)
+}
+
+// addAroundRequest returns a handler that adds twice. In its first call, a web request takes the mutex in between.
+func (c *guardedCounter) addAroundRequest() (handler func(ctx context.Context) error, requested <-chan error) {
+	result := make(chan error, 1)
+	request := sync.OnceFunc(func() {
+		c.Lock()
+
+		go func() {
+			defer c.Unlock()
+
+			result <- c.s.raise(context.Background())
+		}()
+	})
+
+	return func(ctx context.Context) error {
+		err := c.add(ctx)
+		request()
+
+		return cmp.Or(err, c.add(ctx))
+	}, result
+}
+
+func TestMutexCycle(t *testing.T) {
+	t.Parallel()
+
+	// The attempt must fail, and both the request and the redelivery must succeed.
+	requireBroken := func(t *testing.T, s *service, cause string) {
+		t.Helper()
+
+		handler, requested := (&guardedCounter{s: s}).addAroundRequest()
+
+		require.ErrorNames(t, s.handleMany(t, 1, handler)[0], cause, "mutex")
+		require.OK(t, require.Await(t, "the request", requested))
+		require.OK(t, s.handleMany(t, 1, handler)[0])
+		require.Equal(t, "increments", s.count(t), 3)
+		s.requireWarnings(t, rollbackWarning, 1)
+	}
+
+	testdb.ForEach(t, testdb.Servers, "over a lock fails the attempt", func(t *testing.T, db *testdb.DB) {
+		requireBroken(t, newWatchedService(t, db, 2, time.Minute), "one of its locks")
+	})
+
+	testdb.ForEach(t, testdb.All, "over the connection fails the attempt", func(t *testing.T, db *testdb.DB) {
+		requireBroken(t, newWatchedService(t, db, 1, time.Minute), "its connection (the pool has 1)")
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "is found by a role that cannot see locks", func(t *testing.T, db *testdb.DB) {
+		requireBroken(t, newWatchedService(t, asLimitedUser(t, db), 5, time.Minute), "one of its locks")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "after TxFromContext repeats the handler", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, db, 5, time.Minute)
+		handler, requested := (&guardedCounter{s: s}).addAroundRequest()
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			_, _ = inbox.TxFromContext(ctx)
+
+			return handler(ctx)
+		})[0])
+		require.OK(t, require.Await(t, "the request", requested))
+		require.Equal(t, "increments", s.count(t), 3)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "also ends a handler that retries every error", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, db, 5, time.Minute)
+		handler, requested := (&guardedCounter{s: s}).addAroundRequest()
+
+		require.ErrorNames(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			for handler(ctx) != nil {
+				if ctx.Err() != nil {
+					return inbox.ErrSkip
+				}
+			}
+
+			return nil
+		})[0], "one of its locks")
+		require.OK(t, require.Await(t, "the request", requested))
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "between handlers does not keep them from finishing", func(t *testing.T, db *testdb.DB) {
+		const inFlight, rounds = 6, 10
+
+		s, finished := newWatchedService(t, db, 4, time.Minute), make(chan error, 1)
+		counter := &guardedCounter{s: s}
+		addTwice := func(ctx context.Context) error { return cmp.Or(counter.add(ctx), counter.add(ctx)) }
+
+		go func() {
+			finished <- concurrently(inFlight, func(int) error {
+				for handled := 0; handled < rounds && t.Context().Err() == nil; {
+					if err := fixture.Handle(s.inbox, newMessage(t.Context()), addTwice); err == nil {
+						handled++
+					} else if !strings.Contains(err.Error(), "mutex") {
+						return err
+					}
+				}
+
+				return nil
+			})
+		}()
+
+		require.OK(t, require.Await(t, "the handlers", finished))
+		require.Equal(t, "increments", s.count(t), 2*inFlight*rounds)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "ends with the request's busy timeout on SQLite", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, testdb.Reopen(t, db.Engine, strings.Replace(db.DSN, "(10000)", "(2000)", 1), db.Schema), 5, time.Minute)
+		handler, requested := (&guardedCounter{s: s}).addAroundRequest()
+
+		require.OK(t, s.handleMany(t, 1, handler)[0])
+		require.ErrorNames(t, require.Await(t, "the request", requested), "SQLITE_BUSY")
+		require.Equal(t, "increments", s.count(t), 2)
+	})
+}
+
+func TestSlowHandler_with_a_queue(t *testing.T) {
+	t.Parallel()
+
+	// The slow part of the handlers takes longer than the inbox needs to suspect a deadlock.
+	const slow = 5 * idleLimit / 2
+
+	testdb.ForEach(t, testdb.Servers, "runs once if only its duplicate waits", func(t *testing.T, db *testdb.DB) {
+		s, calls := newWatchedService(t, db, 5, time.Minute), new(atomic.Int32)
+
+		require.OK(t, concurrently(2, func(int) error {
+			return fixture.Handle(s.inbox, message.NewMessage("1", nil), func(ctx context.Context) error {
+				calls.Add(1)
+
+				defer time.Sleep(slow)
+
+				return s.raise(ctx)
+			})
+		}))
+		require.Equal(t, "calls", calls.Load(), 1)
+		s.requireWarnings(t, rollbackWarning, 0)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "commits although its role cannot see locks", func(t *testing.T, db *testdb.DB) {
+		// A view with the catalogue's name comes first in the search path, and fails when it is read.
+		db.Exec(t, "CREATE VIEW "+db.Table("pg_locks")+" AS SELECT 1 AS hidden")
+		s := newWatchedService(t, testdb.Reopen(t, db.Engine, db.DSN+"&search_path="+db.Schema+",pg_catalog", db.Schema), 5, time.Minute)
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error { return cmp.Or(s.raise(ctx), callSlowService(), s.raise(ctx)) }))
+		require.Equal(t, "increments", s.count(t), 2)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.MySQL}, "is not repeated after a statement that may commit", func(t *testing.T, db *testdb.DB) {
+		s, requested := newWatchedService(t, db, 5, time.Minute), make(chan error, 2)
+		s.Exec(t, "CREATE PROCEDURE "+s.Table("raise")+"() "+s.increment())
+
+		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+			_, err := s.joined.ExecContext(ctx, "CALL "+s.Table("raise")+"()")
+
+			go func() { requested <- s.raise(context.Background()) }()
+
+			time.Sleep(slow)
+
+			return err
+		})[0])
+		require.OK(t, require.Await(t, "the request", requested))
+		require.Equal(t, "increments", s.count(t), 2)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "is repeated once, and then keeps its lock", func(t *testing.T, db *testdb.DB) {
+		s, calls, requested := newWatchedService(t, db, 5, time.Nanosecond), 0, make(chan error, 3)
+
+		for range 2 {
+			require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
+				err := s.raise(ctx)
+
+				go func() { requested <- s.raise(context.Background()) }()
+
+				if calls++; calls == 1 { // it is slow for at least as long as the inbox waits
+					return cmp.Or(err, <-requested)
+				}
+
+				time.Sleep(slow)
+
+				return err
+			})[0])
+			require.OK(t, require.Await(t, "the request", requested))
+		}
+
+		require.Equal(t, "calls", calls, 3)
+		require.Equal(t, "increments of two events and three requests", s.count(t), 5)
+	})
+}
+
+// holdConnections takes connections of the pool until release is called or the test ends.
+func (s *service) holdConnections(t *testing.T, n int) (release func()) {
+	t.Helper()
+
+	var conns []*sql.Conn
+
+	release = func() {
+		for _, conn := range conns {
+			_ = conn.Close()
+		}
+	}
+	t.Cleanup(release)
+
+	for range n {
+		conn, err := s.Conn(t.Context())
+		require.OK(t, err)
+
+		conns = append(conns, conn)
+	}
+
+	return release
+}
+
+func TestSharedPool(t *testing.T) {
+	t.Parallel()
+
+	dropped := context.Background()
+
+	testdb.ForEach(t, testdb.Servers, "serves three subscribers of watermill-sql", func(t *testing.T, db *testdb.DB) {
+		s := newCounterService(t, db, 5)
+
+		var ( // PostgreSQL's default schema would also wait for the transactions of other tests
+			schema  wsql.SchemaAdapter  = wsql.PostgreSQLQueueSchema{GenerateMessagesTableName: db.Table}
+			offsets wsql.OffsetsAdapter = wsql.PostgreSQLQueueOffsetsAdapter{GenerateMessagesTableName: db.Table}
+		)
+
+		if db.Engine == testdb.MySQL {
+			schema = wsql.DefaultMySQLSchema{GenerateMessagesTableName: db.Table}
+			offsets = wsql.DefaultMySQLOffsetsAdapter{GenerateMessagesOffsetsTableName: func(topic string) string {
+				return db.Table(topic + "_offsets")
+			}}
+		}
+
+		pool := wsql.BeginnerFromStdSQL(db.DB)
+		publisher, err := wsql.NewPublisher(pool, wsql.PublisherConfig{SchemaAdapter: schema}, nil)
+		require.OK(t, err)
+
+		subscriber, err := wsql.NewSubscriber(pool, wsql.SubscriberConfig{
+			SchemaAdapter: schema, OffsetsAdapter: offsets, PollInterval: check, AckDeadline: new(time.Duration),
+		}, nil)
+		require.OK(t, err)
+		t.Cleanup(func() { _ = subscriber.Close() })
+
+		var subscriptions [3]<-chan *message.Message
+
+		for i := range subscriptions {
+			topic := "topic" + strconv.Itoa(i)
+			require.OK(t, subscriber.SubscribeInitialize(topic))
+			require.OK(t, publisher.Publish(topic, newMessage(t.Context())))
+		}
+
+		for i := range subscriptions {
+			subscriptions[i], err = subscriber.Subscribe(t.Context(), "topic"+strconv.Itoa(i))
+			require.OK(t, err)
+		}
+
+		delivered := make(chan *message.Message, len(subscriptions)) // each message's subscription holds a connection
+		for _, subscription := range subscriptions {
+			delivered <- require.Await(t, "a message", subscription)
+		}
+
+		handled := make(chan error, 1)
+
+		go func() {
+			handled <- concurrently(len(subscriptions), func(int) error {
+				msg := <-delivered
+				defer msg.Ack()
+
+				return fixture.Handle(s.inbox, msg, func(ctx context.Context) error {
+					return cmp.Or(s.read(ctx), s.read(dropped), s.raise(ctx))
+				})
+			})
+		}()
+
+		require.OK(t, require.Await(t, "the handlers", handled))
+		require.Equal(t, "increments", s.count(t), 3)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "repeats handlers if another user takes the last connection", func(t *testing.T, db *testdb.DB) {
+		s, calls, full := newCounterService(t, db, 5), new(atomic.Int32), make(chan struct{})
+
+		require.OK(t, errors.Join(s.handleMany(t, 2, func(ctx context.Context) error {
+			if calls.Add(1) == 2 {
+				s.holdConnections(t, 3)
+				close(full)
+			}
+
+			<-full
+
+			return cmp.Or(s.read(dropped), s.raise(ctx))
+		})...))
+		require.Equal(t, "increments", s.count(t), 2)
+		require.Equal(t, "logged repetitions", s.log.Count("no second connection"), int(calls.Load())-2)
+		s.log.RequireWarnings(t)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "lets handlers queue for the last connection", func(t *testing.T, db *testdb.DB) {
+		s, calls := newCounterService(t, db, 3), new(atomic.Int32)
+		s.SetMaxIdleConns(3)
+		s.holdConnections(t, 3)() // a slow connect would look like a stuck pool
+
+		require.OK(t, errors.Join(s.handleMany(t, 2, func(ctx context.Context) error {
+			calls.Add(1)
+
+			return errorOf(s.joined.ExecContext(inbox.WithoutTx(ctx), "SELECT pg_sleep(0.6)"))
+		})...))
+		require.Equal(t, "calls", calls.Load(), 2)
+	})
+
+	testdb.ForEach(t, testdb.All, "fails the attempt if other users leave only one connection", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, db, 5, time.Minute)
+		s.holdConnections(t, 4)
+
+		require.OK(t, errors.Join(s.handleMany(t, 3, s.raise)...))
+		require.ErrorNames(t, s.handleMany(t, 1, func(context.Context) error { return s.read(dropped) })[0],
+			"its connection (the pool has 5)", "outside its transaction")
+	})
+
+	testdb.ForEach(t, testdb.Servers, "gives the last connection to a handler that another handler waits for", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, func(d *timing.Durations) { d.Reserve = check })
+
+		s, calls, met := newCounterService(t, db, 5), new(atomic.Int32), make(chan struct{})
+		s.holdConnections(t, 3)
+
+		require.OK(t, errors.Join(s.handleMany(t, 2, func(context.Context) error {
+			if calls.Add(1) == 2 {
+				close(met)
+			}
+
+			<-met
+
+			return nil
+		})...))
+	})
+}
+
+// asLimitedUser connects to MySQL as a user who has privileges only on the test's database.
+func asLimitedUser(t *testing.T, db *testdb.DB) *testdb.DB {
+	t.Helper()
+
+	db.Exec(t, "CREATE USER "+db.Schema)
+	t.Cleanup(func() { _, _ = db.DB.Exec("DROP USER " + db.Schema) })
+	db.Exec(t, "GRANT ALL ON "+db.Schema+".* TO "+db.Schema)
+
+	return testdb.Reopen(t, db.Engine, db.Schema+db.DSN[strings.Index(db.DSN, "@"):], db.Schema)
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,13 +36,7 @@ func onPool(t *testing.T, engines []testdb.Engine, size int, sentence string, te
 
 	for suffix, batching := range map[string]int{"": 1, " with batching": 8} {
 		testdb.ForEach(t, engines, sentence+suffix, func(t *testing.T, db *testdb.DB) {
-			db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check })
-			db.Exec(t, "CREATE TABLE "+db.Table("counter")+" (id integer PRIMARY KEY, n integer)")
-			db.Exec(t, "INSERT INTO "+db.Table("counter")+" VALUES (1, 0)")
-
-			s := newService(t, db, inbox.WithBatching(batching))
-			s.SetMaxOpenConns(size)
-			test(t, s)
+			test(t, newCounterService(t, db, size, inbox.WithBatching(batching)))
 		})
 	}
 }
@@ -137,7 +130,7 @@ func TestDroppedContext(t *testing.T) {
 			return cmp.Or(err, s.read(dropped), errorOf(prepared.ExecContext(ctx, "prepared")),
 				s.transact(ctx, func(tx *sql.Tx) error { return errorOf(tx.Exec(s.insert(), "in a savepoint")) }))
 		})...))
-		s.requireWarnings(t, "", 0)
+		s.log.RequireWarnings(t)
 	})
 
 	onPool(t, testdb.Servers, 5, "a middleware that recovers a panic can write while another handler runs", func(t *testing.T, s *service) {
@@ -296,11 +289,7 @@ func TestDroppedContext(t *testing.T) {
 	})
 
 	onPool(t, []testdb.Engine{testdb.MySQL}, 5, "a role that cannot see locks gets the error too", func(t *testing.T, s *service) {
-		s.Exec(t, "CREATE USER "+s.Schema)
-		t.Cleanup(func() { _, _ = s.DB.DB.Exec("DROP USER " + s.Schema) })
-		s.Exec(t, "GRANT ALL ON "+s.Schema+".* TO "+s.Schema)
-
-		db := testdb.Reopen(t, s.Engine, s.Schema+s.DSN[strings.Index(s.DSN, "@"):], s.Schema)
+		db := asLimitedUser(t, s.DB)
 		db.SetTiming(t, func(d *timing.Durations) { d.Bypass = check / 10 })
 
 		limited := newService(t, db)

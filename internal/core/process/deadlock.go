@@ -1,0 +1,132 @@
+package process
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// A handler's transaction keeps locks and a connection that a pool would release after each statement. If the handler
+// waits for code that needs them, such as the holder of a mutex, the result is a deadlock that no server can see.
+//
+// The inbox cannot tell that deadlock from a slow handler with a queue behind it. So it rolls back a transaction that
+// stays unused while others wait for it, and lets the handler's reaction decide. A deadlocked handler returns at once,
+// and its attempt fails. A slow handler takes its time; it runs again, and its consumer gets enough time from then on.
+
+const (
+	// blockingChecks is how many pings in a row must find the transaction unused and in demand. With the default idle
+	// limit they take at most 45 s, so a waiting statement outlives MySQL's default lock wait timeout of 50 s.
+	blockingChecks = 3
+
+	// slowMargin relates the time for which a consumer may block others to the duration of its slow handler.
+	slowMargin = 4
+)
+
+// deadlockWatch looks for such a deadlock in one transaction. Its methods must not run concurrently.
+type deadlockWatch struct {
+	t       *Transaction
+	handler *bypass.Handler
+	began   time.Time
+
+	statements int64     // of the transaction, at the latest check
+	checks     int       // in a row that have found the transaction unused and in demand
+	since      time.Time // of the first of these checks
+	rolledBack bool
+}
+
+// lastRollback is the time at which a watch has last rolled back a transaction of an inbox. If several handlers queue
+// for a mutex, a handler may be freed by another handler's rollback.
+type lastRollback struct{ at atomic.Pointer[time.Time] }
+
+// check follows a ping, and reports whether it has rolled the transaction back.
+func (w *deadlockWatch) check() bool {
+	t, db := w.t, w.t.p.DB
+
+	tx, demand := t.running.Load(), session.NoDemand
+	if w.mayRollBack(tx) {
+		demand = t.Session.FindDemand(db.Timing.Bypass, db.Settings.Idle)
+	}
+
+	if statements := t.Store.Statements(); demand == session.NoDemand || statements != w.statements {
+		w.statements, w.checks = statements, 0
+	}
+
+	if demand == session.NoDemand {
+		return false
+	}
+
+	if w.checks++; w.checks == 1 {
+		w.since = time.Now()
+	}
+
+	overdue := w.checks >= blockingChecks && time.Since(w.since) >= time.Duration(tx.Call.consumer.mayBlockFor.Load())
+	if overdue && w.mayRollBack(tx) { // the handler may have returned during the check
+		w.rollBack(tx, demand)
+	}
+
+	return w.rolledBack
+}
+
+// mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit.
+func (w *deadlockWatch) mayRollBack(tx *Tx) bool {
+	return tx != nil && tx.Open() && w.t.Session.CanGiveWay() && w.t.p.Timeout == 0 && !w.handler.IsWatched()
+}
+
+// rollBack frees the transaction's locks and its connection. It leaves the handler's context alone, because a cancelled
+// context would also make a slow handler return at once.
+func (w *deadlockWatch) rollBack(tx *Tx, demand session.Demand) {
+	t, wanted := w.t, "one of its locks"
+
+	if demand == session.ConnectionDemand {
+		wanted = fmt.Sprintf("its connection (the pool has %d)", t.Store.PoolSize())
+		t.p.DB.AdmitFewerHandlers()
+	}
+
+	reason := fmt.Errorf("inbox: the transaction was rolled back after %s, because the handler did not use it while others "+
+		"waited for %s; the handler may be in a deadlock with them, through a mutex or a statement outside its transaction",
+		time.Since(w.began).Round(time.Second), wanted)
+
+	now := time.Now()
+	store.StateOf[lastRollback](t.p.DB).at.Store(&now) // first, because the rollback lets other handlers conclude
+
+	w.rolledBack = true
+	t.Session.GiveWayNow(reason)
+	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, tx.Call.Event.Event, reason)
+}
+
+// conclude follows the end of the user code, and decides whether a rollback has resolved a deadlock.
+func (w *deadlockWatch) conclude() {
+	if !w.rolledBack {
+		return
+	}
+
+	t, c := w.t, w.t.running.Load().Call
+	t.deadlocked = time.Since(*store.StateOf[lastRollback](t.p.DB).at.Load()) < t.p.DB.Timing.Resume
+
+	if t.deadlocked { // handlers that share a mutex would also deadlock with each other
+		c.consumer.hasDeadlocked.Store(true)
+		c.consumer.throttle.beginLongestPhase()
+	}
+
+	// A handler with the sql.Tx itself may have been using it unseen, and then also returns at once. So it counts as
+	// slow, but its attempt fails if it returns at once after a further rollback.
+	if !t.deadlocked || t.Session.IsExposed() {
+		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(w.began)))
+		t.deadlocked, c.settings.rolledBack = t.deadlocked && c.settings.rolledBack, true
+	}
+}
+
+// throttlePatience returns how long a call waits for the throttle while no transaction ends. After a deadlock, the call
+// must not join transactions that still wait for their rollback.
+func (p *Processor) throttlePatience(c *Call) time.Duration {
+	if c.consumer.hasDeadlocked.Load() {
+		return p.DB.Timing.Idle
+	}
+
+	return p.DB.Timing.Throttle
+}

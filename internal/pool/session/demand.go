@@ -1,0 +1,103 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Demand is the resource of a transaction that others are waiting for.
+type Demand uint8
+
+// The demands on a transaction.
+const (
+	NoDemand Demand = iota
+	LockDemand
+	ConnectionDemand
+)
+
+// waitsPerTimeout gives the time after which a statement counts as waiting if the server does not show lock waits.
+const waitsPerTimeout = 8
+
+// FindDemand returns the resource that others are waiting for while the handler does not use the transaction.
+// connWait limits the wait for another connection, and timeout limits the statements.
+func (s *Session) FindDemand(connWait, timeout time.Duration) Demand {
+	if s.ctx.Err() != nil || !s.mu.TryLock() { // the transaction has ended, or the handler is inside a statement
+		return NoDemand
+	}
+
+	s.mu.Unlock()
+
+	blocks := false
+	inspect := func(conn store.IdleConn) {
+		ctx, cancel := context.WithTimeout(s.ctx, timeout)
+		defer cancel()
+
+		blocks = conn.BlocksStatement(ctx, timeout/waitsPerTimeout)
+	}
+
+	ctx, cancel := context.WithTimeout(s.ctx, connWait)
+	defer cancel()
+
+	if !s.ifIdle(inspect) {
+		if !s.exposed.Load() {
+			return NoDemand
+		}
+
+		if s.tx.NeedsBackendID() && s.tx.PoolSize() != 1 {
+			_ = s.tx.OnOtherConn(ctx, inspect) // a failed wait counts as a demand for the connection
+		}
+	}
+
+	switch {
+	case blocks:
+		return LockDemand
+	case s.tx.BlocksPool(ctx):
+		return ConnectionDemand
+	default:
+		return NoDemand
+	}
+}
+
+// IsExposed reports whether user code has the sql.Tx itself, so that the session does not see all of its statements.
+func (s *Session) IsExposed() bool { return s.exposed.Load() }
+
+// gaveWay marks the reason of [Session.GiveWay].
+type gaveWay struct{ error }
+
+// GiveWay is [Session.Fail] for a transaction that must end only because others need its locks or its connection. The
+// handler's context stays valid until its next call of the session, which returns [ErrMustRetry].
+func (s *Session) GiveWay(reason error) { s.Fail(gaveWay{reason}) }
+
+// GiveWayNow is [Session.GiveWay] that also ends the transaction, without waiting for the handler.
+func (s *Session) GiveWayNow(reason error) {
+	if s.GiveWay(reason); s.MayHaveCommitted() { // only the open connection can tell
+		s.mayHaveCommitted.Store(true)
+	}
+
+	s.tx.End(nil)
+}
+
+// CanGiveWay reports false if a statement such as CALL may have committed a part of the handler's work, which a
+// repetition would double. Only servers that need a [store.Guard] commit in that way.
+func (s *Session) CanGiveWay() bool { return !s.mayHaveCommitted.Load() || s.tx.Guard == nil }
+
+// takeReported fails the session if Fail or GiveWay has been called.
+func (s *Session) takeReported() {
+	switch reason := s.reported.Load(); {
+	case reason == nil:
+	case errors.As(*reason, new(gaveWay)):
+		s.failForRetry(*reason)
+	default:
+		s.fail(*reason)
+	}
+}
+
+// HasGivenWay reports whether the session has failed through [Session.GiveWay].
+func (s *Session) HasGivenWay() bool {
+	reason := s.reported.Load()
+
+	return reason != nil && errors.As(*reason, new(gaveWay))
+}
