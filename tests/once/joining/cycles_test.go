@@ -253,16 +253,19 @@ func TestSlowHandler_with_a_queue(t *testing.T) {
 		s.Exec(t, "CREATE PROCEDURE "+s.Table("raise")+"() "+s.increment())
 
 		require.OK(t, s.handleMany(t, 1, func(ctx context.Context) error {
-			_, err := s.joined.ExecContext(ctx, "CALL "+s.Table("raise")+"()")
+			if _, err := s.joined.ExecContext(ctx, "CALL "+s.Table("raise")+"()"); err != nil {
+				return err // the inbox first raises the isolation level
+			}
 
 			go func() { requested <- s.raise(context.Background()) }()
 
 			time.Sleep(slow)
 
-			return err
+			return nil
 		})[0])
 		require.OK(t, require.Await(t, "the request", requested))
 		require.Equal(t, "increments", s.count(t), 2)
+		s.requireWarnings(t, rollbackWarning, 0)
 	})
 
 	testdb.ForEach(t, testdb.Servers, "is repeated once, and then keeps its lock", func(t *testing.T, db *testdb.DB) {
