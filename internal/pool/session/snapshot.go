@@ -114,7 +114,8 @@ func (s *Session) admitExposure() error {
 
 // checkExposure is checkSnapshot for the statements that user code sends unseen, on the sql.Tx itself.
 func (s *Session) checkExposure() error {
-	if !s.exposed.Load() || s.failure != nil || !s.followsSnapshot() || s.admits(sqltext.NoAccess, false) {
+	inUse := s.exposed.Load() && s.failure == nil
+	if !inUse || !s.followsSnapshot() || s.admits(sqltext.NoAccess, false) {
 		return nil
 	}
 

@@ -187,7 +187,7 @@ func deliverAll(t *testing.T, handler message.HandlerFunc) {
 				break
 			}
 
-			time.Sleep(rand.N(time.Millisecond<<min(delivery, 10))) // without a backoff, deadlocks on the pool can recur for ever
+			time.Sleep(rand.N(time.Millisecond << min(delivery, 10))) // without a backoff, deadlocks on the pool can recur for ever
 		}
 
 		return err
