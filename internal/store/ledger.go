@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"hash/crc32"
 
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -17,6 +16,7 @@ import (
 // rows in that order, so that two such transactions never deadlock.
 type Ledger interface {
 	HeldKeyStatements
+	OutputStatements
 	DeprecatedStatements
 
 	// Claim records new events as processed, and returns their keys. It leaves out the events that are already on
@@ -47,8 +47,6 @@ type Ledger interface {
 	Duplicates(ctx context.Context, tx *Tx, keys []identity.Key) (Records, error)
 	// Record returns an event's record. It includes the outputs if outputs is set.
 	Record(ctx context.Context, tx *Tx, key identity.Key, outputs bool) (Record, error)
-	// StoreOutputs stores the encoded outputs of an event, and returns false if the event is not on record.
-	StoreOutputs(ctx context.Context, tx *Tx, key identity.Key, messages []byte) (bool, error)
 	// Steps returns the saved results of an event's steps, oldest first.
 	Steps(ctx context.Context, tx *Tx, key identity.Key) ([]Step, error)
 	// KeepStep saves the result of a step, unless the step already has a result.
@@ -110,26 +108,6 @@ func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...an
 
 		return err
 	}, statement, args...)
-}
-
-// ReadOutputs returns the outputs of an event, in a transaction of its own. It waits for the end of an outage.
-func (db *DB) ReadOutputs(ctx context.Context, event Event) (wire.Outputs, error) {
-	var record Record
-
-	read := func(tx *Tx) (err error) {
-		record, err = db.Ledger.Record(ctx, tx, event.Key, true)
-
-		return err
-	}
-
-	err := db.Outages.For(event.ShardKey).Hold(ctx, func() error {
-		return db.Retry(func() error { return db.inTx(ctx, Limits{ShardKey: event.ShardKey}, read) }, nil)
-	})
-	if err != nil {
-		return wire.Outputs{}, err
-	}
-
-	return wire.DecodeOutputs(record.Outputs)
 }
 
 // Step is the saved result of an external call, see inbox.Once.

@@ -320,7 +320,7 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		return err
 	}
 
-	if _, err := o.db.Ledger.StoreOutputs(ctx, tx, key, data); err != nil {
+	if _, err := o.db.Ledger.StoreOutputs(ctx, tx, key, Outputs{Encoded: data}); err != nil {
 		return err
 	}
 

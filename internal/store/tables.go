@@ -40,7 +40,7 @@ var (
 	suffixes   = slices.Concat(sideTables, indexes)
 
 	// laterSuffixes were added after the first release, so ParseTables must keep accepting names that end in them.
-	laterSuffixes = []string{"blocking", "fingerprints", "forgotten"}
+	laterSuffixes = []string{"blocking", "fingerprints", "forgotten", "waiting", "since", "published"}
 )
 
 // All returns the names of all tables, without the schema.

@@ -14,15 +14,15 @@ type Upkeep interface {
 
 	// Clock returns the time.
 	Clock(ctx context.Context, tx *Tx) (Time, error)
-	// Lead takes or extends the right to do the upkeep, for a duration from now on, and locks it until the transaction ends.
+	// Lead takes or extends a named lease, for a duration from now on, and locks it until the transaction ends.
 	// It returns false if another owner has it.
-	Lead(ctx context.Context, tx *Tx, owner identity.Key, d time.Duration) (bool, error)
+	Lead(ctx context.Context, tx *Tx, lease string, owner identity.Key, d time.Duration) (bool, error)
 	// RecordPass records that a duty was done or, with the text of an error, has failed. Duties tells when each duty last did either.
 	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
 	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
 
 	// ScanExpiredByKey reads events with a time, in the order of their keys, from a table that has rows of the ledger. It returns the
-	// last key and the number of keys, and those that may be deleted: processed before the cutoff, and without a message.
+	// last key and the number of keys, and those that may be deleted: processed before the cutoff, without a message, and without outputs that wait.
 	ScanExpiredByKey(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) (old []identity.Key, last identity.Key, read int, err error)
 	// ScanExpiredByTime returns events without a time that were processed before the cutoff, in the order in which they were.
 	ScanExpiredByTime(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)

@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
@@ -334,8 +335,8 @@ func (s *subscription) republish(d *delivery) {
 
 	go func() { // the subscription must be able to end while a publisher hangs
 		var err error
-		if outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event); err == nil {
-			err = s.host.Publishers.PublishKept(d.ctx, d.Event.Event, outputs.Kept)
+		if outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event); err == nil && len(outputs.Kept) > 0 {
+			_, err = s.host.Processor.Relay.Publish(d.ctx, relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true})
 		}
 
 		done <- err

@@ -49,6 +49,14 @@ type Durations struct {
 	// Erase is how long an erasure waits for running handlers.
 	Erase time.Duration
 
+	// Forget is the pause between the writes that delete published outputs.
+	Forget time.Duration
+	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's outputs.
+	Publish time.Duration
+	// Resend is how long unpublished outputs wait for a redelivery before Inbox.Run publishes them. Run looks for them three times
+	// as often.
+	Resend time.Duration
+
 	// ProbeTimeout limits a probe of the database.
 	ProbeTimeout time.Duration
 	// MaxProbeBackoff is the longest pause between probes during an outage.
@@ -91,6 +99,9 @@ func Default() Durations {
 		Turn:            time.Second,
 		LongTurn:        30 * time.Second,
 		Erase:           5 * time.Second,
+		Forget:          250 * time.Millisecond,
+		Publish:         2 * time.Second,
+		Resend:          30 * time.Second,
 		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
 		MaxProbeBackoff: 3 * time.Second,
 		UpkeepLease:     10 * time.Second,

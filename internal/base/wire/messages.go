@@ -121,7 +121,18 @@ func (d *decoder) text() string { return string(d.take(d.number())) }
 type Outputs struct {
 	Returned []*message.Message // by the handler; the router publishes them to the handler's topic
 	Kept     []Publication      // by inbox.Publisher, in the order of the calls
+
+	// Stamp is a random number that tells the outputs of this commit from those of another commit of the event, which follows
+	// Inbox.Forget or the retention. If it is 0, an earlier version has stored the outputs, and the fields below are empty too.
+	Stamp int64
+	// Program is a hash of the main package that has stored the outputs.
+	Program uint32
+	// ReturnedFailed is set once a delivery has ended without publishing the returned messages.
+	ReturnedFailed bool
 }
+
+// IsEmpty reports whether there are no messages.
+func (o Outputs) IsEmpty() bool { return len(o.Returned) == 0 && len(o.Kept) == 0 }
 
 // Publication is one call of Publish on an inbox.Publisher.
 type Publication struct {
@@ -138,8 +149,24 @@ const keptVersion = 1
 
 var errOutputsVersion = errors.New("outputs were written by a newer version of the library")
 
-// AppendOutputs appends the encoding of outputs. Without publications it is that of [AppendMessages], which every version reads.
+// AppendOutputs appends the encoding of outputs. Without publications it begins with that of [AppendMessages], which every
+// version reads. The stamp and its fields come last, where earlier versions ignore them.
 func AppendOutputs(b []byte, o Outputs) []byte {
+	if b = appendOutputMessages(b, o); o.Stamp == 0 {
+		return b
+	}
+
+	var flags byte
+	if o.ReturnedFailed {
+		flags = returnedFailed
+	}
+
+	return append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, uint64(o.Stamp)), o.Program), flags)
+}
+
+const returnedFailed = 1 // a flag
+
+func appendOutputMessages(b []byte, o Outputs) []byte {
 	if len(o.Kept) == 0 {
 		return AppendMessages(b, o.Returned...)
 	}
@@ -158,27 +185,35 @@ func AppendOutputs(b []byte, o Outputs) []byte {
 }
 
 // DecodeOutputs reverses AppendOutputs. Without any bytes it returns empty outputs.
-func DecodeOutputs(b []byte) (Outputs, error) {
+func DecodeOutputs(b []byte) (o Outputs, err error) {
+	if len(b) == 0 {
+		return Outputs{}, nil
+	}
+
 	rest, hasKept := bytes.CutPrefix(b, keptMarker)
-	if !hasKept {
-		returned, err := DecodeMessages(b)
-
-		return Outputs{Returned: returned}, err
-	}
-
 	d := decoder{rest: rest}
-	if version := d.take(1); version != nil && version[0] != keptVersion {
-		return Outputs{}, errOutputsVersion
+
+	if hasKept {
+		if version := d.take(1); version != nil && version[0] != keptVersion {
+			return Outputs{}, errOutputsVersion
+		}
 	}
 
-	o := Outputs{Returned: d.messages()}
-
-	for n := d.number(); n > 0 && !d.failed; n-- {
-		o.Kept = append(o.Kept, Publication{Publisher: d.text(), Topic: d.text(), Messages: d.messages()})
+	if o.Returned = d.messages(); hasKept {
+		for n := d.number(); n > 0 && !d.failed; n-- {
+			o.Kept = append(o.Kept, Publication{Publisher: d.text(), Topic: d.text(), Messages: d.messages()})
+		}
 	}
 
 	if d.failed {
 		return Outputs{}, ErrTruncated
+	}
+
+	const programAt, flagsAt = 8, 12
+
+	if end := d.take(flagsAt + 1); end != nil && binary.BigEndian.Uint64(end) != 0 {
+		o.Stamp, o.Program = int64(binary.BigEndian.Uint64(end)), binary.BigEndian.Uint32(end[programAt:])
+		o.ReturnedFailed = end[flagsAt]&returnedFailed != 0
 	}
 
 	return o, nil

@@ -13,16 +13,15 @@ type Result struct {
 	Tx       Tx    // the committed transaction, if the outcome is Committed
 	Collides bool  // the outcome is Duplicate or Stored, and the recorded event has another payload
 
-	// The messages to publish. For a Duplicate, both lists come from the event's record.
-	Kept    []wire.Publication // given to inbox.Publisher; published first
-	Outputs []*message.Message // returned by the handler
+	Saved   wire.Outputs       // the messages that the commit has saved; for a Duplicate, those that are still saved
+	Outputs []*message.Message // the returned messages that the router is to publish; a Failed call may have some too
 }
 
 // Failure returns the result of a call that has failed with err.
 func Failure(err error) Result { return Result{Outcome: Failed, Err: err} }
 
 // Publishes reports whether the event has messages to publish.
-func (r *Result) Publishes() bool { return len(r.Outputs) > 0 || len(r.Kept) > 0 }
+func (r *Result) Publishes() bool { return len(r.Outputs) > 0 || len(r.Saved.Kept) > 0 }
 
 // Outcome is the fate of an event. Unclaimed and Claimed occur only while a transaction is open.
 type Outcome uint8

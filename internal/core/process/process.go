@@ -25,7 +25,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -36,7 +36,7 @@ var ErrSkip = errors.New("skip event")
 // Processor processes the events of one inbox. It is safe for concurrent use.
 type Processor struct {
 	DB         *store.DB
-	Publishers *publish.Publishers
+	Relay      *relay.Relay
 	Reporter   *report.Reporter
 	Advice     *advice.Log
 	Broadcasts *advice.Broadcasts
@@ -62,9 +62,10 @@ func (p *Processor) Process(c *Call) (result attempt.Result) {
 	c.consumer = p.consumerOf(c)
 	result = c.Scheduler.Run(c)
 
-	// InTx has succeeded once it has committed, because its subscriber publishes the messages again.
-	if err := p.report(c, &result); err != nil && !c.InTx {
-		result = attempt.Failure(err)
+	// A subscriber of the inbox retries unpublished messages whatever the handler answers. So InTx has succeeded once it has
+	// committed, and the router may publish the returned messages.
+	if err := p.report(c, &result); err != nil && !c.InTx && (len(result.Outputs) == 0 || !c.IsDispatched()) {
+		result = attempt.Result{Outcome: attempt.Failed, Err: err, Outputs: result.Outputs}
 	}
 
 	returned = true

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -24,9 +25,11 @@ func (t *Transaction) RescueOutputs() {
 
 	for _, tx := range t.Members {
 		outputs := tx.finalOutputs()
-		if len(outputs.Returned) == 0 && len(outputs.Kept) == 0 {
+		if outputs.IsEmpty() {
 			continue
 		}
+
+		relay.Stamp(&outputs)
 
 		db, event, committed := t.p.DB, tx.Call.Event, false
 
@@ -37,7 +40,7 @@ func (t *Transaction) RescueOutputs() {
 
 			record, err := db.Ledger.Record(ctx, own, event.Key, true)
 			if err == nil && record.Processed && len(record.Outputs) == 0 {
-				_, err = db.Ledger.StoreOutputs(ctx, own, event.Key, wire.AppendOutputs(nil, outputs))
+				_, err = db.Ledger.StoreOutputs(ctx, own, event.Key, relay.Row(outputs))
 			}
 
 			return err

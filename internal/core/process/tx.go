@@ -106,7 +106,7 @@ func (tx *Tx) Result() attempt.Result {
 
 	switch tx.Outcome {
 	case attempt.Committed:
-		r.Tx, r.Outputs, r.Kept = tx, tx.outputs.Returned, tx.outputs.Kept
+		r.Tx, r.Outputs, r.Saved = tx, tx.outputs.Returned, tx.outputs
 	case attempt.Held:
 		r.Err = ErrHeld
 	case attempt.Stored:
@@ -117,7 +117,7 @@ func (tx *Tx) Result() attempt.Result {
 			return attempt.Failure(fmt.Errorf("inbox: decoding the outputs of event %s: %w", tx.Call.Event.Event, err))
 		}
 
-		r.Collides, r.Kept = tx.collides(), outputs.Kept
+		r.Collides, r.Saved = tx.collides(), outputs
 		if tx.Call.MayHaveOutputs { // otherwise an earlier version of the handler has returned them
 			r.Outputs = outputs.Returned
 		}

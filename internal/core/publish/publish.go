@@ -1,12 +1,11 @@
 // Package publish implements inbox.Publisher. A [Publisher] gives each message of a running handler to the handler's
-// transaction, which stores it with the event. After the commit, and for each duplicate of the event,
-// [Publishers.PublishKept] finds the broker's publisher by its stored name.
+// transaction, which stores it with the event. After the commit, [Publishers.PublishKept] finds the broker's
+// publisher by its stored name. Package relay decides when, and records the result.
 //
 // Publishers.mu guards all state in this package.
 package publish
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +60,10 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 
 func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*message.Message) error {
 	if keeper != nil {
+		if err := p.all.host.Check(keeper, p.broker, topic, messages); err != nil {
+			return err
+		}
+
 		if kept, err := keeper.Keep(wire.Publication{Publisher: p.name, Topic: topic, Messages: snapshot(messages)}); kept || err != nil {
 			return err
 		}
@@ -68,19 +71,16 @@ func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*messa
 
 	p.all.observe(messages, false)
 
-	return publishAndReport(p.broker, topic, messages)
+	return publishAndReport(p.name, p.broker, topic, messages)
 }
 
 // snapshot copies messages, because the caller may reuse them once Publish has returned.
 func snapshot(messages []*message.Message) []*message.Message {
-	copies := make([]*message.Message, len(messages))
+	copies := Copy(messages)
 
-	for i, msg := range messages {
-		copies[i] = msg.CopyWithContext()
-		copies[i].Payload = bytes.Clone(msg.Payload)
-
+	for _, msg := range copies {
 		if decorate, ok := msg.Context().Value(decoratorKey{}).(func(*message.Message)); ok {
-			decorate(copies[i])
+			decorate(msg)
 		}
 	}
 
@@ -92,6 +92,8 @@ func (p *Publisher) Close() error {
 	p.all.mu.Lock()
 	p.closed = true
 	p.all.mu.Unlock()
+
+	defer p.all.host.Closing()
 
 	return p.broker.Close()
 }

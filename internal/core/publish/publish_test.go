@@ -46,13 +46,17 @@ func (k *keeper) Keep(p wire.Publication) (bool, error) {
 
 // keepUpperCase returns publishers that give k the messages whose UUID is in upper case.
 func keepUpperCase(k *keeper) *publish.Publishers {
-	return publish.New(publish.Host{Detach: context.WithoutCancel, Route: func(msg *message.Message, _ bool) publish.Keeper {
-		if msg.UUID == strings.ToUpper(msg.UUID) {
-			return k
-		}
+	return publish.New(publish.Host{
+		Detach: context.WithoutCancel, Closing: func() {},
+		Check: func(publish.Keeper, message.Publisher, string, []*message.Message) error { return nil },
+		Route: func(msg *message.Message, _ bool) publish.Keeper {
+			if msg.UUID == strings.ToUpper(msg.UUID) {
+				return k
+			}
 
-		return nil
-	}})
+			return nil
+		},
+	})
 }
 
 func add(t *testing.T, ps *publish.Publishers, name string, b *broker) *publish.Publisher {
@@ -81,8 +85,12 @@ func TestEachMessageOfACallFollowsItsOwnContext(t *testing.T) {
 	ps := keepUpperCase(k)
 
 	err := add(t, ps, "events", b).Publish("paid", messages("A", "B", "c", "d", "E")...)
-	if err = errors.Join(err, ps.PublishKept(t.Context(), identity.Event{}, k.kept)); err != nil {
+	if err != nil {
 		t.Fatal(err)
+	}
+
+	if left, err := ps.PublishKept(t.Context(), identity.Event{}, k.kept, publish.Failures{}); err != nil || len(left) > 0 {
+		t.Fatalf("%d publications are left: %v", len(left), err)
 	}
 
 	if want := []string{"paid c d", "paid A B", "paid E"}; !slices.Equal(b.calls, want) {
@@ -107,7 +115,7 @@ func TestAKeptMessageIsACopy(t *testing.T) {
 	}
 }
 
-func TestPublishingStopsAtTheFirstFailure(t *testing.T) {
+func TestAFailureHoldsBackOnlyItsDestination(t *testing.T) {
 	t.Parallel()
 
 	for publisher, cause := range map[string]string{"unknown": "no publisher of that name", "panicking": "panic: broken"} {
@@ -115,13 +123,18 @@ func TestPublishingStopsAtTheFirstFailure(t *testing.T) {
 		add(t, ps, "events", b)
 		add(t, ps, "panicking", &broker{fail: func() { panic("broken") }})
 
-		err := ps.PublishKept(t.Context(), identity.Event{}, []wire.Publication{
+		left, err := ps.PublishKept(t.Context(), identity.Event{}, []wire.Publication{
 			{Publisher: "events", Topic: "first", Messages: messages("A")},
 			{Publisher: publisher, Topic: "second", Messages: messages("B")},
 			{Publisher: "events", Topic: "third", Messages: messages("C")},
-		})
-		if !errors.Is(err, publish.ErrUnpublished) || !strings.Contains(err.Error(), cause) || !slices.Equal(b.calls, []string{"first A"}) {
+			{Publisher: publisher, Topic: "second", Messages: messages("D")},
+		}, publish.Failures{})
+		if !errors.Is(err, publish.ErrUnpublished) || strings.Count(err.Error(), cause) != 1 || !slices.Equal(b.calls, []string{"first A", "third C"}) {
 			t.Errorf("%s: published %q: %v", publisher, b.calls, err)
+		}
+
+		if len(left) != 2 || left[0].Messages[0].UUID != "B" || left[1].Messages[0].UUID != "D" {
+			t.Errorf("%s: left %v, want B and D", publisher, left)
 		}
 	}
 }

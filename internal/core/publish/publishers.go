@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/base/call"
-	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -18,6 +17,10 @@ type Host struct {
 	// Route returns the transaction that keeps a message, or nil if the message is published at once. chained means that
 	// the message goes on to the publisher of another inbox, which may keep it.
 	Route func(msg *message.Message, chained bool) Keeper
+	// Check returns an error if a transaction must not keep the messages for a topic of a broker.
+	Check func(keeper Keeper, broker message.Publisher, topic string, messages []*message.Message) error
+	// Closing is called when a publisher is closed, which is often the last thing that a process does.
+	Closing func()
 	// Detach returns a context with the values of a handler's context, but without its transaction and cancellation.
 	Detach func(ctx context.Context) context.Context
 }
@@ -57,42 +60,20 @@ func (ps *Publishers) Add(name string, broker message.Publisher) (*Publisher, er
 	return ps.byName[name], nil
 }
 
-// ErrUnpublished marks every error of [Publishers.PublishKept].
-var ErrUnpublished = errors.New("the event is committed, and its next delivery publishes its messages")
-
-// PublishKept publishes the publications of a committed event in their order, and stops at the first failure. Messages
-// that were read from the database get the values of ctx, the context of the event's delivery.
-func (ps *Publishers) PublishKept(ctx context.Context, ev identity.Event, kept []wire.Publication) error {
-	for _, p := range kept {
-		if err := ps.publish(ctx, p); err != nil {
-			return fmt.Errorf("inbox: publishing the messages of event %s to topic %q of publisher %q: %w (%w)",
-				ev, identity.Printable(p.Topic), identity.Printable(p.Publisher), err, ErrUnpublished)
-		}
-	}
-
-	return nil
-}
-
-func (ps *Publishers) publish(ctx context.Context, p wire.Publication) error {
+// Names returns the names of the open publishers, in order.
+func (ps *Publishers) Names() (names []string) {
 	ps.mu.RLock()
-	publisher := ps.byName[p.Publisher]
-	ps.mu.RUnlock()
+	defer ps.mu.RUnlock()
 
-	if publisher == nil {
-		return errors.New("this process has no publisher of that name; create it with Inbox.Publisher before handlers start")
-	}
-
-	for _, msg := range p.Messages {
-		if msg.Context() == context.Background() {
-			msg.SetContext(ctx)
+	for name, p := range ps.byName {
+		if !p.closed {
+			names = append(names, name)
 		}
-
-		msg.SetContext(ps.host.Detach(msg.Context()))
 	}
 
-	ps.observe(p.Messages, true)
+	slices.Sort(names)
 
-	return markRefusal(identity.Usable(call.Recover(func() error { return publisher.broker.Publish(p.Topic, p.Messages...) })))
+	return names
 }
 
 // Observer sees each message before it goes to a broker's publisher. kept is false if it is published at once.

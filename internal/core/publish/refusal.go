@@ -1,16 +1,11 @@
 package publish
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
 // ErrRefused marks a publisher's error that is about the message, so waiting for the broker cannot help. Its text is stored
@@ -50,50 +45,4 @@ func isRefusal(err error) bool {
 	}
 
 	return err != nil && refusals.MatchString(err.Error())
-}
-
-type failureKey struct{}
-
-// OnFailure has report called if a publisher from [Watch] or [Publishers.Add] cannot publish the messages. A router publishes a
-// handler's returned messages itself, and tells the subscriber only that something has failed.
-func OnFailure(messages []*message.Message, report func(err error)) {
-	for _, msg := range messages {
-		msg.SetContext(context.WithValue(msg.Context(), failureKey{}, report))
-	}
-}
-
-// publishAndReport returns the broker's error unchanged.
-func publishAndReport(broker message.Publisher, topic string, messages []*message.Message) error {
-	err := broker.Publish(topic, messages...)
-	if err == nil {
-		return nil
-	}
-
-	for _, msg := range messages {
-		if report, ok := msg.Context().Value(failureKey{}).(func(error)); ok {
-			report(fmt.Errorf("inbox: publishing the returned messages to topic %q: %w", identity.Printable(topic), markRefusal(identity.Usable(err))))
-
-			break
-		}
-	}
-
-	return err
-}
-
-// Watch returns a publisher that reports the errors of broker, see [OnFailure].
-func Watch(broker message.Publisher) message.Publisher { return watched{broker} }
-
-type watched struct{ message.Publisher }
-
-func (w watched) Publish(topic string, messages ...*message.Message) error {
-	return publishAndReport(w.Publisher, topic, messages)
-}
-
-// String returns the name that a router would give to the broker's publisher in contexts and metrics.
-func (w watched) String() string {
-	if named, ok := w.Publisher.(fmt.Stringer); ok {
-		return named.String()
-	}
-
-	return strings.TrimLeft(fmt.Sprintf("%T", w.Publisher), "*")
 }

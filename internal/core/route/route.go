@@ -14,6 +14,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/chain"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/pool/join"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
@@ -88,6 +89,8 @@ func (r *Statements) WarnOfLimit(limit int) {
 type Messages struct {
 	DB     *store.DB
 	Advice *advice.Log
+	// IsCopy reports whether the handler with the context ctx would take a message for the event.
+	IsCopy func(ctx context.Context, msg *message.Message, ev identity.Event) bool
 }
 
 // Route implements [publish.Host].Route.

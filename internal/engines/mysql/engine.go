@@ -53,6 +53,7 @@ var shorthands = strings.NewReplacer(
 	"STRAIGHT_JOIN {payloads} AS p ON p.key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key",
 	"STRAIGHT_JOIN {payloads} AS p ON p.seq", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq",
 	"STRAIGHT_JOIN {payloads} AS p ON p.ordering_key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key",
+	"STRAIGHT_JOIN {outputs} AS o ON", "STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON",
 	"STRAIGHT_JOIN {ledger} AS l ON", "STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON",
 )
 

@@ -197,20 +197,6 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return tx.Record(ctx, known, key[:])
 }
 
-const storeOutputs = `REPLACE INTO {outputs} ("key", messages[[, shard_key]])
-	SELECT l.key, CONVERT(? USING binary)[[, l.shard_key]] FROM {ledger} AS l WHERE l.key = ?`
-
-// StoreOutputs stores the outputs of an event that is on record.
-func (e Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {
-	if err := e.fits(ctx, tx, messages); err != nil {
-		return false, err
-	}
-
-	n, err := tx.Exec(ctx, storeOutputs, messages, key[:])
-
-	return n > 0, err
-}
-
 const deleteMessages = `DELETE p FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`
 
 // DeleteMessages deletes stored messages.

@@ -19,19 +19,23 @@ var files embed.FS
 // Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be killed
 // between any two.
 func (e Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
-	database := "DATABASE()"
-	if t.Ledger.Schema != "" {
-		database = "'" + t.Ledger.Schema + "'"
-	}
-
-	names := strings.NewReplacer("{database_name}", database, "{ledger_name}", "'"+t.Ledger.Name+"'", "{payloads_name}", "'"+t.Side("payloads").Name+"'")
-
-	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, names.Replace(text)) })
+	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, catalogNames(t).Replace(text)) })
 	if err == nil && t.Ledger.Schema != "" {
 		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0, e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
 	}
 
 	return migrations, err
+}
+
+// catalogNames replaces the placeholders with which a migration looks the tables up in information_schema.
+func catalogNames(t store.Tables) *strings.Replacer {
+	database := "DATABASE()"
+	if t.Ledger.Schema != "" {
+		database = "'" + t.Ledger.Schema + "'"
+	}
+
+	return strings.NewReplacer("{database_name}", database, "{ledger_name}", "'"+t.Ledger.Name+"'",
+		"{payloads_name}", "'"+t.Side("payloads").Name+"'", "{outputs_name}", "'"+t.Side("outputs").Name+"'")
 }
 
 // Error numbers about columns and indexes.

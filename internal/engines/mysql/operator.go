@@ -275,11 +275,11 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 }
 
 // Lead writes one row, which the others wait for. Its columns are set one after another.
-func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time.Duration) (leads bool, err error) {
+func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (leads bool, err error) {
 	err = briefly(ctx, tx, func() error {
-		_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES ('lead', ?, {now} + INTERVAL ? MICROSECOND)
+		_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
 			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
-				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, owner[:], d.Microseconds())
+				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, lease, owner[:], d.Microseconds())
 
 		return err
 	})
@@ -287,7 +287,7 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time
 		return false, err
 	}
 
-	return store.Get[bool](ctx, tx, `SELECT owner = ? FROM {upkeep} WHERE duty = 'lead'`, owner[:])
+	return store.Get[bool](ctx, tx, `SELECT owner = ? FROM {upkeep} WHERE duty = ?`, owner[:], lease)
 }
 
 // RecordPass keeps the last success and the last failure of a duty.
@@ -306,9 +306,10 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored, since the
-// outputs may still be needed.
-const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
+// outputs wait.
+const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 
 // ScanExpiredByKey reads the primary key, in whose order the table is stored.
 func (Engine) ScanExpiredByKey(

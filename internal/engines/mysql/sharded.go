@@ -66,7 +66,8 @@ const (
 	routedKnown  = known + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
-	routedOutputs = `INSERT INTO {outputs} ("key", messages, shard_key) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE messages = VALUES(messages)`
+	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` + nowIfWaiting + `, ?)
+		ON DUPLICATE KEY UPDATE messages = VALUES(messages), stamp = VALUES(stamp), waits_since = VALUES(waits_since), last_error = NULL`
 )
 
 // Prepared returns the frequent writes of routed transactions. For queries, see inlineArguments.
@@ -119,14 +120,14 @@ func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, out
 }
 
 // StoreOutputs leaves it to IsOpen to check that a routed transaction still has its claim.
-func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {
+func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs) (bool, error) {
 	if tx.ShardKey == nil {
-		return e.Engine.StoreOutputs(ctx, tx, key, messages)
+		return e.Engine.StoreOutputs(ctx, tx, key, o)
 	}
 
-	err := e.fits(ctx, tx, messages)
+	err := e.fits(ctx, tx, o.Encoded)
 	if err == nil {
-		_, err = tx.Exec(ctx, routedOutputs, routed(tx, key[:], messages)...)
+		_, err = tx.Exec(ctx, routedOutputs, routed(tx, key[:], o.Encoded, o.Stamp, o.Waits)...)
 	}
 
 	return err == nil, err
@@ -240,7 +241,7 @@ func (e Sharded) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration
 		return nil, err
 	}
 
-	return schema.ReadMigrations(folder, func(text string) string { return e.Fill(t, column.Replace(text)) })
+	return schema.ReadMigrations(folder, func(text string) string { return e.Fill(t, catalogNames(t).Replace(column.Replace(text))) })
 }
 
 // ApplyStatement unpins the session, so that vtgate sends DDL to all shards.

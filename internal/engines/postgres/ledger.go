@@ -266,16 +266,6 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return r, err
 }
 
-const storeOutputs = `INSERT INTO {outputs} AS o (key, messages) SELECT l.key, $2::bytea FROM {ledger} AS l WHERE l.key = $1
-	ON CONFLICT (key) DO UPDATE SET messages = excluded.messages`
-
-// StoreOutputs stores the outputs of an event that is on record.
-func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {
-	n, err := tx.Exec(ctx, storeOutputs, key.String(), messages)
-
-	return n == 1, err
-}
-
 const (
 	deleteMessage  = `DELETE FROM {payloads} WHERE key = $1`
 	deleteMessages = `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]) RETURNING key) SELECT {keys}, ` + restorePlanner + ` FROM gone`

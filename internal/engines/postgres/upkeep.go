@@ -17,10 +17,10 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 }
 
 // Lead writes one row, which the others wait for.
-func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time.Duration) (bool, error) {
-	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ('lead', $1::uuid, now() + $2::bigint * interval '1 ms')
+func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (bool, error) {
+	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ($3::text, $1::uuid, now() + $2::bigint * interval '1 ms')
 		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
-		WHERE u.owner = excluded.owner OR u.ends_at <= now()`, owner.String(), d.Milliseconds())
+		WHERE u.owner = excluded.owner OR u.ends_at <= now()`, owner.String(), d.Milliseconds(), lease)
 
 	return n == 1, err
 }
@@ -42,10 +42,11 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored, since the
-// outputs may still be needed.
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
+// outputs wait.
 func purgeable(before string) string {
-	return `l.processed_at < ` + at(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL`
+	return `l.processed_at < ` + at(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 }
 
 // ScanExpiredByKey reads the primary key, which begins with the time of the event.
@@ -120,7 +121,8 @@ func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partitio
 // processed today must stay on record.
 func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
 	keeps, err := is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
-		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)`)
+		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
+		OR EXISTS (SELECT FROM {outputs} WHERE waits_since IS NOT NULL AND (`+inRange+`) IS TRUE)`)
 	if err == nil && !keeps {
 		err = useBRIN(ctx, tx)
 	}

@@ -51,7 +51,7 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record, storeOutputs, deleteMessages,
+		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record, storeOutputs, storeWaiting, deleteMessages,
 		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished, release, makeDue,
 		claimOneUnlessHeld, claimManyUnlessHeld,
 	}

@@ -136,16 +136,6 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return tx.Record(ctx, known, key[:])
 }
 
-const storeOutputs = `INSERT INTO {outputs} (key, messages) SELECT key, ?2 FROM {ledger} WHERE key = ?1
-	ON CONFLICT (key) DO UPDATE SET messages = excluded.messages`
-
-// StoreOutputs stores the outputs of an event that is on record.
-func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, messages []byte) (bool, error) {
-	n, err := tx.Exec(ctx, storeOutputs, key[:], messages)
-
-	return n == 1, err
-}
-
 const deleteMessages = `DELETE FROM {payloads} WHERE key {in_list}`
 
 // DeleteMessages deletes stored messages.

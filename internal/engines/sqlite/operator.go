@@ -199,10 +199,10 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 }
 
 // Lead writes one row.
-func (Engine) Lead(ctx context.Context, tx *store.Tx, owner identity.Key, d time.Duration) (bool, error) {
-	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ('lead', ?1, {now} + ?2)
+func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (bool, error) {
+	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES (?3, ?1, {now} + ?2)
 		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
-		WHERE u.owner = excluded.owner OR u.ends_at <= {now}`, owner[:], d.Milliseconds())
+		WHERE u.owner = excluded.owner OR u.ends_at <= {now}`, owner[:], d.Milliseconds(), lease)
 
 	return n == 1, err
 }
@@ -223,9 +223,10 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored, since the
-// outputs may still be needed.
-const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)`
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
+// outputs wait.
+const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
+	AND (SELECT w.waits_since FROM {waiting} AS w WHERE w.key = l.key) IS NULL`
 
 // ScanExpiredByKey reads the ledger, which is stored in the order of its keys.
 func (Engine) ScanExpiredByKey(

@@ -43,6 +43,9 @@ func (t *Tracker) Of(consumer string) *Consumer {
 	return t.add(consumer)
 }
 
+// Has reports whether this process has subscribed a consumer, or has received a message for it.
+func (t *Tracker) Has(consumer string) bool { return t.all()[consumer] != nil }
+
 func (t *Tracker) all() map[string]*Consumer {
 	if known := t.consumers.Load(); known != nil {
 		return *known

@@ -44,7 +44,7 @@ func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []En
 			continue
 		}
 
-		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, wire.AppendOutputs(nil, wire.Outputs{})); err != nil {
+		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, store.Outputs{Encoded: wire.AppendOutputs(nil, wire.Outputs{})}); err != nil {
 			return err
 		}
 	}

@@ -61,8 +61,8 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 	}
 
 	versions, err := e.Versions(ctx, tx)
-	if len(versions) > 0 {
-		c.Version = slices.Max(versions)
+	for _, version := range versions {
+		c.Version = max(c.Version, version, -version) // see [Migration]
 	}
 
 	if err == nil && c.Version == fingerprintsVersion && c.HasTable("ledger") && !c.isLegacy() && !c.HasColumn("ledger", "fingerprint") {

@@ -11,6 +11,7 @@ import (
 )
 
 // Migration leads from the previous version of the tables to Version. Its statements can be repeated, and record the version.
+// Released commands refuse tables whose highest version they do not know, so a migration that they can ignore records -Version.
 type Migration struct {
 	Version    int
 	Statements []string

@@ -252,7 +252,7 @@ func (u *Upkeep) take(ctx context.Context, owner identity.Key, d time.Duration) 
 	defer cancel()
 
 	return u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
-		leads, err := u.DB.Upkeep.Lead(ctx, tx, owner, d)
+		leads, err := u.DB.Upkeep.Lead(ctx, tx, "lead", owner, d)
 		if err == nil && !leads {
 			err = errOtherLeads
 		}

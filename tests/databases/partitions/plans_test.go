@@ -65,7 +65,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 			"known":     func(ctx context.Context, tx *store.Tx) error { _, err := e.Record(ctx, tx, key, false); return err },
 			"record":    func(ctx context.Context, tx *store.Tx) error { _, err := e.Record(ctx, tx, key, true); return err },
 			"store outputs": func(ctx context.Context, tx *store.Tx) error {
-				_, err := e.StoreOutputs(ctx, tx, key, []byte{})
+				_, err := e.StoreOutputs(ctx, tx, key, store.Outputs{Encoded: []byte{}})
 				return err
 			},
 			"store events": func(ctx context.Context, tx *store.Tx) error { _, err := e.StoreEvents(ctx, tx, events); return err },

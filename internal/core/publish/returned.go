@@ -1,0 +1,81 @@
+package publish
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// A router publishes a handler's returned messages itself, and tells the subscriber only whether everything has succeeded. If its
+// publisher comes from [Watch] or [Publishers.Add], the inbox learns more, through the context of the messages.
+
+// Result is the result of publishing returned messages.
+type Result struct {
+	// Publication has the messages as the router's middlewares and decorators have left them. Its publisher is "" for [Watch].
+	wire.Publication
+
+	Err error
+}
+
+type watcherKey struct{}
+
+// OnResult has report called when a publisher from [Watch] or [Publishers.Add] has tried to publish any of the messages. report must
+// check the messages, because a Pub/Sub may pass their context on to other handlers.
+func OnResult(messages []*message.Message, report func(Result)) {
+	for _, msg := range messages {
+		msg.SetContext(context.WithValue(msg.Context(), watcherKey{}, report))
+	}
+}
+
+func watcherOf(msg *message.Message) func(Result) {
+	report, _ := msg.Context().Value(watcherKey{}).(func(Result))
+
+	return report
+}
+
+// publishAndReport returns the broker's error unchanged.
+func publishAndReport(name string, broker message.Publisher, topic string, messages []*message.Message) error {
+	i := slices.IndexFunc(messages, func(msg *message.Message) bool { return watcherOf(msg) != nil })
+	if i < 0 {
+		return broker.Publish(topic, messages...)
+	}
+
+	report, result := watcherOf(messages[i]), Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
+
+	err := broker.Publish(topic, messages...)
+	if err != nil {
+		result.Messages = withAddedMetadata(result.Messages, messages)
+		result.Err = fmt.Errorf("inbox: publishing the returned messages to topic %q: %w", identity.Printable(topic), markRefusal(identity.Usable(err)))
+	}
+
+	report(result)
+
+	return err
+}
+
+// Watch returns a publisher that reports the results of broker, see [OnResult].
+func Watch(broker message.Publisher) message.Publisher { return watched{broker} }
+
+type watched struct{ message.Publisher }
+
+func (w watched) Publish(topic string, messages ...*message.Message) error {
+	return publishAndReport("", w.Publisher, topic, messages)
+}
+
+// String returns the name that a router would give to the broker's publisher in contexts and metrics.
+func (w watched) String() string { return NameOf(w.Publisher) }
+
+// NameOf returns the name that a router gives to a publisher.
+func NameOf(pub message.Publisher) string {
+	if named, ok := pub.(fmt.Stringer); ok {
+		return named.String()
+	}
+
+	return strings.TrimLeft(fmt.Sprintf("%T", pub), "*")
+}

@@ -1,0 +1,221 @@
+package relay
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// progress is what this process knows about the outputs of one commit.
+type progress struct {
+	event  store.Event
+	shard  *store.DB // nil: the event's shard key decides
+	leased bool      // the subscriber deletes the row once nothing is left
+
+	left      wire.Outputs // the messages that must stay saved; they are replaced, but never changed
+	lastError string
+
+	turn     chan struct{} // closed when the delivery that is publishing has finished; nil if none is
+	handover *handover     // nil unless the router has the returned messages
+
+	changes, saved int // the database lacks a change if these differ
+	usedAt         time.Time
+}
+
+// handover is a delivery whose ack shows that the router has published the returned messages.
+type handover struct {
+	msg   *message.Message
+	ended <-chan struct{} // the context of msg
+}
+
+// errNotReturned is all that the inbox knows about a router's publisher that is not its own.
+const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
+
+// takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of them. isFirst
+// reports that left is d.Outputs. If the other delivery takes too long, both publish.
+func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
+	var patience <-chan time.Time
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for p = r.events[d.Event.Key]; p != nil && p.left.Stamp == d.Outputs.Stamp; p = r.events[d.Event.Key] {
+		if p.readAnswer(); p.handover != nil && p.handover.msg == d.Message { // Retry calls the middleware again
+			p.handover = nil
+		}
+
+		if p.turn == nil && p.handover == nil {
+			break
+		}
+
+		if patience == nil {
+			patience = time.After(r.DB.Timing.Publish)
+		}
+
+		if !r.await(ctx, p, patience) {
+			p = nil
+
+			break
+		}
+	}
+
+	// Another process may have published more than this process knows.
+	if isFirst = p == nil || p.left.Stamp != d.Outputs.Stamp || size(d.Outputs) < size(p.left); isFirst {
+		p = &progress{left: d.Outputs}
+		p.left.Returned = withoutCancel(publish.Copy(d.Outputs.Returned))
+	}
+
+	p.event, p.shard, p.turn = d.Event, d.shard, make(chan struct{})
+	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
+	r.remember(p)
+
+	return p, p.left, isFirst
+}
+
+// await releases r.mu until the delivery that has the turn or the handover has ended. It returns false if it has given up.
+func (r *Relay) await(ctx context.Context, p *progress, patience <-chan time.Time) bool {
+	var acked, nacked, ended <-chan struct{}
+
+	turn := p.turn
+	if h := p.handover; turn == nil {
+		acked, nacked, ended = h.msg.Acked(), h.msg.Nacked(), h.ended
+	}
+
+	r.mu.Unlock()
+	defer r.mu.Lock()
+
+	select {
+	case <-turn:
+	case <-acked:
+	case <-nacked:
+	case <-ended: // a middleware may have given the inbox a copy, which gets no answer
+		return isClosed(acked) || isClosed(nacked)
+	case <-patience:
+		return false
+	case <-ctx.Done():
+		return false
+	}
+
+	return true
+}
+
+func (r *Relay) endTurn(p *progress) {
+	r.update(p, func() {
+		close(p.turn)
+		p.turn = nil
+	})
+}
+
+// update changes a progress, which may have been forgotten meanwhile.
+func (r *Relay) update(p *progress, change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if change(); r.events[p.event.Key] == nil || r.events[p.event.Key] == p {
+		r.remember(p)
+	}
+}
+
+// remember keeps a progress, and has it saved. The caller holds r.mu.
+func (r *Relay) remember(p *progress) {
+	if r.events == nil {
+		r.events = make(map[identity.Key]*progress)
+	}
+
+	r.events[p.event.Key], p.usedAt = p, time.Now()
+
+	if !r.scheduled {
+		r.scheduled = true
+		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
+	}
+}
+
+// noteKept records the result of publishing the messages of inbox.Publisher.
+func (p *progress) noteKept(left []wire.Publication, err error, isRouted bool) {
+	if len(left) != len(p.left.Kept) {
+		p.changes++
+
+		if p.lastError = ""; p.left.ReturnedFailed && len(p.left.Returned) > 0 {
+			p.lastError = errNotReturned
+		}
+	}
+
+	if p.left.Kept = left; err != nil {
+		p.noteFailure(identity.LastError(err), isRouted)
+	}
+}
+
+// noteFailure records that a delivery has not published everything. isRouted means that a router was to publish its returned messages.
+func (p *progress) noteFailure(text string, isRouted bool) {
+	if text != p.lastError {
+		p.changes++
+	}
+
+	p.lastError, p.left.ReturnedFailed = text, p.left.ReturnedFailed || isRouted
+}
+
+// noteResult records what the router's publisher has reported. After a failure of a named publisher, the returned messages become its
+// publication, so that Inbox.Run can send them.
+func (p *progress) noteResult(result publish.Result) {
+	if p.handover = nil; len(p.left.Returned) == 0 {
+		return
+	}
+
+	if result.Err == nil {
+		p.dropReturned()
+
+		return
+	}
+
+	if p.noteFailure(identity.LastError(result.Err), true); result.Publisher != "" && p.left.Stamp != 0 && p.turn == nil {
+		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
+		p.dropReturned()
+	}
+}
+
+// readAnswer ends the handover if the router has answered.
+func (p *progress) readAnswer() {
+	switch {
+	case p.handover == nil:
+	case isClosed(p.handover.msg.Acked()):
+		p.handover = nil
+		p.dropReturned()
+	case isClosed(p.handover.msg.Nacked()):
+		p.handover = nil
+		p.noteFailure(errNotReturned, true)
+	}
+}
+
+func (p *progress) dropReturned() {
+	p.left.Returned = nil
+	p.changes++
+}
+
+// size counts the calls of publishers that outputs need.
+func size(o wire.Outputs) int { return len(o.Kept) + min(len(o.Returned), 1) }
+
+func withoutCancel(messages []*message.Message) []*message.Message {
+	for _, msg := range messages {
+		if msg.Context().Done() != nil {
+			msg.SetContext(context.WithoutCancel(msg.Context()))
+		}
+	}
+
+	return messages
+}
+
+func isClosed(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}

@@ -1,0 +1,175 @@
+// Package relay sees a committed event's messages out. It publishes the messages of inbox.Publisher, follows the returned messages
+// until the router has acked, and then deletes the published messages from the database, so that no duplicate sends them again.
+//
+//	relay.go     one delivery of an event publishes what is left of its outputs
+//	progress.go  what this process knows beyond the database: which messages are out, and who is publishing
+//	save.go      writes that knowledge a few times a second, for all events at once
+//	resend.go    Inbox.Run publishes the messages for which no delivery comes
+//
+// The database always has a superset of the unpublished messages, and so does each process. Losing either side's progress therefore
+// repeats a message, and never loses it.
+//
+// Relay.mu guards all progress. Events without outputs never reach this package.
+package relay
+
+import (
+	"context"
+	"hash/crc32"
+	"math"
+	"math/rand/v2"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Relay publishes the outputs of one inbox. It is safe for concurrent use.
+type Relay struct {
+	DB         *store.DB
+	Publishers *publish.Publishers
+	// Handles reports whether this process has a consumer with the given printable name.
+	Handles func(consumer string) bool
+
+	mu        sync.Mutex
+	events    map[identity.Key]*progress
+	scheduled bool // a timer is going to call saveAndRepeat
+
+	saving       sync.Mutex // held during Save, and guards failingSince and warned
+	failingSince time.Time
+	warned       bool
+}
+
+// Stamp marks the outputs of a new commit.
+func Stamp(o *wire.Outputs) { o.Stamp, o.Program = 1+rand.Int64N(math.MaxInt64), program() }
+
+// program identifies this process's main package.
+var program = sync.OnceValue(func() uint32 {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return 0
+	}
+
+	return crc32.ChecksumIEEE([]byte(info.Path))
+})
+
+// Row returns the row that stores outputs.
+//
+// Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a crash nobody
+// could tell whether the router had published them.
+func Row(o wire.Outputs) store.Outputs {
+	waits := o.ReturnedFailed && len(o.Returned) > 0 || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
+
+	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.Stamp != 0}
+}
+
+// Delivery is an occasion to publish the outputs of a committed event.
+type Delivery struct {
+	Event   store.Event
+	Outputs wire.Outputs     // as committed, or as read from the database
+	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run
+
+	SkipsKept bool // this delivery has already published the messages of inbox.Publisher
+	Returns   bool // the caller is going to return the returned messages to the router
+	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a request.
+	Leased bool
+	// IsRetried is set if the caller keeps an error of Publish from the router, because a subscriber of the inbox retries the event.
+	IsRetried bool
+	// NoteError gets the error of the router's publisher. It may be nil.
+	NoteError func(error)
+
+	shard  *store.DB        // that has the event, if the caller knows it
+	failed publish.Failures // shared by the deliveries of one pass of Inbox.Run
+}
+
+// Publish publishes the unpublished messages of inbox.Publisher. If d.Returns, it returns the handler's returned messages unless they
+// are out; it does so even with an error, unless they would overtake a message of their topic.
+func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
+	p, left, isFirst := r.takeTurn(ctx, d)
+
+	defer func() {
+		if d.Message != nil && ctx.Err() != nil { // the router is closing, and the process may exit before the next save
+			r.Save()
+		}
+	}()
+	defer r.endTurn(p)
+
+	if d.failed == nil {
+		d.failed = make(publish.Failures)
+	}
+
+	if !d.SkipsKept {
+		left.Kept, err = r.Publishers.PublishKept(ctx, d.Event.Event, left.Kept, d.failed)
+		r.update(p, func() { p.noteKept(left.Kept, err, d.routerTopic() != "") })
+	}
+
+	if !d.Returns || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
+		return nil, err
+	}
+
+	if returned = d.Outputs.Returned; !isFirst { // the remembered messages have their contexts
+		returned = publish.Copy(left.Returned)
+	}
+
+	r.handOver(p, d, returned, err == nil || d.IsRetried)
+
+	return returned, err
+}
+
+// routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they are replies,
+// which stay saved, or if no router is known to publish them.
+func (d Delivery) routerTopic() string {
+	if d.Message == nil || identity.IsRequest(d.Message.Metadata) {
+		return ""
+	}
+
+	return message.PublishTopicFromCtx(d.Message.Context())
+}
+
+// mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.
+func mayOvertake(d Delivery) bool {
+	topic := d.routerTopic()
+
+	for to := range d.failed {
+		if to.Topic == topic {
+			return false
+		}
+	}
+
+	return topic != ""
+}
+
+// handOver follows the returned messages to the router. ackIsProof is false if the middleware returns an error, because then an ack
+// comes from a middleware such as PoisonQueue, which may have dropped the messages.
+func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, ackIsProof bool) {
+	topic, uuids := d.routerTopic(), uuidsOf(returned)
+
+	if topic != "" && ackIsProof && !isClosed(d.Message.Acked()) {
+		r.update(p, func() { p.handover = &handover{msg: d.Message, ended: d.Message.Context().Done()} })
+	}
+
+	publish.OnResult(returned, func(result publish.Result) {
+		if result.Err != nil && d.NoteError != nil {
+			d.NoteError(result.Err)
+		}
+
+		if topic != "" && result.Topic == topic && slices.Equal(uuidsOf(result.Messages), uuids) {
+			r.update(p, func() { p.noteResult(result) })
+		}
+	})
+}
+
+func uuidsOf(messages []*message.Message) []string {
+	uuids := make([]string, len(messages))
+	for i, msg := range messages {
+		uuids[i] = msg.UUID
+	}
+
+	return uuids
+}

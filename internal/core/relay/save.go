@@ -1,0 +1,227 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+const (
+	// shortMemory is how long a saved success is remembered, for a duplicate that has read the row before it was deleted.
+	shortMemory = time.Second
+	// longMemory is how long other progress is remembered: unpublished messages with their contexts, a handover without an answer, and
+	// changes that the database has not accepted.
+	longMemory = 5 * time.Minute
+	// maxRemembered is the number of events above which all progress has the short memory.
+	maxRemembered = 50_000
+	// changesPerTransaction keeps transactions short, because duplicates may wait for their locks.
+	changesPerTransaction = 500
+)
+
+// change is a progress as it is to be saved.
+type change struct {
+	progress *progress
+	number   int
+
+	event     store.Event
+	shard     *store.DB
+	left      wire.Outputs
+	lastError string
+}
+
+// saveAndRepeat runs on a timer, as long as there is any progress.
+func (r *Relay) saveAndRepeat() {
+	r.Save()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now, crowded := time.Now(), len(r.events) > maxRemembered
+
+	for key, p := range r.events {
+		memory := longMemory
+		if p.handover == nil && p.saved == p.changes && (p.lastError == "" || p.left.IsEmpty()) || crowded {
+			memory = shortMemory
+		}
+
+		if p.turn == nil && now.Sub(p.usedAt) > memory {
+			delete(r.events, key)
+		}
+	}
+
+	if r.scheduled = len(r.events) > 0; r.scheduled {
+		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
+	} else {
+		r.events = nil
+	}
+}
+
+// Save writes all progress to the database. After a failure, the next call tries again.
+func (r *Relay) Save() {
+	r.saving.Lock()
+	defer r.saving.Unlock()
+
+	changes := r.unsaved()
+	if len(changes) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), r.DB.Timing.ProbeTimeout)
+	defer cancel()
+
+	byShard, err := r.groupByShard(ctx, changes)
+	for shard, changes := range byShard {
+		for chunk := range slices.Chunk(changes, changesPerTransaction) {
+			err = errors.Join(err, r.write(ctx, shard, chunk))
+		}
+	}
+
+	r.noteSave(err)
+}
+
+// unsaved returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot deadlock.
+func (r *Relay) unsaved() (changes []change) {
+	r.mu.Lock()
+
+	for _, p := range r.events {
+		if p.readAnswer(); p.leased && p.left.IsEmpty() {
+			p.saved = p.changes
+		}
+
+		// Returned messages usually follow in a moment, and then one deletion replaces a write for each event.
+		isEarly := p.lastError == "" && (p.turn != nil || p.handover != nil) && time.Since(p.usedAt) < shortMemory
+		if p.saved != p.changes && !isEarly {
+			changes = append(changes, change{p, p.changes, p.event, p.shard, p.left, p.lastError})
+		}
+	}
+
+	r.mu.Unlock()
+
+	slices.SortFunc(changes, func(a, b change) int { return a.event.Key.Compare(b.event.Key) })
+
+	return changes
+}
+
+func (r *Relay) groupByShard(ctx context.Context, changes []change) (map[*store.DB][]change, error) {
+	if !r.DB.IsSharded() {
+		return map[*store.DB][]change{r.DB: changes}, nil
+	}
+
+	var (
+		byShard = make(map[*store.DB][]change)
+		keyed   []change
+		keys    []store.ShardKey
+	)
+
+	for _, c := range changes {
+		if c.shard != nil {
+			byShard[c.shard] = append(byShard[c.shard], c)
+		} else {
+			keyed, keys = append(keyed, c), append(keys, c.event.ShardKey)
+		}
+	}
+
+	if len(keys) == 0 {
+		return byShard, nil
+	}
+
+	shards, err := r.DB.Locate(ctx, keys)
+	for i, shard := range shards {
+		byShard[shard] = append(byShard[shard], keyed[i])
+	}
+
+	return byShard, err
+}
+
+// write deletes the finished rows with one statement, and replaces the other rows in a second transaction, whose failure may be due
+// to one row.
+func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) error {
+	var finished, partial []change
+
+	for _, c := range changes {
+		if c.left.IsEmpty() {
+			finished = append(finished, c)
+		} else {
+			partial = append(partial, c)
+		}
+	}
+
+	deleting := r.commit(ctx, shard, finished, func(tx *store.Tx) error { return shard.Ledger.DeleteOutputs(ctx, tx, rowsOf(finished)) })
+
+	return errors.Join(deleting, r.commit(ctx, shard, partial, func(tx *store.Tx) error {
+		for _, c := range partial {
+			if !r.failingSince.IsZero() { // the database's encoding may lack a character
+				c.lastError = identity.ASCII(c.lastError)
+			}
+
+			if err := shard.Ledger.ReplaceOutputs(ctx, tx, c.event.Key, Row(c.left), c.lastError); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	}))
+}
+
+// rowsOf includes the copies under former identities, which have the stamp of their original.
+func rowsOf(finished []change) (rows []store.OutputsID) {
+	for _, c := range finished {
+		rows = append(rows, store.OutputsID{Key: c.event.Key, Stamp: c.left.Stamp})
+		if c.event.Former != nil && c.left.Stamp != 0 {
+			rows = append(rows, store.OutputsID{Key: c.event.Former.Key, Stamp: c.left.Stamp})
+		}
+	}
+
+	return rows
+}
+
+// commit runs a transaction that saves changes, if there are any.
+func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, save func(tx *store.Tx) error) error {
+	if len(changes) == 0 {
+		return nil
+	}
+
+	if err := shard.Write(ctx, save); err != nil {
+		return err
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now := time.Now()
+	for _, c := range changes {
+		c.progress.saved, c.progress.usedAt = c.number, now
+	}
+
+	return nil
+}
+
+// noteSave logs once when saving has failed for so long that Inbox.Run may repeat messages. If the pool is closed, the inbox is no
+// longer in use, and its timer stops.
+func (r *Relay) noteSave(err error) {
+	switch {
+	case err == nil:
+		r.failingSince, r.warned = time.Time{}, false
+	case r.DB.IsClosed():
+		r.mu.Lock()
+		defer r.mu.Unlock()
+
+		clear(r.events)
+	case r.failingSince.IsZero():
+		r.failingSince = time.Now()
+	case !r.warned && time.Since(r.failingSince) > r.DB.Timing.Resend && !r.DB.Outages.IsUnavailable():
+		r.warned = true
+		r.DB.Settings.Logger.Error("Inbox cannot record which messages it has published, so they may be sent again; check the database", err, r.fields())
+	}
+}
+
+func (r *Relay) fields() watermill.LogFields {
+	return watermill.LogFields{"table": r.DB.Tables.Ledger.String()}
+}

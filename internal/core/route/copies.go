@@ -1,0 +1,42 @@
+package route
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/core/process"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+var errOwnCopy = errors.New("the message has the id of the event that is being handled, so this consumer would skip it as a duplicate; " +
+	"give it a new id, or return inbox.RetryAfter to handle the event later; if the topic is on another broker, use inbox.WithoutTx")
+
+// Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of the handled event.
+func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {
+	c := keeper.(*process.Tx).Call
+	if topic == "" || topic != message.SubscribeTopicFromCtx(c.Context) ||
+		areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker)) ||
+		!slices.ContainsFunc(messages, func(msg *message.Message) bool { return m.IsCopy(c.Context, msg, c.Event.Event) }) {
+		return nil
+	}
+
+	m.Advice.WarnAt(advice.OwnCopy, c.Event.Event, nil) // the handler may ignore the error
+
+	return fmt.Errorf("inbox: publishing to topic %q in event %s: %w", identity.Printable(topic), c.Event.Event, errOwnCopy)
+}
+
+// brokerClient matches the names that a router gives to the subscribers and publishers of Watermill's Pub/Subs and of the presets.
+var brokerClient = regexp.MustCompile(`^(amqp|kafka|nats|redisstream|sql|googlecloud|gochannel|http)\.[A-Z]`)
+
+// areDifferentBrokers reports whether a handler is known to be a bridge, whose two topics only have the same name.
+func areDifferentBrokers(subscriber, publisher string) bool {
+	from, to := brokerClient.FindStringSubmatch(subscriber), brokerClient.FindStringSubmatch(publisher)
+
+	return from != nil && to != nil && from[1] != to[1]
+}
