@@ -410,7 +410,7 @@ func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key
 // CopyStatements returns what copies a part to another database, or from there.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
-	c.OnConflict = ` ON DUPLICATE KEY UPDATE "key" = "key"`
+	c.Ends = []string{` ON DUPLICATE KEY UPDATE "key" = "key"`}
 
 	return c
 }
@@ -426,9 +426,9 @@ var copying = map[operator.Part]operator.CopyStatements{
 	operator.ProcessedEvents:  {Read: readEvents + `WHERE l.processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE l.processed_at IS NULL`, Write: writeEvents, Row: asEvent},
 	operator.Outputs: {
-		Read:  `SELECT o.key, o.messages FROM {outputs} AS o`,
-		Write: `INSERT INTO {outputs} ("key", messages) VALUES `,
-		Row:   `(?, ?)`,
+		Read:  `SELECT o.key, o.messages, o.stamp, ` + micros("o.waits_since") + `, o.last_error FROM {outputs} AS o`,
+		Write: `INSERT INTO {outputs} ("key", messages, stamp, waits_since, last_error) VALUES `,
+		Row:   `(?, ?, ?, ` + moment + `, ?)`,
 	},
 	operator.Steps: {
 		Read:  `SELECT s.key, s.step, s.result, ` + micros("s.made_at") + ` FROM {steps} AS s`,

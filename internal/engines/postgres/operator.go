@@ -296,7 +296,7 @@ func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key
 // CopyStatements returns what copies a part to another database, or from there.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
-	c.OnConflict = ` ON CONFLICT DO NOTHING`
+	c.Ends = []string{` ON CONFLICT DO NOTHING`}
 
 	return c
 }
@@ -319,9 +319,9 @@ var copying = map[operator.Part]operator.CopyStatements{
 	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
 	operator.Outputs: {
-		Read:  `SELECT uuid_send(key), messages FROM {outputs}`,
-		Write: `INSERT INTO {outputs} (key, messages) VALUES `,
-		Row:   `(` + asKey + `, ?::bytea)`,
+		Read:  `SELECT uuid_send(key), messages, stamp, (extract(epoch FROM waits_since) * 1000000)::bigint, last_error FROM {outputs}`,
+		Write: `INSERT INTO {outputs} (key, messages, stamp, waits_since, last_error) VALUES `,
+		Row:   `(` + asKey + `, ?::bytea, ?::bigint, ` + asTime + `, ?::text)`,
 	},
 	operator.Steps: {
 		Read:  `SELECT uuid_send(key), step, result, (extract(epoch FROM made_at) * 1000000)::bigint FROM {steps}`,

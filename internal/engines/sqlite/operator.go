@@ -307,7 +307,9 @@ func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key
 // CopyStatements returns what copies a part to another database, or from there.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
-	c.OnConflict = ` ON CONFLICT DO NOTHING`
+	if c.Ends == nil {
+		c.Ends = []string{` ON CONFLICT DO NOTHING`}
+	}
 
 	return c
 }
@@ -324,9 +326,15 @@ var copying = map[operator.Part]operator.CopyStatements{
 	operator.ProcessedEvents:  {Read: readEvents + `WHERE processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE processed_at IS NULL`, Write: writeEvents, Row: asEvent},
 	operator.Outputs: {
-		Read:  `SELECT key, messages FROM {outputs}`,
-		Write: `INSERT INTO {outputs} (key, messages) VALUES `,
-		Row:   `(?, ?)`,
+		Read: `SELECT o.key, o.messages, w.stamp, w.waits_since * 1000, w.last_error
+			FROM {outputs} AS o LEFT JOIN {waiting} AS w ON w.key = o.key`,
+		Write: `WITH r (key, messages, stamp, waits_since, last_error) AS (VALUES `,
+		Row:   `(?, ?, ?, ? / 1000, ?)`,
+		Ends: []string{
+			`) INSERT INTO {waiting} (key, stamp, waits_since, last_error) SELECT key, stamp, waits_since, last_error FROM r
+				WHERE stamp IS NOT NULL AND NOT EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = r.key)`,
+			`) INSERT INTO {outputs} (key, messages) SELECT key, messages FROM r WHERE true ON CONFLICT DO NOTHING`,
+		},
 	},
 	operator.Steps: {
 		Read:  `SELECT key, step, result, made_at * 1000 FROM {steps}`,

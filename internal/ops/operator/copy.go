@@ -31,17 +31,17 @@ const (
 var columns = map[Part]string{
 	ProcessedEvents:  "bnntttt",    // key, received, processed, consumer, source, event id, event type
 	UnfinishedEvents: "bnntttt",    // the same
-	Outputs:          "bb",         // key, messages
+	Outputs:          "bbnnt",      // key, messages, stamp, waits since, last error
 	Steps:            "btbn",       // key, step, result, made
 	StoredMessages:   "bbnnnntnnb", // key, queue, ordering key, due, attempts, dead, last error, not before, rejected, message
 }
 
 // CopyStatements is how an engine reads and writes a part.
 type CopyStatements struct {
-	Read       string // all rows
-	Write      string // an INSERT up to VALUES
-	Row        string // the values of one row, with a ? for each column
-	OnConflict string // the end of the INSERT, which leaves out rows that are there
+	Read  string   // all rows
+	Write string   // an INSERT up to VALUES
+	Row   string   // the values of one row, with a ? for each column
+	Ends  []string // the end of the INSERT, which leaves out rows that are there, for each table that has columns of the part
 }
 
 // Limits of one INSERT: SQLite takes 32,766 arguments, and an old MySQL statements of 1 MB.
@@ -124,10 +124,16 @@ func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk
 }
 
 // insert inserts rows that are not there, and returns their number.
-func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (int64, error) {
+func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (n int64, err error) {
 	c := o.CopyStatements(part)
 
-	return tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+c.OnConflict), r.values...)
+	for _, end := range c.Ends {
+		if n, err = tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+end), r.values...); err != nil {
+			return 0, err
+		}
+	}
+
+	return n, nil
 }
 
 // CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are there. It
