@@ -191,7 +191,7 @@ func dropAll(ctx context.Context, db *sql.DB, dsn, table string) error {
 
 	var errs []error
 
-	for _, suffix := range []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_effects"} {
+	for _, suffix := range []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting", "_effects"} {
 		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoted(dsn, table+suffix))
 		errs = append(errs, err)
 	}

@@ -133,6 +133,8 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 	switch shape.Name {
 	case "ledger":
 		columns = append(columns, "batch")
+	case "outputs":
+		indexes = "PRIMARY, waiting"
 	case "payloads":
 		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order, blocking"
 	}
@@ -184,9 +186,5 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 		ORDER BY t.TABLE_SCHEMA <> DATABASE(), t.TABLE_SCHEMA, t.TABLE_NAME`)
 }
 
-// ProbeFingerprints reads no rows.
-func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
-
-	return err
-}
+// Additions are columns of the existing tables.
+func (Engine) Additions() []schema.Addition { return schema.Additions("ledger", "outputs") }

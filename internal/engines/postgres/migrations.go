@@ -114,9 +114,5 @@ func (e Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	return strings.Fields(names), err
 }
 
-// ProbeFingerprints reads no rows.
-func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {ledger} WHERE false`)
-
-	return err
-}
+// Additions are columns of the existing tables.
+func (Engine) Additions() []schema.Addition { return schema.Additions("ledger", "outputs") }

@@ -87,9 +87,5 @@ func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	return strings.Fields(names), err
 }
 
-// ProbeFingerprints reads no rows.
-func (Engine) ProbeFingerprints(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT fingerprint FROM {fingerprints} WHERE false`)
-
-	return err
-}
+// Additions are side tables, because SQLite cannot add a column in a statement that may be repeated.
+func (Engine) Additions() []schema.Addition { return schema.Additions("fingerprints", "waiting") }

@@ -37,7 +37,7 @@ var (
 )
 
 func withGaps(gaps ...AccessGap) *fakeAccess {
-	return &fakeAccess{fakeEngine: currentDatabase(8), gaps: gaps}
+	return &fakeAccess{fakeEngine: currentDatabase(8, -9), gaps: gaps}
 }
 
 func TestMigrate_enables_row_security(t *testing.T) {
@@ -52,11 +52,11 @@ func TestMigrate_enables_row_security(t *testing.T) {
 		want                   []string
 	}{
 		"on new tables with the option":       {emptyDatabase(), 0, 0, true, protectAll},
-		"on existing tables with the option":  {currentDatabase(8), 0, 6, true, []string{"protect"}},
-		"on a new table among protected ones": {currentDatabase(8).without("steps"), 5, 0, false, protectAll},
+		"on existing tables with the option":  {currentDatabase(8, -9), 0, 6, true, []string{"protect"}},
+		"on a new table among protected ones": {currentDatabase(8, -9).without("steps"), 5, 0, false, protectAll},
 		"not without the option":              {emptyDatabase(), 0, 0, false, allStatements},
-		"not on partly protected tables":      {currentDatabase(8), 1, 5, false, nil},
-		"not a second time":                   {currentDatabase(8), 6, 0, true, nil},
+		"not on partly protected tables":      {currentDatabase(8, -9), 1, 5, false, nil},
+		"not a second time":                   {currentDatabase(8, -9), 6, 0, true, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -24,6 +24,22 @@ var shapes = []Shape{
 	{"migrations", "version", "applied_at"},
 }
 
+// Addition is a group of columns that a later migration adds at once. Their table depends on the engine.
+type Addition struct {
+	Shape
+
+	Version int
+}
+
+// Additions returns all additions in the order of their versions, given the tables to which an engine adds the columns of events
+// and of outputs.
+func Additions(forEvents, forOutputs string) []Addition {
+	return []Addition{
+		{Shape{forEvents, "key", "fingerprint"}, 8},
+		{Shape{forOutputs, "key", "stamp, waits_since, last_error"}, 9},
+	}
+}
+
 // addedSinceLegacy has the columns that the conversion adds to legacy tables.
 var addedSinceLegacy = map[string][]string{
 	"payloads": {"ordering_key", "requeued", "not_before", "rejected"},
@@ -35,9 +51,10 @@ func (s Shape) Columns() []string { return strings.Split(s.Key+", "+s.Others, ",
 
 // Catalog describes the tables that exist under the names of an inbox.
 type Catalog struct {
-	Version int // the highest recorded version; 0 if there is none
+	Version int // the highest recorded version, or the version before a dropped addition; 0 if there is none
 
-	columns map[string][]string // by [Shape].Name
+	columns   map[string][]string // by [Shape].Name
+	additions []Shape             // that exist at least in part
 }
 
 // ReadCatalog reads the columns of the tables and their version.
@@ -65,18 +82,40 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 		c.Version = max(c.Version, version, -version) // see [Migration]
 	}
 
-	if err == nil && c.Version == fingerprintsVersion && c.HasTable("ledger") && !c.isLegacy() && !c.HasColumn("ledger", "fingerprint") {
-		c.columns["fingerprints"], err = e.Columns(ctx, tx, tx.Tables.Side("fingerprints"))
-		if !c.HasTable("fingerprints") { // they were dropped, so their migration is pending again
-			c.Version--
-		}
+	if err == nil && !c.isLegacy() {
+		err = c.readAdditions(ctx, tx, e)
 	}
 
 	return c, err
 }
 
-// fingerprintsVersion is the migration that adds fingerprints, as a column of the ledger or as a table.
-const fingerprintsVersion = 8
+// readAdditions makes the migration of a dropped addition pending again. A newer version may have moved the columns.
+func (c *Catalog) readAdditions(ctx context.Context, tx *store.Tx, e Migrator) (err error) {
+	all := e.Additions()
+	if c.Version > all[len(all)-1].Version {
+		return nil
+	}
+
+	for _, a := range all {
+		if a.Version > c.Version {
+			break
+		}
+
+		if _, isRead := c.columns[a.Name]; !isRead {
+			if c.columns[a.Name], err = e.Columns(ctx, tx, tx.Tables.Named(a.Name)); err != nil {
+				return err
+			}
+		}
+
+		if slices.ContainsFunc(strings.Split(a.Others, ", "), func(column string) bool { return c.HasColumn(a.Name, column) }) {
+			c.additions = append(c.additions, a.Shape)
+		} else {
+			c.Version = a.Version - 1
+		}
+	}
+
+	return nil
+}
 
 // HasTable reports whether a table exists, see [store.Tables.Named].
 func (c Catalog) HasTable(name string) bool { return len(c.columns[name]) > 0 }
@@ -113,7 +152,7 @@ func (c Catalog) validate(t store.Tables) error {
 		}
 	}
 
-	for _, shape := range shapes {
+	for _, shape := range slices.Concat(shapes, c.additions) {
 		missing := slices.DeleteFunc(shape.Columns(), func(column string) bool {
 			return c.HasColumn(shape.Name, column) || c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column)
 		})

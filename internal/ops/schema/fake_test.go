@@ -20,8 +20,9 @@ import (
 type fakeEngine struct {
 	store.Engine // nil: a Schema calls only the methods below
 
-	columns  map[string][]string // by the table's name
-	versions []int
+	columns   map[string][]string // by the table's name
+	versions  []int
+	additions []Addition
 
 	probeErr, writeErr error
 	refused            string // a statement that fails
@@ -33,9 +34,13 @@ type fakeEngine struct {
 var errRefused = errors.New("refused by the database")
 
 // allStatements has the statement of each of the fake's migrations.
-var allStatements = []string{"v1", "v7", "v8"}
+var allStatements = []string{"v1", "v7", "v8", "v9"}
 
-func emptyDatabase() *fakeEngine { return &fakeEngine{columns: make(map[string][]string)} }
+var waitingColumns = []string{"stamp", "waits_since", "last_error"}
+
+func emptyDatabase() *fakeEngine {
+	return &fakeEngine{columns: make(map[string][]string), additions: Additions("ledger", "outputs")}
+}
 
 // currentDatabase returns all tables in the current format, with these recorded versions.
 func currentDatabase(versions ...int) *fakeEngine {
@@ -46,12 +51,12 @@ func currentDatabase(versions ...int) *fakeEngine {
 		e.with(shape.Name, shape.Columns()...)
 	}
 
-	return e.with("ledger", "fingerprint")
+	return e.with("ledger", "fingerprint").with("outputs", waitingColumns...)
 }
 
 // legacyDatabase returns all tables in the legacy format, with these recorded versions.
 func legacyDatabase(versions ...int) *fakeEngine {
-	return currentDatabase(versions...).with("payloads", "lane").without("ledger", "fingerprint").
+	return currentDatabase(versions...).with("payloads", "lane").without("ledger", "fingerprint").without("outputs", waitingColumns...).
 		without("payloads", "ordering_key", "requeued", "not_before", "rejected").
 		without("upkeep", "succeeded_at", "failed_at", "last_error")
 }
@@ -79,7 +84,7 @@ func (e *fakeEngine) without(table string, columns ...string) *fakeEngine {
 func (e *fakeEngine) Migrations(_ store.Tables, layout Layout) ([]Migration, error) {
 	e.layout = layout
 
-	return []Migration{{1, []string{"v1"}}, {7, []string{"v7"}}, {8, []string{"v8"}}}, nil
+	return []Migration{{1, []string{"v1"}}, {7, []string{"v7"}}, {8, []string{"v8"}}, {9, []string{"v9"}}}, nil
 }
 
 func (e *fakeEngine) LockMigrations(context.Context, *store.Tx) error { return e.record("lock") }
@@ -100,10 +105,10 @@ func (e *fakeEngine) Columns(_ context.Context, _ *store.Tx, table store.Table) 
 	return e.columns[table.Name], nil
 }
 
+func (e *fakeEngine) Additions() []Addition                              { return e.additions }
 func (e *fakeEngine) Versions(context.Context, *store.Tx) ([]int, error) { return e.versions, nil }
 func (e *fakeEngine) ProbeTable(context.Context, *store.Tx, Shape) error { return e.probeErr }
 func (e *fakeEngine) ProbeWrites(context.Context, *store.Tx) error       { return e.writeErr }
-func (*fakeEngine) ProbeFingerprints(context.Context, *store.Tx) error   { return nil }
 func (*fakeEngine) Inboxes(context.Context, *store.Tx) ([]string, error) { return nil, nil }
 
 // The methods that package store needs for a transaction.

@@ -55,12 +55,12 @@ func legacyEvent(id string, day int) (store.Event, store.KeyChange) {
 	return store.Event{Event: current, Key: change.Old}, change
 }
 
-var conversion = []string{`rename "inbox"`, "v1", "v7", "v8", "drop lane"}
+var conversion = []string{`rename "inbox"`, "v1", "v7", "v8", "v9", "drop lane"}
 
 func TestMigrate_converts_only_legacy_tables(t *testing.T) {
 	t.Parallel()
 
-	for e, want := range map[*fakeEngine][]string{legacyDatabase(6): conversion, currentDatabase(7): {"v8"}} {
+	for e, want := range map[*fakeEngine][]string{legacyDatabase(6): conversion, currentDatabase(7): {"v8", "v9"}} {
 		_, err := newSchema(t, &fakeConverter{fakeEngine: e}).Migrate(t.Context(), Layout{})
 		requireOK(t, err)
 		e.requireCommitted(t, want...)

@@ -34,8 +34,8 @@ type Migrator interface {
 	Versions(ctx context.Context, tx *store.Tx) ([]int, error)
 	// ProbeTable fails unless the table has its columns and its unique key. It neither writes nor waits for writers.
 	ProbeTable(ctx context.Context, tx *store.Tx, shape Shape) error
-	// ProbeFingerprints fails if the column for fingerprints is missing. No [Shape] has it, because its table depends on the engine.
-	ProbeFingerprints(ctx context.Context, tx *store.Tx) error
+	// Additions returns the [Additions] for the engine's tables.
+	Additions() []Addition
 	// ProbeWrites fails unless the ledger can be written. It writes nothing, and waits for no other writer.
 	ProbeWrites(ctx context.Context, tx *store.Tx) error
 	// Inboxes returns the names of all inboxes in the database, in the form of [store.ParseTables].
@@ -210,7 +210,13 @@ func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 		}
 	}
 
-	return s.ProbeFingerprints(ctx, tx)
+	for _, a := range s.Additions() {
+		if err := s.ProbeTable(ctx, tx, a.Shape); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.

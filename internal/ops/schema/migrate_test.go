@@ -11,8 +11,14 @@ import (
 func TestMigrate_applies_the_missing_migrations(t *testing.T) {
 	t.Parallel()
 
-	withoutColumn := func(versions ...int) *fakeEngine {
-		return currentDatabase(versions...).without("ledger", "fingerprint")
+	unextended := func(versions ...int) *fakeEngine {
+		return currentDatabase(versions...).without("ledger", "fingerprint").without("outputs", waitingColumns...)
+	}
+	withSideTables := func() *fakeEngine {
+		e := unextended(1, 7, 8, -9).with("fingerprints", "key", "fingerprint").with("waiting", "key").with("waiting", waitingColumns...)
+		e.additions = Additions("fingerprints", "waiting")
+
+		return e
 	}
 
 	for name, tc := range map[string]struct {
@@ -20,15 +26,18 @@ func TestMigrate_applies_the_missing_migrations(t *testing.T) {
 		want   []string
 		first  bool
 	}{
-		"no tables":                   {emptyDatabase(), allStatements, true},
-		"no recorded version":         {currentDatabase(), allStatements, true},
-		"an old version":              {withoutColumn(1), []string{"v7", "v8"}, false},
-		"the current version":         {currentDatabase(1, 7, 8), nil, false},
-		"unordered versions":          {currentDatabase(1, 8, 7), nil, false},
-		"a newer version":             {currentDatabase(1, 7, 8, 9).with("payloads", "priority"), nil, false},
-		"a dropped table":             {currentDatabase(1, 7, 8).without("steps"), allStatements, false},
-		"dropped fingerprints":        {withoutColumn(1, 7, 8), []string{"v8"}, false},
-		"fingerprints in their table": {withoutColumn(1, 7, 8).with("fingerprints", "key"), nil, false},
+		"no tables":                  {emptyDatabase(), allStatements, true},
+		"no recorded version":        {currentDatabase(), allStatements, true},
+		"an old version":             {unextended(1), []string{"v7", "v8", "v9"}, false},
+		"the previous version":       {unextended(1, 7, 8).with("ledger", "fingerprint"), []string{"v9"}, false},
+		"the current version":        {currentDatabase(1, 7, 8, -9), nil, false},
+		"unordered versions":         {currentDatabase(-9, 1, 8, 7), nil, false},
+		"a newer version":            {unextended(1, 7, 8, -9, 10).with("payloads", "priority"), nil, false},
+		"a dropped table":            {currentDatabase(1, 7, 8, -9).without("steps"), allStatements, false},
+		"dropped fingerprints":       {currentDatabase(1, 7, 8, -9).without("ledger", "fingerprint"), []string{"v8", "v9"}, false},
+		"dropped columns of outputs": {currentDatabase(1, 7, 8, -9).without("outputs", waitingColumns...), []string{"v9"}, false},
+		"additions in side tables":   {withSideTables(), nil, false},
+		"a dropped side table":       {withSideTables().without("waiting"), []string{"v9"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -55,6 +64,7 @@ func TestUnknownTables_are_explained_and_left_alone(t *testing.T) {
 		"a foreign primary key":         {currentDatabase(), "is not an inbox's (its primary key"},
 		"a dropped column":              {currentDatabase(8).without("payloads", "lease"), "lacks the columns lease;"},
 		"a dropped newer column":        {currentDatabase(8).without("payloads", "rejected"), "lacks the columns rejected;"},
+		"a part of an addition":         {currentDatabase(8, -9).without("outputs", "stamp"), "lacks the columns stamp;"},
 		"a legacy version without lane": {currentDatabase(6), "lacks the column lane"},
 		"a newer version with lane":     {legacyDatabase(7), "delete the versions above 6"},
 		"the first version with lane":   {legacyDatabase(1), "belongs to versions 3 to 6"},
@@ -96,7 +106,7 @@ func TestMigrate_rolls_back_if_the_result_is_unusable(t *testing.T) {
 
 	_, err := newSchema(t, e).Migrate(t.Context(), Layout{})
 	requireError(t, err, errRefused)
-	requireEqual(t, e.calls, []string{"lock", "v8", "rollback"})
+	requireEqual(t, e.calls, []string{"lock", "v8", "v9", "rollback"})
 }
 
 func TestMigrate_partitions_only_a_new_ledger(t *testing.T) {
@@ -121,8 +131,8 @@ func TestPending_returns_the_script_without_running_it(t *testing.T) {
 	requireOK(t, err)
 	requireEqual(t, e.calls, []string{"commit"})
 
-	if want := "v7;\n\nv8;\n"; applied != 1 || known != 8 || script != want {
-		t.Errorf("got %d, %d and %q, want 1, 8 and %q", applied, known, script, want)
+	if want := "v7;\n\nv8;\n\nv9;\n"; applied != 1 || known != 9 || script != want {
+		t.Errorf("got %d, %d and %q, want 1, 9 and %q", applied, known, script, want)
 	}
 }
 
@@ -134,10 +144,10 @@ func TestReady(t *testing.T) {
 		probeErr, writeErr      error
 		wantMigrated, wantReady error
 	}{
-		"current tables":  {engine: currentDatabase(8)},
-		"a newer version": {engine: currentDatabase(9)},
+		"current tables":  {engine: currentDatabase(8, -9)},
+		"a newer version": {engine: currentDatabase(10)},
 		"a read-only server": {
-			engine: currentDatabase(8), writeErr: errRefused, wantReady: errRefused,
+			engine: currentDatabase(8, -9), writeErr: errRefused, wantReady: errRefused,
 		},
 		"no tables": {
 			engine: emptyDatabase(), probeErr: store.ErrNotMigrated,

@@ -54,5 +54,5 @@ func TestExportMigrations_guards_every_migration_of_an_engine_with_a_legacy_form
 
 	guarded, err := ExportMigrations(&fakeConverter{fakeEngine: emptyDatabase()}, tables, Layout{})
 	requireOK(t, err)
-	requireEqual(t, statementsAfter(0, guarded), []string{"guard", "v1", "guard", "v7", "guard", "v8"})
+	requireEqual(t, statementsAfter(0, guarded), []string{"guard", "v1", "guard", "v7", "guard", "v8", "guard", "v9"})
 }

@@ -47,7 +47,7 @@ func TestShardedMigrationsMatchTheOthers(t *testing.T) {
 		db.New(t, opts...)
 
 		return [3]int{
-			db.Int(t, "SELECT MAX(version) FROM inbox_migrations"),
+			db.Int(t, "SELECT MAX(ABS(version)) FROM inbox_migrations"),
 			db.Int(t, `SELECT SUM(CRC32(CONCAT_WS(' ', table_name, column_name, column_type, is_nullable, column_default, collation_name)))
 				FROM information_schema.columns WHERE table_schema = DATABASE() AND column_name <> 'shard_key'`),
 			db.Int(t, `SELECT SUM(CRC32(CONCAT_WS(' ', table_name, index_name, seq_in_index, column_name, non_unique)))

@@ -8,7 +8,9 @@ DECLARE
     configured text := current_setting('lock_timeout');
     seconds integer := 1;
 BEGIN
-    WHILE to_regclass('{waiting}') IS NULL LOOP
+    WHILE to_regclass('{waiting}') IS NULL
+        OR NOT EXISTS (SELECT FROM pg_catalog.pg_attribute WHERE attrelid = '{outputs}'::regclass AND attname = 'waits_since')
+    LOOP
         BEGIN
             PERFORM set_config('lock_timeout', seconds || 's', true);
             ALTER TABLE {outputs} ADD COLUMN IF NOT EXISTS stamp bigint, ADD COLUMN IF NOT EXISTS waits_since timestamptz,

@@ -14,4 +14,7 @@ CREATE INDEX IF NOT EXISTS {since} ON {:waiting} (waits_since) WHERE waits_since
 
 CREATE TRIGGER IF NOT EXISTS {published} AFTER DELETE ON {:outputs} BEGIN DELETE FROM {:waiting} WHERE key = old.key; END;
 
+-- Dropping the table of outputs does not run the trigger, and the remaining rows would wait for ever.
+DELETE FROM {waiting} WHERE key NOT IN (SELECT key FROM {outputs});
+
 INSERT INTO {migrations} (version) VALUES (-9) ON CONFLICT (version) DO NOTHING;
