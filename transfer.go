@@ -176,6 +176,9 @@ func (c *config) asDelivered(ev Event) Event {
 // and skips events that the destination already has. If progress is not nil, it is called with the number of events
 // copied so far.
 //
+// Outputs that wait to be published also wait in the destination, whose [Inbox.Run] sends them. It repeats the messages that
+// the source has published after they were copied, with the same UUIDs.
+//
 // Both inboxes must be migrated (see [Inbox.Migrate]), and the destination must have no unfinished events.
 func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(events int64)) error {
 	if ib.db.IsSharded() || to.db.IsSharded() {
