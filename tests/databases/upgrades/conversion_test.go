@@ -36,7 +36,7 @@ func TestConversion(t *testing.T) {
 
 		converting := launchService(t, current, db)
 		db.AwaitLock(t, "%UPDATE "+db.Table("inbox_outputs")+"%")
-		converting.kill()
+		converting.Kill()
 		release()
 		require.Equal(t, "schema", describeSchema(t, db), before)
 		requireUpgraded(t, db, ids, outputs)
@@ -59,7 +59,7 @@ func TestConversion(t *testing.T) {
 
 		old := launchService(t, "035669b", db, "-failing", "-repartition")
 		require.Eventually(t, "the copy of the ledger", func() bool { return db.Int(t, "SELECT count(to_regclass($1))", db.Table("inbox_p_new")) == 1 })
-		old.kill()
+		old.Kill()
 		release()
 		requireUpgraded(t, db, ids, outputs, "-partitioned")
 	})

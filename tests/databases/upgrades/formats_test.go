@@ -1,6 +1,7 @@
 package upgrades_test
 
 import (
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,7 +58,13 @@ func requireUpgraded(t *testing.T, db *testdb.DB, ids, outputs []string, flags .
 	ids = slices.Concat(ids, []string{"new", "20270115093012345678901234"})
 	upgraded.deliver(t, ids...)
 	requireHandledOnce(t, db, ids)
-	upgraded.stop(t)
+	upgraded.Stop(t)
+	requireCurrentSchema(t, db)
+}
+
+// requireCurrentSchema compares the tables with new tables.
+func requireCurrentSchema(t *testing.T, db *testdb.DB) {
+	t.Helper()
 
 	fresh := testdb.OpenWithEffects(t, db.Engine)
 	fresh.New(t)
@@ -133,8 +140,8 @@ func TestChangedKeys(t *testing.T) {
 		}
 
 		require.OK(t, ib.Migrate(t.Context()))
-		old.send(t, numericID)
-		require.ErrorNames(t, errors.New(old.readLine(t)), "upgrade_the_inbox_library")
+		old.Send(t, numericID)
+		require.ErrorNames(t, errors.New(old.ReadLine(t)), "upgrade_the_inbox_library")
 
 		// 97f9429 knows no former keys, so it only finds converted rows.
 		require.Equal(t, "outputs", startService(t, "97f9429", db).deliver(t, ids...), outputs)
@@ -142,7 +149,7 @@ func TestChangedKeys(t *testing.T) {
 	})
 
 	testdb.ForEach(t, legacyEngines, "are converted in several batches, unless the new key is on record", func(t *testing.T, db *testdb.DB) {
-		startService(t, "035669b", db).stop(t)
+		startService(t, "035669b", db).Stop(t)
 
 		var rows []string
 
@@ -206,15 +213,15 @@ func rollingDeployFrom(t *testing.T, commit string) {
 
 		half := len(ids) / 2
 		old := startService(t, commit, db)
-		old.send(t, ids[:half]...)
+		old.Send(t, ids[:half]...)
 
 		upgraded := startService(t, current, db)
-		upgraded.send(t, ids...)
-		old.send(t, ids[half:]...)
+		upgraded.Send(t, ids...)
+		old.Send(t, ids[half:]...)
 		require.Equal(t, "outputs", upgraded.readOutputs(t, len(ids)), old.readOutputs(t, len(ids)))
 		requireHandledOnce(t, db, ids)
-		old.stop(t)
-		upgraded.stop(t)
+		old.Stop(t)
+		upgraded.Stop(t)
 
 		// Roll back, with messages that the current code has stored.
 		outputs := seed(t, current, db, []string{"late"})
@@ -242,28 +249,56 @@ func TestMigratingBesideADump(t *testing.T) {
 		old, ib := startService(t, "4237ce7", db), db.NewUnmigrated(t)
 		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
 
-		dump, err := db.BeginTx(t.Context(), nil)
-		require.OK(t, err)
-		_, err = dump.ExecContext(t.Context(), "LOCK TABLE "+db.Table("inbox")+" IN ACCESS SHARE MODE")
-		require.OK(t, err)
+		dump, migrated := lockLikeADump(t, db, "inbox"), migrateFrom(t, db, 7)
 
-		// Migrate would hold the lock that all inboxes of this database share, and hold up other tests.
-		versions, err := inbox.SchemaVersions(inbox.Postgres, inbox.WithTable(db.Inbox()))
-		require.OK(t, err)
-
-		migrated := make(chan error, 1)
-
-		go func() {
-			_, err := db.ExecContext(t.Context(), strings.Join(versions[2].Statements, ";\n"))
-			migrated <- err
-		}()
-
-		require.Eventually(t, "the migration waits", func() bool {
-			return db.Int(t, "SELECT count(*) FROM pg_locks WHERE relation = $1::regclass AND NOT granted", db.Table("inbox")) > 0
-		})
+		awaitLockRequest(t, db, "inbox")
 		old.deliver(t, "e1")
 		require.OK(t, dump.Rollback())
 		require.OK(t, require.Await(t, "the migration", migrated))
 		require.OK(t, ib.Ready(t.Context()))
+	})
+}
+
+func lockLikeADump(t *testing.T, db *testdb.DB, table string) *sql.Tx {
+	t.Helper()
+
+	dump, err := db.BeginTx(t.Context(), nil)
+	require.OK(t, err)
+	_, err = dump.ExecContext(t.Context(), "LOCK TABLE "+db.Table(table)+" IN ACCESS SHARE MODE")
+	require.OK(t, err)
+
+	return dump
+}
+
+// migrateFrom runs PostgreSQL's migrations after a version in the background. Migrate would hold the lock that all inboxes of this
+// database share, and hold up other tests.
+func migrateFrom(t *testing.T, db *testdb.DB, version int) <-chan error {
+	t.Helper()
+
+	versions, err := inbox.SchemaVersions(inbox.Postgres, inbox.WithTable(db.Inbox()))
+	require.OK(t, err)
+
+	var statements []string
+
+	for _, v := range versions {
+		if v.Version > version {
+			statements = append(statements, v.Statements...)
+		}
+	}
+
+	migrated := make(chan error, 1)
+
+	go func() {
+		_, err := db.ExecContext(t.Context(), strings.Join(statements, ";\n"))
+		migrated <- err
+	}()
+
+	return migrated
+}
+
+func awaitLockRequest(t *testing.T, db *testdb.DB, table string) {
+	t.Helper()
+	require.Eventually(t, "the migration waits", func() bool {
+		return db.Int(t, "SELECT count(*) FROM pg_locks WHERE relation = $1::regclass AND NOT granted", db.Table(table)) > 0
 	})
 }

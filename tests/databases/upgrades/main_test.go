@@ -3,24 +3,21 @@
 package upgrades_test
 
 import (
-	"bufio"
+	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/released"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
-	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -46,41 +43,22 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// buildReleased builds the service inside the tree of commit $1. It uses today's versions of the dependencies, which are already
-// in the build cache, and does not optimize the commit's own packages.
-const buildReleased = `set -e
-mkdir "$2.src"
-git -C ../../.. archive -o "$2.tar" "$1"
-tar -xf "$2.tar" -C "$2.src" --exclude testdata
-cp -R testdata/service "$2.src/service"
-cat ../../go.sum >>"$2.src/go.sum"
-requires=$(go list -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{end}}' ./testdata/service | grep -v watermill-inbox | sort -u)
-cd "$2.src"
-export GOWORK=off
-go mod edit $requires
-go build -mod=mod -tags "$1" -gcflags='./...=-N -l -dwarf=false' -ldflags='-s -w' -o "$2" ./service`
-
 func buildService(commit string) (string, error) {
 	binary := filepath.Join(buildDir, commit)
-
-	cmd := exec.Command("sh", "-c", buildReleased, "sh", commit, binary)
-	if commit == current {
-		cmd = exec.Command("go", "build", "-tags", current, "-ldflags=-s -w", "-o", binary, "./testdata/service")
+	if commit != current {
+		return binary, released.Build(context.Background(), commit, "tests/databases/upgrades/testdata/service", binary)
 	}
 
-	if output, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, output)
+	output, err := exec.Command("go", "build", "-tags", current, "-ldflags=-s -w", "-o", binary, "./testdata/service").CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("building the service: %w\n%s", err, output)
 	}
 
 	return binary, nil
 }
 
 // service is a process of testdata/service.
-type service struct {
-	cmd    *exec.Cmd
-	stdin  io.WriteCloser
-	stdout *bufio.Scanner
-}
+type service struct{ *released.Process }
 
 // launchService starts a process without waiting for its migration.
 func launchService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
@@ -89,51 +67,16 @@ func launchService(t *testing.T, commit string, db *testdb.DB, flags ...string) 
 	binary, err := binaries[commit]()
 	require.OK(t, err)
 
-	driver := strings.Replace(db.Engine.Driver, "pgx", "postgres", 1)
-	s := &service{cmd: exec.Command(binary, append([]string{
-		"-driver", driver, "-dsn", db.DSN, "-dialect", strconv.Itoa(int(db.Engine.Dialect)), "-schema", db.Schema,
-	}, flags...)...)}
-	s.cmd.Stderr = t.Output()
-
-	s.stdin, err = s.cmd.StdinPipe()
-	require.OK(t, err)
-
-	stdout, err := s.cmd.StdoutPipe()
-	require.OK(t, err)
-
-	s.stdout = bufio.NewScanner(stdout)
-
-	require.OK(t, servers.StartTied(s.cmd, syscall.SIGKILL))
-	t.Cleanup(s.kill)
-
-	return s
+	return &service{released.Launch(t, binary, db, append([]string{"-schema", db.Schema}, flags...)...)}
 }
 
 func startService(t *testing.T, commit string, db *testdb.DB, flags ...string) *service {
 	t.Helper()
 
 	s := launchService(t, commit, db, flags...)
-	require.Equal(t, "first line", s.readLine(t), "running")
+	require.Equal(t, "first line", s.ReadLine(t), "running")
 
 	return s
-}
-
-func (s *service) readLine(t *testing.T) string {
-	t.Helper()
-
-	scanned := make(chan bool, 1)
-	go func() { scanned <- s.stdout.Scan() }()
-
-	require.Equal(t, "the service is alive", require.Await(t, "an answer", scanned), true)
-
-	return s.stdout.Text()
-}
-
-func (s *service) send(t *testing.T, ids ...string) {
-	t.Helper()
-
-	_, err := fmt.Fprintln(s.stdin, strings.Join(ids, "\n"))
-	require.OK(t, err)
 }
 
 // readOutputs returns the UUIDs of the outputs of the next events.
@@ -141,7 +84,7 @@ func (s *service) readOutputs(t *testing.T, events int) (outputs []string) {
 	t.Helper()
 
 	for range events {
-		output := s.readLine(t)
+		output := s.ReadLine(t)
 		if uuid.Validate(strings.Trim(output, "[]")) != nil {
 			t.Fatalf("want the UUID of an output, got %s", output)
 		}
@@ -154,20 +97,9 @@ func (s *service) readOutputs(t *testing.T, events int) (outputs []string) {
 
 func (s *service) deliver(t *testing.T, ids ...string) (outputs []string) {
 	t.Helper()
-	s.send(t, ids...)
+	s.Send(t, ids...)
 
 	return s.readOutputs(t, len(ids))
-}
-
-func (s *service) stop(t *testing.T) {
-	t.Helper()
-	require.OK(t, s.stdin.Close())
-	require.OK(t, s.cmd.Wait())
-}
-
-func (s *service) kill() {
-	_ = s.cmd.Process.Kill()
-	_ = s.cmd.Wait()
 }
 
 // seed leaves each event processed for billing, waiting for mailer and dead for audit. It returns billing's outputs.
@@ -180,7 +112,7 @@ func seed(t *testing.T, commit string, db *testdb.DB, ids []string, flags ...str
 	require.Eventually(t, "audit's dead letters", func() bool {
 		return db.Int(t, "SELECT count(dead_at) FROM "+db.Table("inbox_payloads")) == len(ids)
 	})
-	old.stop(t)
+	old.Stop(t)
 
 	return outputs
 }

@@ -1,0 +1,197 @@
+package upgrades_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/released"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+var (
+	publishingEngines = []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}
+
+	publisherBinary = sync.OnceValues(func() (string, error) {
+		binary := filepath.Join(buildDir, "publisher")
+
+		return binary, released.BuildPublisher(context.Background(), binary)
+	})
+)
+
+// startVersion8 returns a released process that has created the tables, and a current inbox that has not migrated them.
+func startVersion8(t *testing.T, db *testdb.DB) (*released.Process, *inbox.Inbox) {
+	t.Helper()
+
+	binary, err := publisherBinary()
+	require.OK(t, err)
+
+	old := released.Launch(t, binary, db, "-table", db.Inbox())
+	require.Equal(t, "migration", old.Ask(t, "migrate"), "ok")
+
+	db.SetTiming(t, func(d *timing.Durations) { d.Resend = 100 * time.Millisecond })
+
+	return old, db.NewUnmigrated(t, fixture.Consumer("billing"), fixture.Source("orders"), inbox.WithLogger(running.Log(t)))
+}
+
+func leaveUnsent(t *testing.T, old *released.Process, id string) {
+	t.Helper()
+	require.ErrorNames(t, errors.New(old.Ask(t, "fail "+id)), "the broker is down")
+}
+
+func TestTablesOfVersion8(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, publishingEngines, "are refused until they are migrated", func(t *testing.T, db *testdb.DB) {
+		old, ib := startVersion8(t, db)
+		invoicing := fixture.NewInvoicing(t, ib)
+
+		_, err := invoicing.Deliver("e1")
+		for _, err := range []error{err, ib.Ready(t.Context()), ib.Run(t.Context())} {
+			require.ErrorIs(t, err, inbox.ErrNotMigrated)
+		}
+
+		require.Equal(t, "events", db.Count(t, "inbox"), 0)
+
+		m, err := ib.Migrations(t.Context())
+		require.OK(t, err)
+		require.Equal(t, "version", m.Applied, 8)
+
+		require.OK(t, ib.Migrate(t.Context()))
+		require.OK(t, ib.Ready(t.Context()))
+		invoicing.Send(t, "e1")
+		require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of e1"})
+
+		for _, command := range []string{"check", "migrate", "check"} { // as after a rollback
+			require.Equal(t, "the released version's "+command, old.Ask(t, command), "ok")
+		}
+
+		requireCurrentSchema(t, db)
+	})
+
+	testdb.ForEach(t, publishingEngines, "have outputs that never wait, and that the retention deletes", func(t *testing.T, db *testdb.DB) {
+		old, ib := startVersion8(t, db)
+		writeOutputs := func(when string) {
+			require.Equal(t, "sent", old.Ask(t, "send sent "+when), "old invoice of sent "+when)
+			require.Equal(t, "returned", old.Ask(t, "return returned "+when), "old receipt of returned "+when)
+			leaveUnsent(t, old, "unsent "+when)
+		}
+
+		writeOutputs("before")
+		require.OK(t, ib.Migrate(t.Context()))
+		writeOutputs("after")
+
+		invoicing := fixture.NewInvoicing(t, ib)
+		invoicing.LeaveUnsent(t, "unsent before", "new") // even a known failure does not make an old row wait
+		require.Eventually(t, "only the new row waits", func() bool {
+			waiting := db.WaitingOutputs(t)
+
+			return len(waiting) == 1 && waiting[0].Event.ID == "new" && waiting[0].LastError != ""
+		})
+
+		invoicing.Down.Store(false)
+		stop := fixture.StartUpkeep(t, ib)
+		require.Eventually(t, "Run has sent the newest row", func() bool { return db.Count(t, "inbox_outputs") == 6 })
+		stop()
+		require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of new"})
+
+		require.Eventually(t, "the retention has deleted everything", func() bool {
+			_, err := ib.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			return db.Count(t, "inbox")+db.Count(t, "inbox_outputs") == 0
+		})
+	})
+}
+
+func TestVersion8BesideTheCurrentVersion(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, publishingEngines, "each publishes the other's unsent messages on a redelivery", func(t *testing.T, db *testdb.DB) {
+		old, ib := startVersion8(t, db)
+		leaveUnsent(t, old, "e1")
+		require.OK(t, ib.Migrate(t.Context()))
+
+		invoicing := fixture.NewInvoicing(t, ib)
+		invoicing.LeaveUnsent(t, "e2")
+		require.Equal(t, "the released process's messages", old.Ask(t, "send e2"), "invoice of e2")
+
+		// The released process has not recorded its success.
+		invoicing.Send(t, "e1", "e2", "e3")
+		require.Equal(t, "the current process's messages", invoicing.Sent(), []string{"old invoice of e1", "invoice of e2", "invoice of e3"})
+		require.Eventually(t, "the outputs are deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
+
+		for _, id := range []string{"e1", "e2", "e3"} {
+			require.Equal(t, "the released process's messages for a duplicate", old.Ask(t, "send "+id), "")
+		}
+
+		require.Equal(t, "returned", old.Ask(t, "return e4"), "old receipt of e4")
+
+		returned, err := invoicing.Deliver("e4")
+		require.OK(t, err)
+		require.Equal(t, "returned again", running.UUIDs(returned), []string{"old receipt of e4"})
+	})
+}
+
+func TestMigration9(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, publishingEngines, "is pending again after its columns were dropped", func(t *testing.T, db *testdb.DB) {
+		ib := db.New(t, fixture.Consumer("billing"))
+
+		if db.Engine == testdb.SQLite {
+			db.Exec(t, "DROP TABLE inbox_waiting")
+		} else {
+			db.Exec(t, "ALTER TABLE "+db.Table("inbox_outputs")+" DROP COLUMN stamp, DROP COLUMN waits_since, DROP COLUMN last_error")
+		}
+
+		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
+		require.OK(t, ib.Migrate(t.Context()))
+		fixture.NewInvoicing(t, ib).LeaveUnsent(t, "e1")
+		require.Equal(t, "waiting", len(db.WaitingOutputs(t)), 1)
+
+		db.Exec(t, "DROP TABLE "+db.Table("inbox_outputs"))
+		require.OK(t, ib.Migrate(t.Context()))
+		require.Equal(t, "waiting after the outputs were dropped", len(db.WaitingOutputs(t)), 0)
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "lets the old version publish during a dump", func(t *testing.T, db *testdb.DB) {
+		old, ib := startVersion8(t, db)
+		dump, migrated := lockLikeADump(t, db, "inbox_outputs"), migrateFrom(t, db, 8)
+
+		awaitLockRequest(t, db, "inbox_outputs")
+		require.Equal(t, "sent", old.Ask(t, "send e1"), "old invoice of e1")
+		require.OK(t, dump.Rollback())
+		require.OK(t, require.Await(t, "the migration", migrated))
+		require.OK(t, ib.Ready(t.Context()))
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "locks nothing after the preparation in the manual", func(t *testing.T, db *testdb.DB) {
+		_, ib := startVersion8(t, db)
+
+		manual, err := os.ReadFile("../../../docs/upgrading.md")
+		require.OK(t, err)
+
+		_, script, _ := strings.Cut(string(manual), "```sql\n")
+		script, _, _ = strings.Cut(script, ";\n```")
+
+		// A concurrent build would wait for the transactions of all other tests.
+		db.Exec(t, strings.NewReplacer("inbox_outputs", db.Table("inbox_outputs"), "CONCURRENTLY", "").Replace(script))
+
+		dump := lockLikeADump(t, db, "inbox_outputs")
+		require.OK(t, require.Await(t, "the migration", migrateFrom(t, db, 8)))
+		require.OK(t, dump.Rollback())
+		require.OK(t, ib.Ready(t.Context()))
+		requireCurrentSchema(t, db)
+	})
+}

@@ -1,0 +1,40 @@
+// Package released runs programs that are built against released commits of the library. It takes the commits from the git history,
+// so a shallow clone is not enough.
+package released
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+)
+
+// buildScript builds the program $3 inside the tree of commit $1. It uses today's versions of the dependencies, which are already
+// in the build cache, and does not optimize the commit's own packages.
+const buildScript = `set -e
+cd "$(git rev-parse --show-toplevel)"
+mkdir "$2.src"
+git archive -o "$2.tar" "$1"
+tar -xf "$2.tar" -C "$2.src" --exclude testdata
+cp -R "$3" "$2.src/program"
+cat tests/go.sum >>"$2.src/go.sum"
+requires=$(go list -C "$3" -deps -f '{{with .Module}}-require={{.Path}}@{{.Version}}{{end}}' | grep -v watermill-inbox | sort -u)
+cd "$2.src"
+export GOWORK=off
+go mod edit $requires
+go build -mod=mod -tags "$1" -gcflags='./...=-N -l -dwarf=false' -ldflags='-s -w' -o "$2" ./program`
+
+// Build builds a program against a commit, which is also a build tag. The program's folder is relative to the repository. The path
+// of the binary is absolute, and Build leaves other files beside it.
+func Build(ctx context.Context, commit, program, binary string) error {
+	if output, err := exec.CommandContext(ctx, "sh", "-c", buildScript, "sh", commit, binary, program).CombinedOutput(); err != nil {
+		return fmt.Errorf("building %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, output)
+	}
+
+	return nil
+}
+
+// BuildPublisher builds testdata/publisher against a commit with version 8 of the tables, which does not record whether outputs
+// were published.
+func BuildPublisher(ctx context.Context, binary string) error {
+	return Build(ctx, "43e14983", "tests/internal/released/testdata/publisher", binary)
+}
