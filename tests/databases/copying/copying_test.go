@@ -13,6 +13,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -51,6 +53,49 @@ func TestCopy(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestCopiedOutputs(t *testing.T) {
+	t.Parallel()
+
+	engines := []testdb.Engine{testdb.PQ, testdb.SQLite, testdb.MySQL}
+
+	testdb.ForEach(t, engines, "keep waiting until the destination has published them", func(t *testing.T, db *testdb.DB) {
+		from := db.New(t, fixture.Consumer("billing"))
+		fixture.NewInvoicing(t, from).LeaveUnsent(t, "unsent")
+
+		_, err := from.Middleware(message.PassthroughHandler)(message.NewMessage("returned", nil))
+		require.OK(t, err)
+		require.Eventually(t, "the error is saved", func() bool { return db.WaitingOutputs(t)[0].LastError != "" })
+
+		for _, engine := range append(engines, testdb.PGX) {
+			other := testdb.Open(t, engine)
+			other.SetTiming(t, func(d *timing.Durations) { d.Resend = 100 * time.Millisecond })
+			to := other.New(t, fixture.Consumer("billing"))
+
+			for range 2 {
+				require.OK(t, from.CopyProcessed(t.Context(), to, nil))
+				require.Equal(t, "waiting on "+engine.Name, waiting(t, other), waiting(t, db))
+			}
+
+			invoicing, stop := fixture.NewInvoicing(t, to), fixture.StartUpkeep(t, to)
+			require.Eventually(t, "only the returned message is left", func() bool { return other.Count(t, "inbox_outputs") == 1 })
+			stop()
+			require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of unsent"})
+		}
+	})
+}
+
+// waiting returns the outputs that wait. Times are cut to milliseconds, which is what SQLite has.
+func waiting(t *testing.T, db *testdb.DB) []store.Waiting {
+	t.Helper()
+
+	rows := db.WaitingOutputs(t)
+	for i := range rows {
+		rows[i].Since -= rows[i].Since % 1000
+	}
+
+	return rows
 }
 
 func TestCopyThatTakesLongerThanTheRoleMayWait(t *testing.T) {

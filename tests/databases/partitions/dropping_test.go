@@ -10,6 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -66,6 +67,19 @@ func TestDrop(t *testing.T) {
 			db.Table("inbox")+" WHERE event_id = '"+events[1]+"'")
 		require.Equal(t, "dropped", drop(t, db, end), false)
 		db.Exec(t, "DELETE FROM "+db.Table("inbox_payloads"))
+		require.Equal(t, "dropped", drop(t, db, end), true)
+	})
+	forOneDriver(t, "waits for the unpublished outputs of the partition's events, and for no others", func(t *testing.T, db *testdb.DB) {
+		end, _ := withOld(t, db)
+		invoicing, unsent := fixture.NewInvoicing(t, db.New(t, consumer)), eventAt(longAgo())
+		invoicing.LeaveUnsent(t, unsent, eventAt(time.Now()), "untimed")
+		age(t, db, end, 30*day)
+		require.Equal(t, "dropped", drop(t, db, end), false)
+		require.Equal(t, "waiting outputs", len(db.WaitingOutputs(t)), 3)
+
+		invoicing.Send(t, unsent)
+		require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of " + unsent})
+		require.Eventually(t, "the invoice is deleted", func() bool { return db.Count(t, "inbox_outputs") == 2 })
 		require.Equal(t, "dropped", drop(t, db, end), true)
 	})
 	// Report 35: logos-delivery 4106

@@ -18,6 +18,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -148,6 +149,31 @@ func TestAServiceThatLosesARight(t *testing.T) {
 		require.ErrorNames(t, logger.Errors()[0].Err, "docs/security.md", "permission denied")
 		grant("GRANT INSERT ON inbox TO shop_service")
 		require.OK(t, require.Await(t, "the message", handled))
+	})
+}
+
+func TestAPublishingServiceWithTheRightsFromTheDocumentation(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "deletes published messages, and its upkeep sends the rest", func(t *testing.T, owner *testdb.DB) {
+		scripts := scriptsIn(t, "../../../docs/security.md")
+		service, grant := newRole(t, owner, scripts[0])
+		service.SetTiming(t, func(d *timing.Durations) { d.Resend = 100 * time.Millisecond })
+
+		ib := service.New(t, fixture.Consumer("billing"))
+		invoicing := fixture.NewInvoicing(t, ib)
+		invoicing.LeaveUnsent(t, "unsent")
+		invoicing.Send(t, "sent")
+		require.Eventually(t, "the progress is saved", func() bool {
+			waiting := owner.WaitingOutputs(t)
+
+			return len(waiting) == 1 && waiting[0].LastError != ""
+		})
+
+		grant(scripts[1])
+		fixture.StartUpkeep(t, ib)
+		require.Eventually(t, "no outputs are left", func() bool { return owner.Count(t, "inbox_outputs") == 0 })
+		require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of sent", "invoice of unsent"})
 	})
 }
 
