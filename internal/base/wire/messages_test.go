@@ -83,3 +83,21 @@ func FuzzDecodeOutputs(f *testing.F) {
 		}
 	})
 }
+
+func TestTheStampFollowsTheBytesThatEarlierVersionsRead(t *testing.T) {
+	t.Parallel()
+
+	for _, plain := range []wire.Outputs{someOutputs(), {Returned: someOutputs().Returned}} {
+		stamped := plain
+		stamped.Stamp, stamped.Program, stamped.ReturnedFailed = 1<<62+1, 7, true
+		encoded := wire.AppendOutputs(nil, stamped)
+
+		if !bytes.HasPrefix(encoded, wire.AppendOutputs(nil, plain)) {
+			t.Error("the stamp changes the encoding of the messages")
+		}
+
+		if got, err := wire.DecodeOutputs(encoded); err != nil || got.Stamp != stamped.Stamp || got.Program != 7 || !got.ReturnedFailed {
+			t.Errorf("decoded %+v: %v", got, err)
+		}
+	}
+}

@@ -79,6 +79,8 @@ type Delivery struct {
 	Returns   bool // the caller is going to return the returned messages to the router
 	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a request.
 	Leased bool
+	// IsNested is set if another handler gets the returned messages, and may still fail.
+	IsNested bool
 	// IsRetried is set if the caller keeps an error of Publish from the router, because a subscriber of the inbox retries the event.
 	IsRetried bool
 	// NoteError gets the error of the router's publisher. It may be nil.
@@ -117,7 +119,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		returned = publish.Copy(left.Returned)
 	}
 
-	r.handOver(p, d, returned, err == nil || d.IsRetried)
+	r.handOver(p, d, returned, !d.IsNested && (err == nil || d.IsRetried))
 
 	return returned, err
 }
@@ -145,7 +147,7 @@ func mayOvertake(d Delivery) bool {
 	return topic != ""
 }
 
-// handOver follows the returned messages to the router. ackIsProof is false if the middleware returns an error, because then an ack
+// handOver follows the returned messages to the router. ackIsProof is false if the router may get an error, because then an ack
 // comes from a middleware such as PoisonQueue, which may have dropped the messages.
 func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, ackIsProof bool) {
 	topic, uuids := d.routerTopic(), uuidsOf(returned)

@@ -17,7 +17,7 @@ import (
 func TestCommit(t *testing.T) {
 	t.Parallel()
 
-	onEachDialect(t, "messages go out after the commit, in order, and again for a duplicate", func(t *testing.T, s *service) {
+	onEachDialect(t, "messages go out after the commit, in order, and not again for a duplicate", func(t *testing.T, s *service) {
 		commands, err := s.Inbox.Publisher("commands", s.broker)
 		require.OK(t, err)
 
@@ -40,13 +40,10 @@ func TestCommit(t *testing.T) {
 		}
 
 		s.RequireOnce(t, "e1")
-		s.broker.require(t, "paid:1", "ship:2", "ship:3", "audit:4", "paid:1", "ship:2", "ship:3", "audit:4")
-		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 1)
+		s.broker.require(t, "paid:1", "ship:2", "ship:3", "audit:4")
+		require.Equal(t, "rows of outputs, since no router acks the returned message", s.Count(t, "inbox_outputs"), 1)
 		s.Log.RequireWarnings(t)
-
-		for i, first := range s.broker.messages[:4] {
-			require.Equal(t, "the repetition is the same message", first.Equals(s.broker.messages[4+i]), true)
-		}
+		require.Equal(t, "metadata", s.broker.messages[3].Metadata.Get("k\x00"), "\xff")
 	})
 
 	onOneDialect(t, "an attempt that fails, panics or skips publishes nothing", func(t *testing.T, s *service) {

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
@@ -37,6 +39,7 @@ type broker struct {
 	mu       sync.Mutex
 	sent     []string
 	messages []*message.Message
+	refused  []*message.Message
 	before   func(msg *message.Message) error // can refuse a message; may be nil
 }
 
@@ -47,6 +50,8 @@ func (b *broker) Publish(topic string, messages ...*message.Message) error {
 	for _, msg := range messages {
 		if b.before != nil {
 			if err := b.before(msg); err != nil {
+				b.refused = append(b.refused, msg)
+
 				return err
 			}
 		}
@@ -70,6 +75,28 @@ func (b *broker) refuse(payload string, times int) {
 
 		return errBrokerDown
 	}
+}
+
+// refuseUntil makes the broker refuse the messages with these payloads until the returned function is called.
+func (b *broker) refuseUntil(payloads ...string) (accept func()) {
+	var accepts atomic.Bool
+
+	b.before = func(msg *message.Message) error {
+		if slices.Contains(payloads, string(msg.Payload)) && !accepts.Load() {
+			return errBrokerDown
+		}
+
+		return nil
+	}
+
+	return func() { accepts.Store(true) }
+}
+
+func (b *broker) refusals() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	return len(b.refused)
 }
 
 func (b *broker) all() []string {
@@ -135,6 +162,12 @@ func (s *service) publish(ctx context.Context, payload string) error {
 	return s.events.Publish("paid", newMessage(ctx, payload))
 }
 
+// awaitForgotten waits until the database has no outputs.
+func (s *service) awaitForgotten(t *testing.T) {
+	t.Helper()
+	require.Eventually(t, "the deletion of the outputs", func() bool { return s.Count(t, "inbox_outputs") == 0 })
+}
+
 func newMessage(ctx context.Context, payload string) *message.Message {
 	return message.NewMessageWithContext(ctx, watermill.NewUUID(), []byte(payload))
 }
@@ -185,6 +218,32 @@ func (s *service) consume(t *testing.T, m mode, fn message.NoPublishHandlerFunc,
 	running.Run(t, router)
 
 	return source
+}
+
+// route runs a router with the middleware, whose handler returns messages for the topic "invoices".
+func (s *service) route(t *testing.T, pub message.Publisher, h message.HandlerFunc, outer ...message.HandlerMiddleware) running.Broker {
+	t.Helper()
+
+	source, router := running.NewBroker(), message.NewDefaultRouter(nil)
+	router.AddMiddleware(append(outer, s.Inbox.Middleware)...)
+	router.AddHandler("billing", "orders", source, "invoices", pub, h)
+	running.Run(t, router)
+
+	return source
+}
+
+// returnInvoice is a handler that returns the message "invoice".
+func returnInvoice(msg *message.Message) ([]*message.Message, error) {
+	return []*message.Message{newMessage(msg.Context(), "invoice")}, nil
+}
+
+func newPoisonQueue(t *testing.T) message.HandlerMiddleware {
+	t.Helper()
+
+	poisonQueue, err := middleware.PoisonQueue(&broker{}, "poison")
+	require.OK(t, err)
+
+	return poisonQueue
 }
 
 // deliver delivers an event once, and reports whether it was acked.

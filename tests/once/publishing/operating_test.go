@@ -31,7 +31,17 @@ func TestOperating(t *testing.T) {
 		s.broker.require(t)
 	})
 
-	with("retention deletes kept messages with their event", func(t *testing.T, s *service) {
+	with("retention keeps an event until its messages are out", func(t *testing.T, s *service) {
+		require.OK(t, s.Handle("e2", func(context.Context) error { return nil }))
+		require.Eventually(t, "the purge of the later event", func() bool {
+			_, err := s.Inbox.Purge(t.Context(), 0)
+			require.OK(t, err)
+
+			return s.Count(t, "inbox") == 1
+		})
+
+		require.OK(t, s.Handle("e1", mustNotRun))
+		s.broker.require(t, "paid:personal")
 		require.Eventually(t, "the purge", func() bool {
 			n, err := s.Inbox.Purge(t.Context(), 0)
 			require.OK(t, err)

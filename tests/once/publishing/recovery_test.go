@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -45,8 +45,9 @@ func TestRecovery(t *testing.T) {
 			s.finish(t, source, "e1")
 			s.RequireOnce(t, "e1")
 			require.Equal(t, "runs of the handler", runs.Load(), 2)
-			s.broker.require(t, "paid:1", "paid:1", "paid:1", "paid:2")
-			require.Equal(t, "UUID of the repetition", s.broker.messages[2].UUID, s.broker.messages[0].UUID)
+			s.broker.require(t, "paid:1", "paid:2")
+			require.Equal(t, "UUID of the repetition", s.broker.messages[1].UUID, s.broker.refused[0].UUID)
+			s.awaitForgotten(t)
 		})
 
 		onOneDialect(t, m.name+": an unknown publisher is an error until the process has it", func(t *testing.T, first *service) {
@@ -76,27 +77,24 @@ func TestRecovery(t *testing.T) {
 	}
 
 	onOneDialect(t, "a stored message is published although a PoisonQueue acks the failure", func(t *testing.T, s *service) {
-		poisonQueue, err := middleware.PoisonQueue(&broker{}, "poison")
-		require.OK(t, err)
-
 		s.broker.refuse("1", 1)
-		s.finish(t, s.consume(t, mode{stored: true}, func(msg *message.Message) error { return s.publish(msg.Context(), "1") }, poisonQueue), "e1")
+		s.finish(t, s.consume(t, mode{stored: true}, func(msg *message.Message) error { return s.publish(msg.Context(), "1") }, newPoisonQueue(t)), "e1")
 		s.broker.require(t, "paid:1")
 	})
 
-	onOneDialect(t, "returned messages follow the kept messages, also in a later attempt", func(t *testing.T, s *service) {
+	onOneDialect(t, "returned messages follow the kept messages of their topic, also in a later attempt", func(t *testing.T, s *service) {
 		source, router := running.NewBroker(), message.NewDefaultRouter(nil)
 		s.broker.refuse("kept", 1)
 
-		_, err := s.Inbox.AddHandler(router, "billing", "orders", source, "invoices", s.events, func(msg *message.Message) ([]*message.Message, error) {
+		_, err := s.Inbox.AddHandler(router, "billing", "orders", source, "paid", s.events, func(msg *message.Message) ([]*message.Message, error) {
 			return []*message.Message{newMessage(msg.Context(), "returned")}, s.publish(msg.Context(), "kept")
 		}, inbox.WithBackoff(time.Millisecond, time.Millisecond))
 		require.OK(t, err)
 		running.Run(t, router)
 
 		s.finish(t, source, "e1")
-		s.broker.require(t, "paid:kept", "invoices:returned")
-		require.Equal(t, "rows of outputs", s.Count(t, "inbox_outputs"), 0)
+		s.broker.require(t, "paid:kept", "paid:returned")
+		s.awaitForgotten(t)
 	})
 
 	onOneDialect(t, "the next message of an ordering key waits for the publish", func(t *testing.T, s *service) {
@@ -115,7 +113,11 @@ func TestRecovery(t *testing.T) {
 
 const childVariable = "INBOX_TEST_PUBLISHING_CHILD"
 
-type childSpec struct{ Driver, DSN, Table string }
+type childSpec struct {
+	Driver, DSN, Table string
+	Dialect            inbox.Dialect
+	Direct             bool // the middleware alone
+}
 
 // killer is a publisher that kills its process.
 type killer struct{ message.Publisher }
@@ -129,14 +131,14 @@ func (killer) Publish(string, ...*message.Message) error {
 	return errors.Join(self.Kill(), process.UntilStopped())
 }
 
-// dieInPublish stores an event, commits it in InTx, and dies before its message is published.
+// dieInPublish commits an event, and dies before its message is published.
 func dieInPublish(spec childSpec) error {
 	db, err := sql.Open(spec.Driver, spec.DSN)
 	if err != nil {
 		return err
 	}
 
-	ib, err := inbox.New(db, inbox.Postgres, append(billingOfOrders, inbox.WithTable(spec.Table))...)
+	ib, err := inbox.New(db, spec.Dialect, append(billingOfOrders, inbox.WithTable(spec.Table))...)
 	if err != nil {
 		return err
 	}
@@ -149,6 +151,10 @@ func dieInPublish(spec childSpec) error {
 		return err
 	}
 
+	if spec.Direct {
+		return fixture.Handle(ib, message.NewMessage("e1", nil), func(ctx context.Context) error { return events.Publish("paid", newMessage(ctx, "1")) })
+	}
+
 	router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
 		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return events.Publish("paid", newMessage(msg.Context(), "1")) })
 	})
@@ -156,6 +162,13 @@ func dieInPublish(spec childSpec) error {
 	go func() { source <- message.NewMessage("e1", nil) }()
 
 	return router.Run(context.Background())
+}
+
+func crashInPublish(t *testing.T, db *testdb.DB, direct bool) {
+	t.Helper()
+
+	child := process.Start(t, childVariable, childSpec{Driver: db.Engine.Driver, DSN: db.DSN, Table: db.Inbox(), Dialect: db.Engine.Dialect, Direct: direct})
+	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
 }
 
 func TestAfterSIGKILL_a_stored_event_publishes_without_reaching_its_handler(t *testing.T) {
@@ -169,8 +182,7 @@ func TestAfterSIGKILL_a_stored_event_publishes_without_reaching_its_handler(t *t
 	db.SetTiming(t, func(d *timing.Durations) { d.Poll = 50 * time.Millisecond })
 
 	s, calls := newService(t, db), make(chan struct{}, 100)
-	child := process.Start(t, childVariable, childSpec{Driver: db.Engine.Driver, DSN: db.DSN, Table: db.Inbox()})
-	require.Equal(t, "end of the child", child.AwaitEnd(t), "signal: killed")
+	crashInPublish(t, db, false)
 
 	s.consume(t, mode{stored: true, inTx: true}, func(msg *message.Message) error { return mustNotRun(msg.Context()) }, countCalls(calls))
 	s.AwaitEmptyQueue(t)

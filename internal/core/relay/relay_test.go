@@ -1,0 +1,61 @@
+package relay
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func publications(metadata message.Metadata) []wire.Publication {
+	msg := message.NewMessage("uuid", nil)
+	msg.Metadata = metadata
+
+	return []wire.Publication{{Publisher: "events", Topic: "paid", Messages: []*message.Message{msg}}}
+}
+
+func TestWhichRowsWait(t *testing.T) {
+	t.Parallel()
+
+	kept, reply := publications(nil), publications(message.Metadata{identity.OperationKey: "op"})
+	returned := kept[0].Messages
+
+	for name, c := range map[string]struct {
+		outputs wire.Outputs
+		waits   bool
+	}{
+		"kept":                       {wire.Outputs{Stamp: 1, Kept: kept}, true},
+		"kept by an earlier version": {wire.Outputs{Kept: kept}, false},
+		"a reply":                    {wire.Outputs{Stamp: 1, Kept: reply, ReturnedFailed: true}, false},
+		"returned":                   {wire.Outputs{Stamp: 1, Returned: returned}, false},
+		"returned and failed":        {wire.Outputs{Stamp: 1, Returned: returned, ReturnedFailed: true}, true},
+	} {
+		if got := Row(c.outputs).Waits; got != c.waits {
+			t.Errorf("%s: waits is %t", name, got)
+		}
+	}
+}
+
+func TestRunLeavesTheOutputsOfAnotherServiceAlone(t *testing.T) {
+	t.Parallel()
+
+	p := pass{Relay: &Relay{Handles: func(consumer string) bool { return consumer == "billing" }}}
+
+	for name, c := range map[string]struct {
+		consumer string
+		program  uint32
+		isOwn    bool
+	}{
+		"this program":    {"shipping", program(), true},
+		"this consumer":   {"billing", program() + 1, true},
+		"another service": {"shipping", program() + 1, false},
+	} {
+		encoded := wire.AppendOutputs(nil, wire.Outputs{Stamp: 1, Program: c.program, Kept: publications(nil)})
+		if _, got := p.decodeOwn(store.Waiting{Event: identity.Event{Consumer: c.consumer}}, encoded); got != c.isOwn {
+			t.Errorf("%s: own is %t", name, got)
+		}
+	}
+}
