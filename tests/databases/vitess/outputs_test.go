@@ -1,0 +1,112 @@
+//go:build vitess
+
+package vitess_test
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/released"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+var byID = inbox.WithShardKey(func(msg *message.Message) (string, error) { return msg.UUID, nil })
+
+// requireOutputsOnEachShard makes sure that a test covers both shards.
+func (s *service) requireOutputsOnEachShard(t *testing.T) {
+	t.Helper()
+
+	for shard := range s.keyspace.shards {
+		require.Equal(t, "outputs on "+shard, s.keyspace.behind(t, shard).Int(t, "SELECT COUNT(*) FROM "+s.table+"_outputs") > 0, true)
+	}
+}
+
+func (s *service) awaitOutputs(t *testing.T, condition string, want int) {
+	t.Helper()
+	require.Eventually(t, "outputs "+condition, func() bool { return s.count(t, s.table+"_outputs WHERE "+condition) == want })
+}
+
+func TestVersion8WorksBesideTheCurrentVersion(t *testing.T) {
+	t.Parallel()
+
+	binary := filepath.Join(t.TempDir(), "publisher")
+	require.OK(t, released.BuildPublisher(t.Context(), binary))
+
+	s := planService(t, shop, "text")
+	s.applyVSchema(t)
+
+	old := released.Launch(t, binary, s.DB, "-table", s.table, "-sharded")
+	require.Eventually(t, "all shards serve", func() bool { return old.Ask(t, "migrate") == "ok" })
+
+	before, after := running.Numbered("before%d", 6), running.Numbered("after%d", 6)
+	for _, id := range before {
+		require.ErrorNames(t, errors.New(old.Ask(t, "fail "+id)), "the broker is down")
+	}
+
+	s.requireOutputsOnEachShard(t)
+	s.SetTiming(t, func(d *timing.Durations) { d.Resend = 300 * time.Millisecond })
+
+	ib := s.newInbox(t, s.DB, byID)
+	invoicing := fixture.NewInvoicing(t, ib)
+
+	_, err := invoicing.Deliver("early")
+	require.ErrorIs(t, err, inbox.ErrNotMigrated)
+	require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
+
+	require.OK(t, ib.Migrate(t.Context()))
+	require.OK(t, ib.Ready(t.Context()))
+	require.Equal(t, "the released version's check", old.Ask(t, "check"), "ok")
+	require.Equal(t, "a new event in the released process", old.Ask(t, "send kept"), "old invoice of kept")
+
+	invoicing.LeaveUnsent(t, after...)
+
+	for _, id := range after {
+		require.Equal(t, "the released process's messages", old.Ask(t, "send "+id), "invoice of "+id)
+	}
+
+	invoicing.Send(t, before...)
+	fixture.StartUpkeep(t, ib)
+	s.awaitOutputs(t, "true", 1)
+	require.Equal(t, "the current process's messages", slices.Sorted(slices.Values(invoicing.Sent())),
+		slices.Concat(running.Numbered("invoice of after%d", 6), running.Numbered("old invoice of before%d", 6)))
+	require.Equal(t, "the released process's messages for a duplicate", old.Ask(t, "send "+before[0]), "")
+
+	_, err = ib.Purge(t.Context(), 0)
+	require.OK(t, err)
+	require.Equal(t, "outputs after the retention", s.count(t, s.table+"_outputs"), 0)
+}
+
+func TestOutputsStayOnTheirShardUntilTheyArePublished(t *testing.T) {
+	t.Parallel()
+
+	const events = 6
+
+	s := newService(t, shop, "text")
+	s.SetTiming(t, func(d *timing.Durations) { d.Resend = 300 * time.Millisecond })
+
+	ib := s.newInbox(t, s.DB, byID)
+	invoicing := fixture.NewInvoicing(t, ib)
+
+	invoicing.LeaveUnsent(t, running.Numbered("after%d", events)...)
+	s.requireOutputsOnEachShard(t)
+	invoicing.Send(t, running.Numbered("before%d", events)...)
+	s.awaitOutputs(t, "last_error IS NULL", 0)
+
+	purged, err := ib.Purge(t.Context(), 0)
+	require.OK(t, err)
+	require.Equal(t, "purged", purged, events)
+
+	fixture.StartUpkeep(t, ib)
+	s.awaitOutputs(t, "true", 0)
+	require.Equal(t, "invoices", slices.Sorted(slices.Values(invoicing.Sent())),
+		slices.Concat(running.Numbered("invoice of after%d", events), running.Numbered("invoice of before%d", events)))
+}
