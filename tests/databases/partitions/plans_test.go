@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/engines/postgres"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -41,6 +43,10 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 
 		db.Exec(t, "INSERT INTO "+db.Table("inbox_payloads")+" (key, queue, due_at, attempts, message) VALUES ($1, $2, now(), 0, '')", queueName.String(), queueName.String())
 
+		id := eventAt(today().Add(3 * time.Hour))
+		unsent := identity.Key(inbox.KeyOf(inbox.Event{Consumer: "billing", ID: id}))
+		fixture.NewInvoicing(t, db.New(t, consumer)).LeaveUnsent(t, id)
+
 		e := postgres.Engine{}
 		own := func(ctx context.Context, fn func(tx *store.Tx) error) error { return s.Write(ctx, fn) }
 		handlers := func(ctx context.Context, fn func(tx *store.Tx) error) error {
@@ -66,6 +72,18 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 			"record":    func(ctx context.Context, tx *store.Tx) error { _, err := e.Record(ctx, tx, key, true); return err },
 			"store outputs": func(ctx context.Context, tx *store.Tx) error {
 				_, err := e.StoreOutputs(ctx, tx, key, store.Outputs{Encoded: []byte{}})
+				return err
+			},
+			"waiting outputs": func(ctx context.Context, tx *store.Tx) error {
+				waiting, err := e.WaitingOutputs(ctx, tx, store.Position{}, 10)
+				require.Equal(t, "waiting", len(waiting), 1)
+
+				return err
+			},
+			"find waiting outputs": func(ctx context.Context, tx *store.Tx) error {
+				waiting, err := e.FindWaitingOutputs(ctx, tx, []identity.Key{unsent})
+				require.Equal(t, "waiting", len(waiting), 1)
+
 				return err
 			},
 			"store events": func(ctx context.Context, tx *store.Tx) error { _, err := e.StoreEvents(ctx, tx, events); return err },
@@ -97,7 +115,10 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 			"forget": func(ctx context.Context, tx *store.Tx) error { _, err := e.Forget(ctx, tx, key, true); return err },
 		} {
 			ctx, run := context.Background(), handlers
-			if slices.Contains([]string{"store events", "fetch", "release", "stats", "probe", "finish", "discard", "purge", "describe", "forget"}, name) {
+			if slices.Contains([]string{
+				"store events", "fetch", "release", "stats", "probe", "finish", "discard", "purge", "describe", "forget",
+				"waiting outputs", "find waiting outputs",
+			}, name) {
 				run = own
 			}
 

@@ -175,7 +175,7 @@ func TestOutputStatements(t *testing.T) {
 		}
 	})
 
-	testdb.ForEach(t, testdb.All, "list each waiting row once, even if their times are equal", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "list each waiting row with a record once, even if their times are equal", func(t *testing.T, db *testdb.DB) {
 		ids := everyKind(2)
 		o := openOutputs(t, db, ids...)
 
@@ -188,6 +188,10 @@ func TestOutputStatements(t *testing.T) {
 
 		all := db.WaitingOutputs(t)
 		require.Equal(t, "rows", len(all), len(ids))
+
+		// As for a moment after an older version has emptied a partition.
+		db.Exec(t, "DELETE FROM "+db.Table("inbox")+" WHERE event_id = $1", all[1].Event.ID)
+		all = slices.Delete(all, 1, 2)
 
 		var after store.Position
 
