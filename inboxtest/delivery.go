@@ -6,22 +6,23 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 // consumer is a router with one handler behind the inbox.
 type consumer struct {
+	env    *Env
 	router *message.Router
 	source *source
+	sink   *sink
 	ended  chan error
 }
 
-func startConsumer(t testing.TB, ib *inbox.Inbox, h message.HandlerFunc) *consumer {
+func startConsumer(t testing.TB, env *Env, h message.HandlerFunc) *consumer {
 	t.Helper()
 
 	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
@@ -29,10 +30,12 @@ func startConsumer(t testing.TB, ib *inbox.Inbox, h message.HandlerFunc) *consum
 		t.Fatalf("inboxtest: %v", err)
 	}
 
-	c := &consumer{router, &source{messages: make(chan *message.Message)}, make(chan error, 1)}
+	env.deletePublished() // the test may have used the inbox directly
 
-	router.AddMiddleware(report, ib.Middleware)
-	router.AddHandler("inboxtest", "inboxtest_in", c.source, "inboxtest_out", discard{}, h)
+	c := &consumer{env, router, &source{messages: make(chan *message.Message)}, &sink{}, make(chan error, 1)}
+
+	router.AddMiddleware(report, env.Inbox.Middleware)
+	router.AddHandler("inboxtest", "inboxtest_in", c.source, "inboxtest_out", c.sink, env.startHistory(h))
 
 	go func() { c.ended <- router.Run(context.Background()) }()
 
@@ -53,9 +56,9 @@ func (c *consumer) stop() {
 
 // delivery is the result of delivering one copy of a message.
 type delivery struct {
-	kept    []*message.Message // published through Inbox.Publisher after the commit
-	outputs []*message.Message // returned
-	err     error              // why the message was nacked: an error of the handler or the inbox, or a panic
+	published []*message.Message // see [history.endDelivery]
+	outputs   []*message.Message // returned to the router by this delivery
+	err       error              // an error of the handler or the inbox, or a panic
 }
 
 type reportKey struct{}
@@ -65,20 +68,21 @@ func isOfMessage(ctx context.Context) bool { return ctx.Value(reportKey{}) != ni
 
 // deliver delivers a copy of the message, so that changes by the handler do not affect the next delivery.
 func (c *consumer) deliver(msg *message.Message) delivery {
-	reported, kept := make(chan delivery, 1), &keptList{}
+	reported := make(chan delivery, 1)
 
 	again := msg.Copy()
 	again.Payload = bytes.Clone(msg.Payload)
-	again.SetContext(context.WithValue(context.WithValue(msg.Context(), reportKey{}, reported), keptKey{}, kept))
+	again.SetContext(context.WithValue(context.WithValue(msg.Context(), reportKey{}, reported), trailKey{}, &trail{history: &history{}}))
 
 	c.source.messages <- again
 	d := <-reported
-	d.kept = kept.all()
 
 	select {
 	case <-again.Acked():
 	case <-again.Nacked():
 	}
+
+	c.env.deletePublished()
 
 	return d
 }
@@ -87,6 +91,7 @@ func (c *consumer) deliver(msg *message.Message) delivery {
 func report(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
 		reported, _ := msg.Context().Value(reportKey{}).(chan delivery)
+		tr, _ := msg.Context().Value(trailKey{}).(*trail)
 		returned := false
 
 		defer func() {
@@ -98,7 +103,7 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 				msg.Nack() // the router does not
 			}
 
-			reported <- delivery{outputs: outputs, err: err}
+			reported <- delivery{published: tr.history.endDelivery(outputs, err), outputs: outputs, err: err}
 		}()
 
 		outputs, err = h(msg)
@@ -124,8 +129,15 @@ func (s *source) Close() error {
 	return nil
 }
 
-// discard publishes nowhere.
-type discard struct{}
+// sink publishes nowhere, and fails while it is down.
+type sink struct{ down atomic.Bool }
 
-func (discard) Publish(string, ...*message.Message) error { return nil }
-func (discard) Close() error                              { return nil }
+func (s *sink) Publish(string, ...*message.Message) error {
+	if s.down.Load() {
+		return errInjected
+	}
+
+	return nil
+}
+
+func (*sink) Close() error { return nil }

@@ -16,8 +16,9 @@
 //
 // [RequireOnce] runs the handler in a router, behind the inbox's middleware. It makes the handler fail and panic after
 // its work, makes each of its statements fail, cancels its context, and makes the commit fail, conflict with another
-// transaction, or succeed with its response lost. It also delivers duplicates, both sequentially and concurrently.
-// Unless the effect occurs exactly once, the test fails and explains the most likely mistake.
+// transaction, or succeed with its response lost. It also fails to publish the returned messages, and delivers duplicates,
+// both sequentially and concurrently. Unless the effect occurs exactly once, the test fails and explains the most likely
+// mistake.
 //
 // # The effect
 //

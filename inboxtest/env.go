@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/url"
 	"path/filepath"
+	"slices"
+	"sync"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -21,7 +23,9 @@ type Env struct {
 	// Inbox is the inbox in front of the handler, on the same database as DB.
 	Inbox *inbox.Inbox
 
-	faults *faults
+	faults    *faults
+	publisher message.Publisher // of Inbox
+	histories sync.Map          // *history by inbox.Key
 }
 
 // New returns an inbox on an SQLite database in a temporary file. Pass the options that determine how events are
@@ -72,6 +76,8 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 
 	t.Cleanup(func() { _ = failing.Close() })
 
+	opts = append(slices.Clone(opts), inbox.WithHooks(inbox.Hooks{Duplicate: env.continueHistory}))
+
 	var err error
 	if env.Inbox, err = inbox.New(failing, dialect, opts...); err != nil {
 		t.Fatalf("inboxtest: %v", err)
@@ -82,6 +88,8 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 	if err := errors.Join(env.observePublishers(), env.Inbox.Migrate(context.Background())); err != nil {
 		t.Fatalf("inboxtest: %v", err)
 	}
+
+	t.Cleanup(env.deletePublished) // waits for the inbox's timer before the pools are closed
 
 	return env
 }
@@ -138,13 +146,16 @@ func handlerFunc[H Handler](h H) message.HandlerFunc {
 // Deliver delivers a copy of the message once, to the handler in a router behind the inbox. It returns the messages
 // that [inbox.Inbox.Publisher] published after the commit, followed by the messages that the handler returned, or the error
 // that nacked the message; a panic is returned as an error.
+//
+// For a duplicate, Deliver returns the event's messages again, although the inbox publishes only the messages that have not gone
+// out. To count the copies, pass a publisher that records them to [inbox.Inbox.Publisher].
 func Deliver[H Handler](t testing.TB, env *Env, handler H, msg *message.Message) ([]*message.Message, error) {
 	t.Helper()
 
-	c := startConsumer(t, env.Inbox, handlerFunc(handler))
+	c := startConsumer(t, env, handlerFunc(handler))
 	defer c.stop()
 
 	d := c.deliver(msg)
 
-	return append(d.kept, d.outputs...), d.err
+	return d.published, d.err
 }

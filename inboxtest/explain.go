@@ -142,8 +142,8 @@ func (r *requirement) checkIDs() {
 	}
 }
 
-// checkOutputs requires that each delivery publishes the messages that the handler returned when it was committed. With
-// an outbox, no delivery may publish any.
+// checkOutputs requires that a delivery returns the messages that the handler returned when it was committed. With
+// an outbox, no delivery may return any.
 func (r *requirement) checkOutputs(outputs []*message.Message) {
 	r.t.Helper()
 

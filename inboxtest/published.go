@@ -2,7 +2,6 @@ package inboxtest
 
 import (
 	"slices"
-	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -10,44 +9,27 @@ import (
 )
 
 // observePublishers makes the Env see the messages of every publisher that the test creates with Inbox.Publisher.
-func (e *Env) observePublishers() error {
-	own, err := e.Inbox.Publisher("inboxtest.Env", discard{})
-	if err != nil {
+func (e *Env) observePublishers() (err error) {
+	if e.publisher, err = e.Inbox.Publisher("inboxtest.Env", &sink{}); err != nil {
 		return err
 	}
 
-	bridge.ObservePublishers(own, func(msg *message.Message, kept bool) {
-		switch list, ok := msg.Context().Value(keptKey{}).(*keptList); {
+	bridge.ObservePublishers(e.publisher, func(msg *message.Message, kept bool) {
+		switch tr, ok := msg.Context().Value(trailKey{}).(*trail); {
 		case !ok:
 			e.faults.notePublishWithoutContext()
 		case kept:
-			list.add(msg)
+			tr.history.add(msg)
 		}
 	})
 
 	return nil
 }
 
-type keptKey struct{}
-
-// keptList has the messages that Inbox.Publisher has published after the commit, in one delivery.
-type keptList struct {
-	mu       sync.Mutex
-	messages []*message.Message
-}
-
-func (l *keptList) add(msg *message.Message) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	l.messages = append(l.messages, msg)
-}
-
-func (l *keptList) all() []*message.Message {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	return slices.Clone(l.messages)
+// deletePublished makes the inbox delete its published messages now, as it does whenever a publisher is closed. The
+// inbox's timer would otherwise write later, and compete with the test's statements and its cleanup.
+func (e *Env) deletePublished() {
+	_ = e.publisher.Close() // a sink closes without an error
 }
 
 func (f *faults) notePublishWithoutContext() {
@@ -59,12 +41,12 @@ func (f *faults) notePublishWithoutContext() {
 	}
 }
 
-// checkKept requires that receivers can recognise the repetitions of the messages that a delivery has published.
-func (r *requirement) checkKept(kept []*message.Message) {
+// checkUUIDs requires that receivers can recognise the repetitions of an event's messages.
+func (r *requirement) checkUUIDs(published []*message.Message) {
 	r.t.Helper()
 
-	if i := slices.Index(uuidsOf(kept), ""); i >= 0 {
+	if i := slices.Index(uuidsOf(published), ""); i >= 0 {
 		r.t.Fatalf("inboxtest: published message %d of %d has no UUID: its receivers cannot tell its redelivery from another "+
-			"message. Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(kept))
+			"message. Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(published))
 	}
 }

@@ -3,10 +3,12 @@ package inboxtest_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
@@ -88,4 +90,140 @@ func TestMistakesInPublishingAreFound(t *testing.T) {
 			t.Errorf("the failure is %q, want %q", failure, want)
 		}
 	}
+}
+
+// flakyBroker records the payloads of its messages. Its first call for the topic "flaky" fails.
+type flakyBroker struct {
+	failed   bool
+	payloads []string
+}
+
+func (b *flakyBroker) Publish(topic string, messages ...*message.Message) error {
+	if topic == "flaky" && !b.failed {
+		b.failed = true
+
+		return errors.New("the broker is down")
+	}
+
+	b.payloads = append(b.payloads, payloadsOf(messages)...)
+
+	return nil
+}
+
+func (*flakyBroker) Close() error { return nil }
+
+func payloadsOf(messages []*message.Message) (payloads []string) {
+	for _, msg := range messages {
+		payloads = append(payloads, string(msg.Payload))
+	}
+
+	return payloads
+}
+
+// publishTo returns a handler that charges, publishes a message to each topic with the topic as its payload, and returns a receipt.
+func publishTo(t *testing.T, env *inboxtest.Env, broker message.Publisher, topics ...string) message.HandlerFunc {
+	t.Helper()
+
+	publisher, err := env.Inbox.Publisher("events", broker)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return func(msg *message.Message) ([]*message.Message, error) {
+		err := charge(msg)
+		for _, topic := range topics {
+			err = errors.Join(err, publisher.Publish(topic, message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), []byte(topic))))
+		}
+
+		return []*message.Message{order("receipt")}, err
+	}
+}
+
+func TestDeliverReturnsEachMessageOnceAfterAFailedPublish(t *testing.T) {
+	t.Parallel()
+
+	env, broker, msg := newEnv(t), &flakyBroker{}, order("1")
+	handler := publishTo(t, env, broker, "steady", "flaky")
+
+	published, err := inboxtest.Deliver(t, env, handler, msg)
+	if got := payloadsOf(published); err == nil || !slices.Equal(got, []string{"steady", "flaky"}) {
+		t.Fatalf("the first delivery returned %q and the error %v", got, err)
+	}
+
+	for range 2 {
+		published, err := inboxtest.Deliver(t, env, handler, msg)
+		if got := payloadsOf(published); err != nil || !slices.Equal(got, []string{"steady", "flaky", "receipt"}) {
+			t.Fatalf("a duplicate returned %q and the error %v", got, err)
+		}
+	}
+
+	if !slices.Equal(broker.payloads, []string{"steady", "flaky"}) {
+		t.Errorf("the broker got %q", broker.payloads)
+	}
+}
+
+func TestDeliverReturnsOnlyTheNewMessagesOfAForgottenEvent(t *testing.T) {
+	t.Parallel()
+
+	env, msg := newEnv(t), order("1")
+	handler := publishTo(t, env, &flakyBroker{}, "steady")
+
+	for range 2 {
+		published, err := inboxtest.Deliver(t, env, handler, msg)
+		if got := payloadsOf(published); err != nil || !slices.Equal(got, []string{"steady", "receipt"}) {
+			t.Fatalf("Deliver returned %q and the error %v", got, err)
+		}
+
+		if found, err := env.Inbox.Forget(t.Context(), inbox.Event{Consumer: "inboxtest", Source: "inboxtest_in", ID: msg.UUID}); !found || err != nil {
+			t.Fatalf("the event was not forgotten: %v", err)
+		}
+	}
+}
+
+// The inbox's timer would write while the test uses the database, or while it removes the file.
+func TestNoDeletionIsLeftForTheTimer(t *testing.T) {
+	t.Parallel()
+
+	env := newEnv(t)
+	handler := publishTo(t, env, &flakyBroker{}, "steady")
+	saved := inboxtest.Count(t, `SELECT count(*) FROM inbox_outputs`)
+
+	if _, err := inboxtest.Deliver(t, env, handler, order("1")); err != nil || saved(env.DB) != 0 {
+		t.Errorf("%d rows of outputs after Deliver: %v", saved(env.DB), err)
+	}
+
+	inboxtest.RequireOnce(t, env, handler, order("2"), inboxtest.Count(t, `SELECT count(*) FROM charges`))
+
+	if n := saved(env.DB); n != 0 {
+		t.Errorf("%d rows of outputs after RequireOnce", n)
+	}
+}
+
+func TestTheCleanupDeletesWhatTheTestHasPublishedWithoutDeliver(t *testing.T) {
+	t.Parallel()
+
+	db := newEnv(t).DB
+
+	t.Cleanup(func() { // after the cleanup of env
+		if n := inboxtest.Count(t, `SELECT count(*) FROM shop_outputs`)(db); n != 0 {
+			t.Errorf("%d rows of outputs after the cleanup", n)
+		}
+	})
+
+	env := inboxtest.NewWith(t, db, inbox.SQLite,
+		inbox.WithTable("shop"), inbox.WithConsumer(func(*message.Message) string { return "shop" }))
+
+	handler := chargeAndPublish(t, env, &uuidSet{}, receiptWith)
+	if _, err := env.Inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) { return nil, handler(msg) })(order("1")); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAHandlerThatRepliesPasses(t *testing.T) {
+	t.Parallel()
+
+	request := order("1")
+	request.Metadata.Set("_watermill_requestreply_op_id", "1")
+
+	inboxtest.RequireOnce(t, newEnv(t), chargeWithReceipt, request, inboxtest.Count(t, `SELECT count(*) FROM charges`))
 }

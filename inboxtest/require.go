@@ -29,9 +29,9 @@ const (
 // leave an effect. If the handler returns nil despite a cancelled context or a failed statement, its transaction must
 // contain the effect.
 //
-// Then RequireOnce delivers concurrent duplicates, loses the response to the first commit, and delivers more duplicates
-// sequentially. The effect must now exist once, and every delivery must return messages with the same UUIDs. The first
-// violation ends the test with an explanation.
+// Then RequireOnce delivers concurrent duplicates, loses the response to the first commit, and fails to publish the
+// returned messages. Finally it delivers more duplicates sequentially. The effect must now exist once, and each delivery
+// must return messages with the same UUIDs until they are published. The first violation ends the test with an explanation.
 //
 // The test also fails if the handler uses [inbox.Inbox.DB] or [inbox.Inbox.Publisher] without the message's context, or if it
 // writes only in [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
@@ -41,7 +41,7 @@ func RequireOnce[H Handler](t testing.TB, env *Env, handler H, msg *message.Mess
 	r := &requirement{t: t, env: env, msg: msg, effect: effect, handler: handlerFunc(handler)}
 	r.before = effect(env.DB)
 
-	r.consumer = startConsumer(t, env.Inbox, r.run)
+	r.consumer = startConsumer(t, env, r.run)
 	defer r.consumer.stop()
 	defer env.faults.arm(plan{})
 
@@ -71,7 +71,7 @@ type requirement struct {
 	outputs    []*message.Message // of the handler's latest run
 	firstRun   handlerRun
 	committed  bool
-	published  []string // the UUIDs that a delivery published first
+	published  []string // the UUIDs that a delivery returned first
 }
 
 // run calls the handler, and then makes something go wrong.
@@ -184,6 +184,7 @@ func (r *requirement) refuseCommit() {
 func (r *requirement) deliverAtOnce() {
 	r.t.Helper()
 	r.env.faults.arm(plan{commits: []error{errAnswerLost}})
+	r.consumer.sink.down.Store(true)
 
 	var (
 		deliveries [atTheSameTime]delivery
@@ -196,6 +197,7 @@ func (r *requirement) deliverAtOnce() {
 
 	all.Wait()
 	r.env.faults.arm(plan{})
+	r.consumer.sink.down.Store(false)
 
 	outcome := deliveries[0]
 
@@ -218,15 +220,16 @@ func (r *requirement) deliverAtOnce() {
 	for _, d := range deliveries {
 		if d.err == nil {
 			r.checkOutputs(d.outputs)
-			r.checkKept(d.kept)
+			r.checkUUIDs(d.published)
 		}
 	}
 }
 
+// deliverAgain publishes the returned messages with its first delivery. Later deliveries return only replies.
 func (r *requirement) deliverAgain() {
 	r.t.Helper()
 
-	for range oneByOne {
+	for i := range oneByOne {
 		d := r.consumer.deliver(r.msg)
 		r.checkEffect("the message was delivered again after it had been handled", d)
 
@@ -234,6 +237,8 @@ func (r *requirement) deliverAgain() {
 			r.t.Fatalf("inboxtest: the message was delivered again after it had been handled, but was not acked: %v", d.err)
 		}
 
-		r.checkOutputs(d.outputs)
+		if i == 0 || len(d.outputs) > 0 {
+			r.checkOutputs(d.outputs)
+		}
 	}
 }

@@ -1,0 +1,85 @@
+package inboxtest
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// history has the messages that the deliveries of one event have published. The inbox does not publish them for a
+// duplicate, but [Deliver] still returns them.
+type history struct {
+	mu       sync.Mutex
+	recent   []*message.Message // given to a broker by Inbox.Publisher since the latest delivery ended
+	kept     []*message.Message // given to a broker by Inbox.Publisher before that, without repetitions
+	returned []*message.Message
+}
+
+func (h *history) add(msg *message.Message) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	h.recent = append(h.recent, msg)
+}
+
+// endDelivery records the middleware's result. It returns all messages of the event, or, after an error, the messages
+// that the failed delivery has given to a broker.
+func (h *history) endDelivery(returned []*message.Message, err error) []*message.Message {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	recent, earlier := h.recent, uuidsOf(h.kept)
+	h.recent = nil
+
+	for _, msg := range recent {
+		if i := slices.Index(earlier, msg.UUID); i >= 0 {
+			earlier = slices.Delete(earlier, i, i+1) // a handler may publish one message to several topics
+		} else {
+			h.kept = append(h.kept, msg)
+		}
+	}
+
+	if err != nil {
+		return recent
+	}
+
+	if len(returned) > 0 {
+		h.returned = returned
+	}
+
+	return slices.Concat(h.kept, h.returned)
+}
+
+// trail is in the context of a delivery, and leads to the history of its event.
+type trail struct {
+	history    *history
+	ranHandler bool
+}
+
+type trailKey struct{}
+
+// startHistory gives an event a new history whenever its handler runs, because the inbox may have forgotten the event.
+func (e *Env) startHistory(h message.HandlerFunc) message.HandlerFunc {
+	return func(msg *message.Message) ([]*message.Message, error) {
+		tr := msg.Context().Value(trailKey{}).(*trail)
+		tr.ranHandler = true
+
+		if ev, ok := inbox.EventFromContext(msg.Context()); ok {
+			e.histories.Store(inbox.KeyOf(ev), tr.history)
+		}
+
+		return h(msg)
+	}
+}
+
+// continueHistory is the hook for duplicates. After the handler has run, a duplicate is an event nested in the handler.
+func (e *Env) continueHistory(ctx context.Context, ev inbox.Event) {
+	if tr, ok := ctx.Value(trailKey{}).(*trail); ok && !tr.ranHandler {
+		h, _ := e.histories.LoadOrStore(inbox.KeyOf(ev), tr.history)
+		tr.history = h.(*history)
+	}
+}
