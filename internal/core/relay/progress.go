@@ -67,7 +67,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	}
 
 	// Another process may have published more than this process knows.
-	if isFirst = p == nil || p.left.Stamp != d.Outputs.Stamp || size(d.Outputs) < size(p.left); isFirst {
+	if isFirst = p == nil || p.left.Stamp != d.Outputs.Stamp || isAhead(d.Outputs, p.left); isFirst {
 		p = &progress{left: d.Outputs}
 		p.left.Returned = withoutCancel(publish.Copy(d.Outputs.Returned))
 	}
@@ -196,6 +196,12 @@ func (p *progress) readAnswer() {
 func (p *progress) dropReturned() {
 	p.left.Returned = nil
 	p.changes++
+}
+
+// isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer saved may
+// have become a publication, which leaves the size unchanged.
+func isAhead(saved, known wire.Outputs) bool {
+	return size(saved) < size(known) || len(saved.Returned) < len(known.Returned)
 }
 
 // size counts the calls of publishers that outputs need.

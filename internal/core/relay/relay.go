@@ -75,8 +75,8 @@ type Delivery struct {
 	Outputs wire.Outputs     // as committed, or as read from the database
 	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run
 
-	SkipsKept bool // this delivery has already published the messages of inbox.Publisher
-	Returns   bool // the caller is going to return the returned messages to the router
+	// Returns is set if the caller is going to return the returned messages to the router.
+	Returns bool
 	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a request.
 	Leased bool
 	// IsNested is set if another handler gets the returned messages, and may still fail.
@@ -106,10 +106,8 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		d.failed = make(publish.Failures)
 	}
 
-	if !d.SkipsKept {
-		left.Kept, err = r.Publishers.PublishKept(ctx, d.Event.Event, left.Kept, d.failed)
-		r.update(p, func() { p.noteKept(left.Kept, err, d.routerTopic() != "") })
-	}
+	left.Kept, err = r.Publishers.PublishKept(ctx, d.Event.Event, left.Kept, d.failed)
+	r.update(p, func() { p.noteKept(left.Kept, err, d.routerTopic() != "") })
 
 	if !d.Returns || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
 		return nil, err
