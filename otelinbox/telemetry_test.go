@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -315,22 +316,40 @@ func (r recorder) Publish(_ string, messages ...*message.Message) error {
 
 func (recorder) Close() error { return nil }
 
+// failsOnce passes its messages on, but reports that its first call has failed.
+type failsOnce struct {
+	message.Publisher
+
+	failed bool
+}
+
+func (p *failsOnce) Publish(topic string, messages ...*message.Message) error {
+	if err := p.Publisher.Publish(topic, messages...); err != nil || p.failed {
+		return err
+	}
+
+	p.failed = true
+
+	return io.ErrClosedPipe
+}
+
 func TestKeptMessagesStayInTheTraceOfTheirHandler(t *testing.T) {
 	t.Parallel()
 
 	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
 	published := make(recorder, 1)
 
-	publisher, err := s.ib.Publisher("events", published)
+	publisher, err := s.ib.Publisher("events", &failsOnce{Publisher: published})
 	requireOK(t, err)
 
 	handler := s.Middleware(s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		return nil, publisher.Publish("receipts", message.NewMessageWithContext(msg.Context(), "o1", nil))
 	}))
 
-	for range 2 { // the duplicate has a trace of its own
-		_, err := handler(newMessage("e1"))
-		requireOK(t, err)
+	for _, want := range []error{io.ErrClosedPipe, nil} { // the duplicate has a trace of its own
+		if _, err := handler(newMessage("e1")); !errors.Is(err, want) {
+			t.Fatalf("got the error %v, want %v", err, want)
+		}
 
 		first := named(s.spans.GetSpans(), "process ")[0].SpanContext
 		if got := (<-published).Metadata["traceparent"]; !strings.Contains(got, first.TraceID().String()+"-"+first.SpanID().String()) {

@@ -63,12 +63,17 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 	forEachEngine(t, "are published in the order of their key, also for duplicates", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 		n := newNotices(t, s)
+		n.refused = "e3"
 
-		requireOK(t, s.together(t, inLine("e3", "e1")...))
-		requireOK(t, s.together(t, inLine("e3", "e1", "e2")...))
+		require.ErrorIs(t, s.together(t, inLine("e3", "e1")...)[0].err, errBroken)
+
+		for range 2 { // the second round has nothing left to publish
+			requireOK(t, s.together(t, inLine("e3", "e1", "e2")...))
+		}
+
 		s.requireShared(t, "e3", "e1")
 		s.requireRuns(t, times(1, "e1", "e2", "e3"))
-		require.Equal(t, "published", n.sent, []string{"e3", "e1", "e3", "e1", "e2"})
+		require.Equal(t, "published", n.sent, []string{"e3", "e1", "e2"})
 	})
 
 	forEachEngine(t, "do not overtake a message that could not be published", func(t *testing.T, db *testdb.DB) {
@@ -107,11 +112,14 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 		c.fails = func(_ int, msgs []*message.Message, _ *sql.Tx) error {
 			return errors.Join(n.about(msgs[0]), n.about(msgs[1]))
 		}
+		n.refused = "e2"
 
-		requireOK(t, c.together(t, deliveries("e1", "e2")...))
-		require.Equal(t, "published", len(n.sent), 2)
+		require.ErrorIs(t, c.together(t, deliveries("e1", "e2")...)[1].err, errBroken)
+		require.Equal(t, "published", n.sent, []string{"e1"})
 
-		requireOK(t, []result{c.deliver(message.NewMessageWithContext(context.Background(), "e2", nil))})
-		require.Equal(t, "published for the duplicate", n.sent[2:], []string{"e2"})
+		for _, id := range []string{"e2", "e2", "e1"} {
+			requireOK(t, []result{c.deliver(message.NewMessageWithContext(context.Background(), id, nil))})
+			require.Equal(t, "published after a duplicate of "+id, n.sent, []string{"e1", "e2"})
+		}
 	})
 }

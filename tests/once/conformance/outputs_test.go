@@ -121,7 +121,7 @@ func TestOutputs(t *testing.T) {
 	})
 
 	// MassTransit 3791, 4990
-	forEachEngine(t, "whose publishing fails after the commit are published by the redelivery", func(t *testing.T, db *testdb.DB) {
+	forEachEngine(t, "whose publishing fails after the commit are published once, by the redelivery", func(t *testing.T, db *testdb.DB) {
 		ib, s, w := db.New(t), newStation(t), newWorker(db)
 		w.then = func(int, *message.Message) ([]*message.Message, error) {
 			return message.Messages{message.NewMessage(newUUID(), []byte("1")), message.NewMessage(newUUID(), []byte("2"))}, nil
@@ -137,8 +137,14 @@ func TestOutputs(t *testing.T) {
 		first := invoices()
 		require.Equal(t, "number of outputs", len(first), 2)
 
-		s.publish(t, "orders", delivery("e1")) // may publish again, with the same ids
-		requireSameMessages(t, invoices(), append(first, first...))
+		s.publish(t, "orders", delivery("e1"))
+		requireSameMessages(t, invoices(), first)
+
+		require.Eventually(t, "the outputs are deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
+
+		outputs, err := deliver(newInbox(t, db, fixture.Source("orders")), w.handle, delivery("e1"))
+		require.OK(t, err)
+		require.Equal(t, "outputs in another process", len(outputs), 0)
 		w.requireRuns(t, 1)
 		db.RequireOnce(t, "e1")
 	})
@@ -206,8 +212,9 @@ func TestOutputs(t *testing.T) {
 	for name, opts := range map[string][]inbox.Option{"": nil, " with WithTxTimeout": {inbox.WithTxTimeout(require.Patience)}} {
 		forEachEngine(t, "of a passthrough handler are the incoming message"+name, func(t *testing.T, db *testdb.DB) {
 			ib, s := db.New(t, opts...), newStation(t)
+			publisher := &flaky{Publisher: s.pubsub, failures: 1, err: errors.New("broker is away")}
 			s.AddMiddleware(ib.Middleware)
-			s.AddHandler("copy", "in", s.pubsub, "out", s.pubsub, message.PassthroughHandler)
+			s.AddHandler("copy", "in", s.pubsub, "out", publisher, message.PassthroughHandler)
 			out := s.collect(t, "out")
 			s.start(t)
 
@@ -217,9 +224,9 @@ func TestOutputs(t *testing.T) {
 				s.publish(t, "in", msg)
 			}
 
-			require.Equal(t, "published", running.UUIDs(out()), []string{"e1", "e1"})
-			require.Equal(t, "metadata", out()[1].Metadata, message.Metadata{"k": "v"})
-			require.Equal(t, "payload", string(out()[1].Payload), "payload of e1")
+			require.Equal(t, "published", running.UUIDs(out()), []string{"e1"})
+			require.Equal(t, "metadata", out()[0].Metadata, message.Metadata{"k": "v"})
+			require.Equal(t, "payload", string(out()[0].Payload), "payload of e1")
 		})
 
 		forEachEngine(t, "made with the handler's context can be published after it"+name, func(t *testing.T, db *testdb.DB) {

@@ -107,7 +107,8 @@ func TestRouter(t *testing.T) {
 			var calls told
 
 			ib, s, w := db.New(t, inbox.WithHooks(calls.hooks())), newStation(t), returning(db, delivery("o1"))
-			add(s, ib, s.AddHandler("billing", "orders", s.pubsub, "invoices", s.pubsub, w.handle))
+			publisher := &flaky{Publisher: s.pubsub, failures: 1, err: errors.New("broker is away")}
+			add(s, ib, s.AddHandler("billing", "orders", s.pubsub, "invoices", publisher, w.handle))
 
 			invoices := s.collect(t, "invoices")
 			s.start(t)
@@ -116,8 +117,8 @@ func TestRouter(t *testing.T) {
 				s.publish(t, "orders", delivery("e1"))
 			}
 
-			require.Equal(t, "hooks", calls.calls, []string{"processed billing e1", "duplicate billing e1"})
-			require.Equal(t, "published", running.UUIDs(invoices()), []string{"o1", "o1"})
+			require.Equal(t, "hooks", calls.calls, []string{"processed billing e1", "duplicate billing e1", "duplicate billing e1"})
+			require.Equal(t, "published", running.UUIDs(invoices()), []string{"o1"})
 			db.RequireOnce(t, "e1")
 			requireRecorded(t, db, 1)
 		})

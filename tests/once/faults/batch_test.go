@@ -98,6 +98,8 @@ func (s *stage) runBatch(faults ...faultdriver.Fault) (boundaries int) {
 		msg := message.NewMessage(events[i], []byte("payload"))
 		msg.SetContext(ctx)
 
+		defer msg.Nack() // see stage.deliver
+
 		out, err := handler(msg)
 		if err == nil {
 			sent[i].sets = append(sent[i].sets, out)

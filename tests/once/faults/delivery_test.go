@@ -195,10 +195,13 @@ func (s *stage) prepare(p process, event string, sent *outputs) {
 	}
 }
 
-// deliver delivers an event in a new message, as brokers do.
+// deliver delivers an event in a new message, as brokers do. It nacks the message like a router whose publisher fails, so
+// that each later delivery must return the outputs again.
 func (s *stage) deliver(p process, event string, sent *outputs) error {
 	msg := message.NewMessage(event, []byte("payload"))
 	msg.SetContext(s.values)
+
+	defer msg.Nack()
 
 	out, err := p.inbox.Middleware(s.handle)(msg)
 	if err == nil {
@@ -210,7 +213,7 @@ func (s *stage) deliver(p process, event string, sent *outputs) error {
 	return err
 }
 
-// outputs are the messages that a router would have published: one set for each successful delivery.
+// outputs are the messages that a router would have tried to publish: one set for each successful delivery.
 type outputs struct {
 	sets []message.Messages
 }

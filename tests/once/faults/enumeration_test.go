@@ -9,15 +9,21 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/faultdriver"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestMain(m *testing.M) { leaks.Verify(m) }
+func TestMain(m *testing.M) {
+	// The timer's statements would take faults that are meant for a delivery. See TestFaultsWhileOutputsAreDeleted.
+	timing.Set(nil, func(d *timing.Durations) { d.Forget = time.Hour })
+	leaks.Verify(m)
+}
 
 // scenario says how the events are delivered.
 type scenario struct {

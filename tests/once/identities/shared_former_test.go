@@ -8,10 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -135,6 +138,28 @@ func TestFormerIdentity_leaves_no_copy_of_outputs(t *testing.T) {
 
 		return db.Count(t, "inbox_outputs")
 	}
+
+	testdb.ForEach(t, engines, "after they are published", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, func(d *timing.Durations) { d.Forget = time.Hour })
+		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)
+
+		publisher, err := s.Inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+		require.OK(t, err)
+
+		unpublished := s.deliver(t, newMessage("e1", "", "order", "o1"))[0].UUID
+
+		for id, order := range map[string]string{"e2": "o1", "e3": "o3"} {
+			require.OK(t, fixture.Handle(s.Inbox, newMessage(id, "", "order", order), func(ctx context.Context) error {
+				return publisher.Publish("invoices", message.NewMessageWithContext(ctx, "invoice "+id, nil))
+			}))
+		}
+
+		require.Equal(t, "outputs, with a copy for each order", outputs(t, db), 5)
+		require.OK(t, publisher.Close())
+		require.Equal(t, "outputs of the unpublished event, with their copy", outputs(t, db), 2)
+		require.Equal(t, "output for an old process",
+			newService(t, db, fixture.Consumer("billing")).deliver(t, newMessage("o1", ""))[0].UUID, unpublished)
+	})
 
 	testdb.ForEach(t, engines, "after Erase", func(t *testing.T, db *testdb.DB) {
 		s := newService(t, db, fixture.Consumer("billing"), wasOrderNumber)

@@ -9,12 +9,15 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -83,11 +86,15 @@ func (s *service) expectSavepoint(t *testing.T) {
 	require.OK(t, s.handle(t, s.committed()))
 }
 
+// withoutTimer keeps the deletion of published messages out of the round trips that a test counts.
+func withoutTimer(d *timing.Durations) { d.Forget = time.Hour }
+
 func TestRoundTripsPerEvent(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.Servers, "alone", func(t *testing.T, db *testdb.DB) {
 		db, line := db.ThroughWire(t)
+		db.SetTiming(t, withoutTimer)
 		s, onPool := newService(t, db, inbox.WithBatching(1)), &service{DB: db, joined: db.DB}
 
 		broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
@@ -152,6 +159,36 @@ func TestRoundTripsPerEvent(t *testing.T) {
 		require.Equal(t, "with TxFromContext", withTx, map[inbox.Dialect]int{inbox.Postgres: 4, inbox.MySQL: 7}[db.Engine.Dialect])
 
 		require.Equal(t, "a duplicate", fewest(func() error { return s.deliverTo(t.Context(), "known", s.committed(insert)) }), 4)
+	})
+
+	testdb.ForEach(t, testdb.Servers, "for deleting published messages", func(t *testing.T, db *testdb.DB) {
+		db, line := db.ThroughWire(t)
+		db.SetTiming(t, withoutTimer)
+		s := newService(t, db, inbox.WithBatching(1))
+
+		publisher, err := s.inbox.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+		require.OK(t, err)
+		t.Cleanup(func() { require.OK(t, publisher.Close()) })
+
+		deletion := func(events int) int64 {
+			for range events {
+				require.OK(t, s.handle(t, func(ctx context.Context) error { return publisher.Publish("charged", newMessage(ctx)) }))
+			}
+
+			require.Equal(t, "rows before the deletion", s.Count(t, "inbox_outputs"), events)
+
+			before := line.RoundTrips.Load()
+			fixture.DeletePublished(t, s.inbox)
+			trips := line.RoundTrips.Load() - before
+
+			require.Equal(t, "rows after the deletion", s.Count(t, "inbox_outputs"), 0)
+
+			return trips
+		}
+
+		// The first deletion prepares its statement, and pgx pings a connection that has been idle.
+		one, many := min(deletion(1), deletion(1), deletion(1)), min(deletion(20), deletion(20), deletion(20))
+		require.Equal(t, "round trips for 20 events, compared with 1 event", many, one)
 	})
 
 	testdb.ForEach(t, testdb.Servers, "in a batch", func(t *testing.T, db *testdb.DB) {

@@ -117,9 +117,7 @@ func TestRecipe_for_fx(t *testing.T) {
 	defer app.RequireStop()
 
 	requireOneCharge(t, db, source)
-
-	got := arrived()
-	require.Equal(t, "a receipt and its repetition", len(got) == 2 && got[0].UUID == got[1].UUID, true)
+	require.Equal(t, "receipts", len(arrived()), 1)
 }
 
 func (c *Charges) Add(ctx context.Context, reference string) error {

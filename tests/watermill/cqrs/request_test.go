@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -21,6 +22,7 @@ import (
 // desk is a service that answers commands.
 type desk struct {
 	*service
+	ib      *inbox.Inbox
 	bus     *cqrs.CommandBus
 	backend requestreply.Backend[requestreply.NoResult]
 	sent    *sentAnswers
@@ -57,9 +59,9 @@ func newDesk(t *testing.T, ackErrors bool, place func(ctx context.Context, s *se
 	answers := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 	t.Cleanup(func() { require.OK(t, answers.Close()) })
 
-	d := &desk{service: &service{router, db, pubsub}, sent: &sentAnswers{Publisher: answers, db: db, t: t}}
+	d := &desk{service: &service{router, db, pubsub}, ib: db.New(t), sent: &sentAnswers{Publisher: answers, db: db, t: t}}
 	r := replies{d.sent, func(err error) bool { return errors.Is(err, errBusiness) }}
-	router.AddMiddleware(r.Send, db.New(t).Middleware, r.Keep)
+	router.AddMiddleware(r.Send, d.ib.Middleware, r.Keep)
 
 	var err error
 
@@ -128,6 +130,7 @@ func TestRequestReply(t *testing.T) {
 
 		for range 2 {
 			require.ErrorNames(t, d.ask(t, "o1"), errBusiness.Error())
+			fixture.RequireReplyStays(t, d.db, d.ib)
 		}
 
 		require.Equal(t, "runs", runs, 1)
@@ -178,6 +181,7 @@ func TestRequestReply(t *testing.T) {
 
 		for range 2 {
 			require.OK(t, d.ask(t, "o1"))
+			fixture.RequireReplyStays(t, d.db, d.ib)
 		}
 
 		require.Equal(t, "runs", runs, 1)

@@ -41,7 +41,7 @@ func oneReceipt() []*message.Message { return message.Messages{message.NewMessag
 func TestCorrelationID(t *testing.T) {
 	t.Parallel()
 
-	t.Run("inside is stored with the outputs, which carry it when they are published again", func(t *testing.T) {
+	t.Run("inside is stored with the outputs, which carry it when a redelivery publishes them", func(t *testing.T) {
 		t.Parallel()
 
 		var (
@@ -56,16 +56,12 @@ func TestCorrelationID(t *testing.T) {
 
 		s.startPublishing(t, failsFirst{s.pubsub, &calls}, w, ib.Middleware, middleware.CorrelationID)
 		s.publish(t, correlated("e1", "c1"))
-		s.publish(t, newOrder("e1")) // published again, without the correlation id
+		s.publish(t, newOrder("e1")) // publishes nothing
 
 		w.requireRuns(t, 1)
-		require.Equal(t, "calls of Publish", calls.Load(), 3)
-		require.Equal(t, "published receipts", len(published()), 2)
-
-		for _, receipt := range published() {
-			require.Equal(t, "receipt", receipt.UUID, "receipt")
-			require.Equal(t, "correlation", middleware.MessageCorrelationID(receipt), "c1")
-		}
+		require.Equal(t, "calls of Publish", calls.Load(), 2)
+		require.Equal(t, "published receipts", running.UUIDs(published()), []string{"receipt"})
+		require.Equal(t, "correlation", middleware.MessageCorrelationID(published()[0]), "c1")
 	})
 
 	t.Run("inside reaches outputs that go through an outbox; outside comes too late for them", func(t *testing.T) {

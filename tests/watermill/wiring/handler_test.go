@@ -138,21 +138,28 @@ func TestAddHandler(t *testing.T) {
 		s.requireQuiet(t)
 	})
 
-	t.Run("publishes outputs again for a duplicate, also if the function has the middleware already", func(t *testing.T) {
+	t.Run("publishes outputs after a failure and not for a duplicate, also if the function has the middleware already", func(t *testing.T) {
 		t.Parallel()
 
 		s, out := newService(t), newPubSub(t)
 		published := running.Collect(t, out, "invoices")
 
-		_, err := s.ib.AddHandler(s.router, "billing", "orders", s.pubsub, "invoices", out,
+		flaky := &flakyPublisher{Publisher: out}
+		flaky.failures.Store(1)
+
+		_, err := s.ib.AddHandler(s.router, "billing", "orders", s.pubsub, "invoices", flaky,
 			s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 				return []*message.Message{msg}, s.failing(0)(msg)
-			}))
+			}), quickly)
 		require.OK(t, err)
 		running.Run(t, s.router)
-		s.deliver(t, "e1", "e1")
-		s.awaitOnce(t, "e1")
-		require.Equal(t, "outputs", len(published()), 2)
+
+		for range 2 {
+			s.deliver(t, "e1")
+			s.awaitOnce(t, "e1")
+			require.Equal(t, "outputs", running.UUIDs(published()), []string{"e1"})
+		}
+
 		s.requireQuiet(t)
 	})
 

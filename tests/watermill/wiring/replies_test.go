@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cqrsinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
@@ -113,6 +114,7 @@ func TestReplies(t *testing.T) {
 			require.OK(t, reply.Error)
 			require.Equal(t, "the call that replied", reply.HandlerResult, 3)
 			s.awaitOnce(t, "charge o1")
+			fixture.RequireReplyStays(t, s.db, s.ib)
 		}
 
 		s.requireQuiet(t)
@@ -131,6 +133,7 @@ func TestReplies(t *testing.T) {
 			for range 2 {
 				require.ErrorNames(t, ask().Error, errBusiness.Error())
 				s.awaitOnce(t)
+				fixture.RequireReplyStays(t, s.db, s.ib)
 			}
 		})
 	}
@@ -150,4 +153,50 @@ func TestReplies(t *testing.T) {
 		require.OK(t, s.serveRequests(t, requestSetup{plainPublisher: true}, s.charging(0))().Error)
 		s.requireOneWarning(t, "cqrsinbox.Replies")
 	})
+}
+
+func TestRepliesStayWhileOtherMessagesAreDeleted(t *testing.T) {
+	t.Parallel()
+
+	for name, isReturned := range map[string]bool{"returned": true, "given to Inbox.Publisher": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			s, out := newService(t), newPubSub(t)
+			replies, notices := running.Collect(t, out, "replies"), running.Collect(t, out, "notices")
+
+			publisher, err := s.ib.Publisher("events", out)
+			require.OK(t, err)
+
+			ofRequest := func(ctx context.Context, id string) *message.Message {
+				msg := message.NewMessageWithContext(ctx, id, nil)
+				msg.Metadata.Set(requestreply.OperationIDMetadataKey, "operation")
+
+				return msg
+			}
+
+			s.router.AddMiddleware(s.ib.Middleware)
+			s.router.AddHandler("billing", "orders", s.pubsub, "replies", publisher, func(msg *message.Message) ([]*message.Message, error) {
+				reply := ofRequest(msg.Context(), "reply")
+				reply.Metadata.Set(requestreply.HasErrorMetadataKey, "0")
+
+				err := publisher.Publish("notices", message.NewMessageWithContext(msg.Context(), "notice", nil))
+				if isReturned {
+					return message.Messages{reply}, err
+				}
+
+				return nil, errors.Join(err, publisher.Publish("replies", reply))
+			})
+			running.Run(t, s.router)
+
+			for range 2 {
+				running.Publish(t, s.pubsub, "orders", ofRequest(t.Context(), "request"))
+				fixture.RequireReplyStays(t, s.db, s.ib)
+			}
+
+			require.Equal(t, "replies", running.UUIDs(replies()), []string{"reply", "reply"})
+			require.Equal(t, "notices", running.UUIDs(notices()), []string{"notice"})
+			s.requireQuiet(t)
+		})
+	}
 }
