@@ -8,6 +8,9 @@
 // Half-way, the service is stopped while handlers are running, and started again. At the end, the program prints a
 // table, read from the database, that shows how often customers were charged.
 //
+// A duplicate does not repeat a receipt that has gone out. Only the restart may repeat a few receipts, under the same
+// UUIDs: the inbox records a few times a second which messages it has published.
+//
 // The exit code is 0 on success, 1 if an event was lost or handled twice in spite of the inbox, or 2 if the program
 // could not run.
 //

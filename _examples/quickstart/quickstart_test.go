@@ -108,8 +108,14 @@ func TestQuickstart(t *testing.T) {
 		o.requireRow(t, "doubled", 0)
 
 		deliveries, runs := o.row(t, "deliveries"), o.row(t, "handler runs")
-		if deliveries < 900 || runs <= 300 || o.row(t, "outputs sent") < 300 {
+		if deliveries < 900 || runs <= 300 {
 			t.Errorf("there was no trouble to survive:\n%s", o.stdout)
+		}
+
+		// The restart repeats the receipts that the first service has not recorded as published. These are usually a few,
+		// but on a stalled machine they can be all of its receipts.
+		if sent := o.row(t, "outputs sent"); sent < 300 || sent >= 600 {
+			t.Errorf("%d outputs sent for 300 events:\n%s", sent, o.stdout)
 		}
 
 		if skipped := o.row(t, "duplicates skipped"); skipped < 600 || skipped > deliveries-runs {
@@ -265,8 +271,8 @@ func TestKeptDatabase(t *testing.T) {
 	}
 }
 
-// A charge whose receipt is not there counts as lost. The inbox sends it again, so this needs a look at the database
-// before any delivery.
+// A charge whose receipt is not there counts as lost. A further run could send a receipt that was published just before
+// the exit, so this test reads the report directly.
 func TestMissingReceiptCountsAsLost(t *testing.T) {
 	t.Parallel()
 

@@ -63,9 +63,10 @@ func requireOrdersHandledOnce(t *testing.T, brokerURL string) {
 	}
 
 	requireOneInvoice(t, invoices, ids)
-	service.stop(t)
 
 	db := openTestDatabase(t, database)
+	awaitNoOutputs(ctx, t, db)
+	service.stop(t)
 
 	for query, want := range map[string]int{
 		`SELECT count(*) FROM charges`:               orders,
@@ -141,7 +142,7 @@ func subscribeToInvoices(ctx context.Context, t *testing.T, brokerURL string) <-
 	return invoices
 }
 
-// requireOneInvoice receives the invoices. Each comes twice, since a duplicate publishes it again, but with the same id.
+// requireOneInvoice receives the invoices. An invoice that comes again must have the same id.
 func requireOneInvoice(t *testing.T, invoices <-chan *message.Message, ids map[string]bool) {
 	t.Helper()
 
@@ -159,10 +160,9 @@ func requireOneInvoice(t *testing.T, invoices <-chan *message.Message, ids map[s
 		case !ids[i.OrderID]: // left by another test
 		case known == "":
 			first[i.OrderID] = msg.UUID
+			delete(missing, i.OrderID)
 		case known != msg.UUID:
 			t.Errorf("order %s has the invoices %s and %s", i.OrderID, known, msg.UUID)
-		default:
-			delete(missing, i.OrderID)
 		}
 
 		if len(missing) == 0 {
@@ -170,7 +170,23 @@ func requireOneInvoice(t *testing.T, invoices <-chan *message.Message, ids map[s
 		}
 	}
 
-	t.Errorf("%d orders do not have their invoice twice", len(missing))
+	t.Errorf("%d orders do not have their invoice", len(missing))
+}
+
+// awaitNoOutputs waits until the inbox has deleted the published invoices, so that no duplicate can send them again.
+func awaitNoOutputs(ctx context.Context, t *testing.T, db *sql.DB) {
+	t.Helper()
+
+	for tick := time.Tick(50 * time.Millisecond); ; <-tick {
+		var n int
+		if err := db.QueryRowContext(ctx, `SELECT count(*) FROM inbox_outputs`).Scan(&n); err != nil {
+			t.Fatalf("waiting for the deletion of the invoices: %v", err)
+		}
+
+		if n == 0 {
+			return
+		}
+	}
 }
 
 // runningService is the service of a test.
