@@ -87,7 +87,7 @@ func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
 		var reported error
 
 		outputs := message.Messages{refused, message.NewMessage("receipt", nil)}
-		publish.OnFailure(outputs, func(err error) { reported = err })
+		publish.OnResult(outputs, func(result publish.Result) { reported = result.Err })
 		require.ErrorNames(t, publish.Watch(pub).Publish(newTopic(), outputs...), cause)
 		require.ErrorIs(t, reported, publish.ErrRefused)
 	}
