@@ -15,17 +15,27 @@ type tally struct {
 	poisoned         int64 // further events, which must become dead letters
 	handled, effects int64 // events with an effect; all effects
 	unfinished, dead int64 // stored messages
+	outputs, waiting int64 // that must be published; events whose outputs wait
+	published        copies
+}
+
+func (t tally) isRight() bool {
+	return t.handled == t.events && t.effects == t.events && t.unfinished == 0 && t.dead == t.poisoned &&
+		t.published.outputs == t.outputs && t.published.unexplained == 0 && t.waiting == 0
 }
 
 func areRight(tallies []tally) bool {
-	return !slices.ContainsFunc(tallies, func(t tally) bool {
-		return t != tally{consumer: t.consumer, events: t.events, handled: t.events, effects: t.events, poisoned: t.poisoned, dead: t.poisoned}
-	})
+	return !slices.ContainsFunc(tallies, func(t tally) bool { return !t.isRight() })
 }
 
 func (t tally) String() string {
-	return fmt.Sprintf("%-26s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
+	line := fmt.Sprintf("%-26s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
 		t.consumer, t.events, t.events-t.handled, t.effects-t.handled, t.unfinished, t.dead, t.poisoned)
+	if t.outputs == 0 {
+		return line
+	}
+
+	return fmt.Sprintf("%s\n%35d outputs, %d missing, %d waiting; %s", line, t.outputs, t.outputs-t.published.outputs, t.waiting, t.published)
 }
 
 // account waits until everything is handled, or nothing moves any more, and says what has become of the events.
@@ -63,7 +73,7 @@ func (w *world) account(ctx context.Context) error {
 	case failed != nil:
 		return failed
 	case !areRight(tallies):
-		return fmt.Errorf("not every event has had its effect once, and nothing has happened for %s", patience)
+		return fmt.Errorf("not every event has had its effect once and its outputs as promised, and nothing has happened for %s", patience)
 	}
 
 	fmt.Println("Every event has had its effect once.")
@@ -71,11 +81,17 @@ func (w *world) account(ctx context.Context) error {
 	return nil
 }
 
-// tallies asks the database, and not the services.
+// tallies asks the database and the journal, and not the services.
 func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 	counts, err := w.db.count(ctx)
 	if err != nil {
 		return nil, err
+	}
+
+	if w.journal != nil {
+		if err := w.journal.update(); err != nil {
+			return nil, err
+		}
 	}
 
 	for _, s := range w.streams {
@@ -83,6 +99,11 @@ func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 			consumer := consumerOf(s.Name(), mode)
 			t := counts[consumer]
 			t.consumer, t.events, t.poisoned = consumer, s.published.Load(), s.poisoned.Load()
+
+			if w.journal != nil {
+				t.outputs, t.published = t.events*outputsPerEvent[mode], w.journal.copies[consumer]
+			}
+
 			tallies = append(tallies, t)
 		}
 	}

@@ -121,7 +121,38 @@ func (db *database) count(ctx context.Context) (map[string]tally, error) {
 		}
 	}
 
-	return found, rows.Err()
+	return found, errors.Join(rows.Err(), db.countWaiting(ctx, found))
+}
+
+// countWaiting adds the events whose outputs wait. These include published outputs that have not been deleted.
+func (db *database) countWaiting(ctx context.Context, tallies map[string]tally) error {
+	rows, err := db.QueryContext(ctx, `
+		SELECT l.consumer, count(*) FROM inbox_outputs AS o JOIN inbox AS l ON l.key = o.key
+		WHERE o.waits_since IS NOT NULL GROUP BY l.consumer
+		UNION ALL
+		SELECT l.consumer, count(*) FROM stored_outputs AS o JOIN stored AS l ON l.key = o.key
+		WHERE o.waits_since IS NOT NULL GROUP BY l.consumer`)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+
+	for rows.Next() {
+		var (
+			consumer string
+			waiting  int64
+		)
+
+		if err := rows.Scan(&consumer, &waiting); err != nil {
+			return err
+		}
+
+		t := tallies[consumer]
+		t.waiting = waiting
+		tallies[consumer] = t
+	}
+
+	return rows.Err()
 }
 
 // addPast fills the partitioned ledger, as if events had come at this rate for the whole retention. Every five minutes, a

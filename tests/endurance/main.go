@@ -7,7 +7,8 @@
 //
 // `make chaos` kills, freezes, disconnects and slows down everything, and fills the database's disk, in a random order that
 // -seed repeats. It also sends poison messages and messages that kill the process, and fails over to a synchronous standby.
-// Each service has a second process, which takes over what the first one loses.
+// Each service has a second process, which takes over what the first one loses. Its handlers also publish messages: none may be
+// lost or still wait at the end, and each further copy needs a cause.
 package main
 
 import (
@@ -58,6 +59,7 @@ func main() {
 	flag.StringVar(&service.Broker, "service", "", "internal: be a service behind this broker")
 	flag.StringVar(&service.BrokerAddr, "broker-addr", "", "internal")
 	flag.StringVar(&service.DSN, "dsn", "", "internal")
+	flag.StringVar(&service.Journal, "journal", "", "internal")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -83,6 +85,7 @@ type world struct {
 	database node
 	disk     *disk    // of the database; nil: it has none of its own
 	cluster  *cluster // nil without a standby
+	journal  *journal // nil without -chaos
 	db       *database
 	streams  []*stream
 	ends     []func() error // stop what was started
@@ -208,6 +211,17 @@ func (w *world) start(ctx context.Context) (err error) {
 
 	w.ends = append(w.ends, w.db.Close)
 
+	var journalPath string
+
+	if w.chaos {
+		journalPath = filepath.Join(w.dir, "outputs.jsonl")
+		if w.journal, err = createJournal(journalPath); err != nil {
+			return err
+		}
+
+		w.ends = append(w.ends, w.journal.file.Close)
+	}
+
 	for _, name := range brokers {
 		server, err := servers.New(name, filepath.Join(w.dir, name))
 		if err != nil {
@@ -221,6 +235,7 @@ func (w *world) start(ctx context.Context) (err error) {
 
 		s := &stream{node: node, service: &service{log: filepath.Join(w.dir, name+"-service.log"), spec: serviceSpec{
 			Broker: name, BrokerAddr: node.through(), Database: w.settings.database, DSN: w.database.through() + used.timeout,
+			Journal: journalPath,
 		}}}
 		w.streams = append(w.streams, s)
 

@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -56,8 +57,8 @@ func openInbox(db *sql.DB, e engine, mode string, opts ...inbox.Option) (*inbox.
 // consumerOf returns the name of the consumer of a mode behind a broker.
 func consumerOf(broker, mode string) string { return broker + " " + mode }
 
-// serviceSpec tells a process which service it is.
-type serviceSpec struct{ Broker, BrokerAddr, Database, DSN string }
+// serviceSpec tells a process which service it is. Its handlers publish only if it has a journal.
+type serviceSpec struct{ Broker, BrokerAddr, Database, DSN, Journal string }
 
 // run is a service with a handler for each mode.
 func (spec serviceSpec) run(ctx context.Context) error {
@@ -79,15 +80,31 @@ func (spec serviceSpec) run(ctx context.Context) error {
 		return err
 	}
 
+	var journal *journalPublisher
+
+	if spec.Journal != "" {
+		if journal, err = openJournalPublisher(spec.Journal); err != nil {
+			return err
+		}
+		defer journal.file.Close()
+		defer timing.Set(db, relayTiming)()
+	}
+
 	for _, mode := range modes {
 		ib, err := openInbox(db, used, mode, inbox.WithLogger(log))
 		if err != nil {
 			return err
 		}
 
-		go ib.Run(ctx) //nolint:errcheck // it logs its error
+		h := handler{engine: used, consumer: consumerOf(spec.Broker, mode)}
 
-		consumer := consumerOf(spec.Broker, mode)
+		if journal != nil {
+			if h.events, err = ib.Publisher("events", journal); err != nil {
+				return err
+			}
+		}
+
+		go ib.Run(ctx) //nolint:errcheck // it logs its error
 
 		sub, err := spec.subscriber(mode, log)
 		if err != nil {
@@ -99,28 +116,17 @@ func (spec serviceSpec) run(ctx context.Context) error {
 			opts = append(opts, inbox.WithStoreOnFailure())
 		}
 
-		if sub, err = ib.Subscriber(consumer, sub, opts...); err != nil {
+		if sub, err = ib.Subscriber(h.consumer, sub, opts...); err != nil {
 			return err
 		}
 
-		handler := router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
-			write := func(tx *sql.Tx) error {
-				_, err := tx.ExecContext(msg.Context(), used.insert, consumer, msg.UUID)
-				if err != nil {
-					return err
-				}
-
-				return misbehave(msg, tx, used)
-			}
-
-			if tx, ok := inbox.TxFromContext(msg.Context()); ok {
-				return write(tx)
-			}
-
-			return inbox.InTx(msg.Context(), write)
-		})
-		if mode == sameTransaction {
-			handler.AddMiddleware(ib.Middleware)
+		switch {
+		case mode == stored:
+			router.AddConsumerHandler(h.consumer, topic, sub, h.handle)
+		case h.events == nil:
+			router.AddConsumerHandler(h.consumer, topic, sub, h.handle).AddMiddleware(ib.Middleware)
+		default:
+			router.AddHandler(h.consumer, topic, sub, returnedTopic, h.events, h.handleAndReturn).AddMiddleware(ib.Middleware)
 		}
 	}
 
@@ -133,6 +139,44 @@ func (spec serviceSpec) run(ctx context.Context) error {
 	}()
 
 	return router.Run(ctx)
+}
+
+// handler writes the effect of an event.
+type handler struct {
+	engine   engine
+	consumer string
+	events   message.Publisher // nil: the handler publishes nothing
+}
+
+func (h handler) handle(msg *message.Message) error {
+	ctx := msg.Context()
+
+	write := func(tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, h.engine.insert, h.consumer, msg.UUID)
+		if err == nil && h.events != nil {
+			err = h.events.Publish(sentTopic, newOutput(ctx, h.consumer, msg))
+		}
+
+		if err != nil {
+			return err
+		}
+
+		return misbehave(msg, tx, h.engine)
+	}
+
+	if tx, ok := inbox.TxFromContext(ctx); ok {
+		return write(tx)
+	}
+
+	return inbox.InTx(ctx, write)
+}
+
+func (h handler) handleAndReturn(msg *message.Message) ([]*message.Message, error) {
+	if err := h.handle(msg); err != nil {
+		return nil, err
+	}
+
+	return []*message.Message{newOutput(msg.Context(), h.consumer, msg)}, nil
 }
 
 // service is a process that can be killed, frozen and started again.
@@ -157,7 +201,8 @@ func (s *service) start() error {
 	}
 	defer log.Close()
 
-	s.cmd = exec.Command(self, "-service", s.spec.Broker, "-broker-addr", s.spec.BrokerAddr, "-database", s.spec.Database, "-dsn", s.spec.DSN)
+	s.cmd = exec.Command(self, "-service", s.spec.Broker, "-broker-addr", s.spec.BrokerAddr, "-database", s.spec.Database, "-dsn", s.spec.DSN,
+		"-journal", s.spec.Journal)
 	s.cmd.Stderr = log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // which keeps the Ctrl-C of a terminal away
 
