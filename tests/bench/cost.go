@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
 
@@ -231,56 +230,21 @@ func directly(_ context.Context, handler message.HandlerFunc) (func(string) erro
 
 // throughRouter delivers as a service does: each message has a new goroutine, and a context that drivers must watch.
 func throughRouter(ctx context.Context, handler message.HandlerFunc) (func(string) error, func() error, error) {
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
-	if err != nil {
-		return nil, nil, err
-	}
-
-	messages, stopped := make(channelSubscriber), make(chan error, 1)
-
 	var failure error // written before the nack
 
-	router.AddConsumerHandler(consumer, topic, messages, func(msg *message.Message) error {
-		_, failure = handler(msg)
+	messages, stop, err := startRouter(ctx, func(router *message.Router, sub message.Subscriber) {
+		router.AddConsumerHandler(consumer, topic, sub, func(msg *message.Message) error {
+			_, failure = handler(msg)
 
-		return failure
+			return failure
+		})
 	})
 
-	go func() { stopped <- router.Run(context.WithoutCancel(ctx)) }()
-
-	select {
-	case <-router.Running():
-	case err := <-stopped:
-		return nil, nil, fmt.Errorf("starting the router: %w", err)
-	}
-
-	deliver := func(id string) error {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-
-		msg := message.NewMessageWithContext(ctx, id, nil)
-		messages <- msg
-
-		select {
-		case <-msg.Acked():
-			return nil
-		case <-msg.Nacked():
-			return errors.Join(errors.New("the message was nacked"), failure)
+	return func(id string) error {
+		if err := messages.deliver(ctx, id); err != nil {
+			return errors.Join(err, failure)
 		}
-	}
 
-	return deliver, func() error {
-		close(messages) // the router stops with its last handler
-
-		return <-stopped
-	}, nil
+		return nil
+	}, stop, err
 }
-
-// channelSubscriber delivers the messages that are sent to it.
-type channelSubscriber chan *message.Message
-
-func (s channelSubscriber) Subscribe(context.Context, string) (<-chan *message.Message, error) {
-	return s, nil
-}
-
-func (channelSubscriber) Close() error { return nil }

@@ -53,12 +53,12 @@ func parse(args []string) (settings, error) {
 	flags.Var(&set.groups, "group", "what to measure: all, or some of "+groupNames().String())
 	flags.IntVar(&set.rounds, "rounds", 5, "rounds to take the median of; a single one does not warm up")
 	flags.DurationVar(&set.duration, "duration", time.Second, "of one variant in one round")
-	flags.Var(&set.drivers, "drivers", "database/sql drivers; brokers and many use the first; mysql is for adoption, ordering, transactions, batching and joining")
-	flags.Var(&set.flights, "flight", "transactions, joining: events in flight")
+	flags.Var(&set.drivers, "drivers", "database/sql drivers; brokers and many use the first; mysql is for adoption, ordering, transactions, batching, joining and publishing")
+	flags.Var(&set.flights, "flight", "transactions, joining, publishing: events in flight")
 	flags.Var(&set.rows, "rows", "upkeep, vacuum: rows in the tables")
 	flags.Var(&set.shapes, "shape", "upkeep: ids with a time, without one, or partitions")
 	flags.IntVar(&set.refills, "refills", 3, "upkeep: how often a table is purged again after as many events came as had left")
-	flags.Var(&set.rtts, "rtt", "adoption, ordering, batching, pipeline: times added to each round trip to the database")
+	flags.Var(&set.rtts, "rtt", "adoption, ordering, batching, publishing, pipeline: times added to each round trip to the database")
 	flags.Var(&set.handlers, "handlers", "batching: kinds of handlers")
 	flags.IntVar(&set.prefetch, "prefetch", 512, "batching, pipeline: events in flight")
 	flags.Var(&set.brokers, "brokers", "brokers: on which")
@@ -89,7 +89,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"adoption", "ordering", "transactions", "batching", "joining"}
+		known = words{"adoption", "ordering", "transactions", "batching", "joining", "publishing"}
 	}
 
 	return set, errors.Join(

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// startRouter runs a router with the handler that add adds, and returns that handler's subscriber.
+func startRouter(ctx context.Context, add func(*message.Router, message.Subscriber)) (_ channelSubscriber, stop func() error, _ error) {
+	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	messages, stopped := make(channelSubscriber), make(chan error, 1)
+	add(router, messages)
+
+	go func() { stopped <- router.Run(context.WithoutCancel(ctx)) }()
+
+	select {
+	case <-router.Running():
+	case err := <-stopped:
+		return nil, nil, fmt.Errorf("starting the router: %w", err)
+	}
+
+	return messages, func() error {
+		close(messages) // the router stops with its last handler
+
+		return <-stopped
+	}, nil
+}
+
+// channelSubscriber delivers the messages that are sent to it.
+type channelSubscriber chan *message.Message
+
+func (s channelSubscriber) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	return s, nil
+}
+
+func (channelSubscriber) Close() error { return nil }
+
+// deliver sends a message with this UUID, and waits for the answer.
+func (s channelSubscriber) deliver(ctx context.Context, id string) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	msg := message.NewMessageWithContext(ctx, id, nil)
+	s <- msg
+
+	select {
+	case <-msg.Acked():
+		return nil
+	case <-msg.Nacked():
+		return errors.New("the message was nacked")
+	}
+}
