@@ -48,6 +48,7 @@ func (h history) run(steps int) bool {
 		h.service.releaseHanging()
 	}
 
+	h.service.deletePublished(h.t)
 	h.restart()
 	h.shutDownWhileRunning()
 	h.service.checkWarnings(h.t)
@@ -71,7 +72,7 @@ func (h history) step() {
 		h.rescript(e, h.randomAction())
 	}
 
-	switch ib, n := h.service.inbox, h.random.IntN(24); {
+	switch ib, n := h.service.inbox, h.random.IntN(28); {
 	case n < 6:
 		h.deliver(e)
 	case n < 13:
@@ -90,6 +91,11 @@ func (h history) step() {
 		found, err := ib.Forget(h.t.Context(), eventOf(e.id))
 		require.OK(h.t, err)
 		require.Equal(h.t, "forgotten", found, e.forget())
+	case n < 25:
+		h.failPublishing()
+	case n < 27:
+		h.t.Log("delete the published outputs")
+		h.service.deletePublished(h.t)
 	default:
 		h.restart()
 	}
@@ -141,6 +147,34 @@ func (h history) requeueBesideSuccessor() bool {
 	}
 
 	return false
+}
+
+// failPublishing adds events whose first publish fails. They have their own ordering keys, so that they hold back no other event.
+func (h history) failPublishing() {
+	if !h.model.has(outputs) && !h.model.has(publishing) {
+		return
+	}
+
+	var keys []inbox.Key
+
+	for range perCustomer { // the next burst must begin with a new customer
+		id := fmt.Sprint("e", len(h.model.events))
+		e, f := &event{id: id, customer: id}, []fault{lostMessage, lostConfirmation}[h.random.IntN(2)]
+		h.model.events, keys = append(h.model.events, e), append(keys, inbox.KeyOf(eventOf(id)))
+
+		h.t.Logf("%s of %s", f, id)
+		h.rescript(e, succeed)
+		h.service.setFault(id, f)
+
+		if f == lostConfirmation {
+			h.model.loseConfirmation(e)
+		}
+
+		h.send(h.plan(e, delivery{copies: 1 + h.random.IntN(2), redelivered: h.oneIn(5)}))
+	}
+
+	h.model.settle()
+	h.awaitAgreement(keys...)
 }
 
 func (h history) restart() {
@@ -233,27 +267,36 @@ func (h history) deliver(events ...*event) {
 
 	for _, e := range events {
 		d := delivery{copies: 1 + h.random.IntN(2), delayed: h.oneIn(8), redelivered: h.oneIn(5), altered: h.oneIn(3) && e.isDuplicate()}
-		if e.want.Returned || e.want.Sent { // the message would be stored, to repeat the outputs after its delay
+		if e.want.Returned+e.want.Sent > 0 { // the message would be stored if its outputs are not deleted yet
 			d.delayed = false
 		}
 
-		h.t.Logf("deliver %s %+v %+v", e.id, d, e.script)
-		h.model.deliver(e, d)
-
-		msg := messageOf(e)
-		msg.Metadata.Set("_watermill_amqp_redelivered", strconv.FormatBool(d.redelivered))
-
-		if d.altered {
-			msg.Payload = []byte(alteredOf(e.id))
-		}
-
-		if d.delayed {
-			delay.Message(msg, delay.For(time.Hour))
-		}
-
-		messages = append(messages, slices.Repeat([]*message.Message{msg}, d.copies)...)
+		messages = append(messages, h.plan(e, d)...)
 	}
 
+	h.send(messages)
+}
+
+// plan gives a delivery to the model, and returns its messages for the service.
+func (h history) plan(e *event, d delivery) []*message.Message {
+	h.t.Logf("deliver %s %+v %+v", e.id, d, e.script)
+	h.model.deliver(e, d)
+
+	msg := messageOf(e)
+	msg.Metadata.Set("_watermill_amqp_redelivered", strconv.FormatBool(d.redelivered))
+
+	if d.altered {
+		msg.Payload = []byte(alteredOf(e.id))
+	}
+
+	if d.delayed {
+		delay.Message(msg, delay.For(time.Hour))
+	}
+
+	return slices.Repeat([]*message.Message{msg}, d.copies)
+}
+
+func (h history) send(messages []*message.Message) {
 	h.service.broker.deliver(h.t, messages...)
 
 	if h.model.has(broadcast) {
@@ -261,7 +304,8 @@ func (h history) deliver(events ...*event) {
 	}
 }
 
-func (h history) awaitAgreement() {
+// awaitAgreement waits until the service is as the model predicts. Meanwhile it ends the backoff of the hurried events.
+func (h history) awaitAgreement(hurried ...inbox.Key) {
 	var differences []string
 
 	defer func() {
@@ -271,6 +315,11 @@ func (h history) awaitAgreement() {
 	}()
 
 	require.Eventually(h.t, fmt.Sprintf("the inbox agrees with the model (-seed %d)", *seed), func() bool {
+		if len(hurried) > 0 {
+			_, err := h.service.inbox.Requeue(h.t.Context(), hurried...)
+			require.OK(h.t, err)
+		}
+
 		if differences = h.service.differences(h.t, h.model); h.service.tooSlow.Load() {
 			differences = nil
 		}

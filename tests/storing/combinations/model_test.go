@@ -165,7 +165,7 @@ func (m *model) attempt(e *event) {
 			e.want.Effects++
 		}
 
-		e.want.Returned, e.want.Sent = m.has(outputs), m.has(publishing)
+		m.publish(e)
 		e.finish(inbox.StateProcessed)
 	case skip:
 		e.finish(inbox.StateProcessed)
@@ -178,6 +178,26 @@ func (m *model) attempt(e *event) {
 		if e.action == reject || e.want.Attempts == maxAttempts {
 			e.queued, e.paused, e.want.State, e.want.Rejected = false, false, inbox.StateDead, e.action == reject
 		}
+	}
+}
+
+// publish counts one copy of each output for a commit, however often the event is delivered afterwards.
+func (m *model) publish(e *event) {
+	if m.has(outputs) {
+		e.want.Returned++
+	}
+
+	if m.has(publishing) {
+		e.want.Sent++
+	}
+}
+
+// loseConfirmation counts the copy that an unconfirmed publish causes. The messages of Inbox.Publisher go first.
+func (m *model) loseConfirmation(e *event) {
+	if m.has(publishing) {
+		e.want.Sent++
+	} else {
+		e.want.Returned++
 	}
 }
 

@@ -25,7 +25,8 @@ type observation struct {
 
 	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
 	ProviderCalls, Duplicates, Collisions, Broadcasts        int
-	Returned, Sent, SentForbidden, KeptCollision             bool
+	Returned, Sent, SentForbidden                            int // copies that the broker has received
+	KeptCollision                                            bool
 }
 
 // differences returns a line for each event that is not as the model predicts.
@@ -83,7 +84,7 @@ func (s *service) requireErased(t *testing.T, id string) {
 }
 
 // expectedLogs are parts of the errors that scripts and deliveries cause.
-var expectedLogs = []string{"dead letter", "timed out", "payload differs"}
+var expectedLogs = []string{"dead letter", "timed out", "payload differs", "could not publish"}
 
 // checkWarnings fails unless the log has the warnings of the features, and no others.
 func (s *service) checkWarnings(t *testing.T) {

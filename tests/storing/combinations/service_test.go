@@ -50,6 +50,7 @@ type service struct {
 	mu      sync.Mutex
 	scripts map[string]script
 	noted   map[string]observation // the part that hooks and the handler count
+	faults  map[string]fault       // of the next publish for an event
 	gates   map[string]gate
 	unhang  chan struct{}
 }
@@ -60,10 +61,14 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	s := &service{
 		wiring: w, db: db, log: fixture.NewLog(), timeout: limit, router: message.NewDefaultRouter(watermill.NopLogger{}),
 		scripts: make(map[string]script), noted: make(map[string]observation), gates: make(map[string]gate),
-		unhang: make(chan struct{}), outlasting: make(chan struct{}, 1),
+		faults: make(map[string]fault), unhang: make(chan struct{}), outlasting: make(chan struct{}, 1),
 	}
 
-	db.SetTiming(t, func(d *timing.Durations) { d.CloseGrace = time.Millisecond })
+	db.SetTiming(t, func(d *timing.Durations) {
+		d.CloseGrace = time.Millisecond
+		// The history decides when published outputs are deleted, and no stall lets a duplicate repeat them.
+		d.Forget, d.Publish = time.Hour, time.Hour
+	})
 	db.SetMaxOpenConns(0) // Once in a transaction needs a second connection
 
 	if w.has(oneConnection) {
@@ -222,26 +227,6 @@ func (s *service) handleElsewhere(t *testing.T, msg *message.Message, name, effe
 	})(msg)
 	require.OK(t, err)
 }
-
-// The topics of the handler's messages.
-const returnedTopic, sentTopic, forbiddenTopic = "returned", "sent", "forbidden"
-
-// publisher notes the events whose messages it gets. A message may come more than once.
-type publisher struct{ service *service }
-
-func (p publisher) Publish(topic string, messages ...*message.Message) error {
-	for _, msg := range messages {
-		p.service.note(msg.UUID, func(o *observation) {
-			o.Returned = o.Returned || topic == returnedTopic
-			o.Sent = o.Sent || topic == sentTopic
-			o.SentForbidden = o.SentForbidden || topic == forbiddenTopic
-		})
-	}
-
-	return nil
-}
-
-func (publisher) Close() error { return nil }
 
 // gate holds the next attempt at an event before its transaction.
 type gate struct{ reached, open chan struct{} }

@@ -1,0 +1,85 @@
+package combinations_test
+
+import (
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// The topics of the handler's messages.
+const returnedTopic, sentTopic, forbiddenTopic = "returned", "sent", "forbidden"
+
+// fault is how a publish fails.
+type fault string
+
+const (
+	lostMessage      fault = "lost message"
+	lostConfirmation fault = "lost confirmation" // the broker has the message
+)
+
+// publisher counts the copies of each event's messages.
+type publisher struct{ service *service }
+
+func (p publisher) Publish(topic string, messages ...*message.Message) error {
+	for _, msg := range messages {
+		fault := p.service.takeFault(msg.UUID)
+		if fault != lostMessage {
+			p.service.note(msg.UUID, func(o *observation) { o.countCopy(topic) })
+		}
+
+		if fault != "" {
+			return errScripted
+		}
+	}
+
+	return nil
+}
+
+func (publisher) Close() error { return nil }
+
+func (o *observation) countCopy(topic string) {
+	switch topic {
+	case returnedTopic:
+		o.Returned++
+	case sentTopic:
+		o.Sent++
+	default:
+		o.SentForbidden++
+	}
+}
+
+func (s *service) setFault(id string, f fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.faults[id] = f
+}
+
+func (s *service) takeFault(id string) fault {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	f := s.faults[id]
+	delete(s.faults, id)
+
+	return f
+}
+
+// deletePublished has the inbox delete its published outputs, and waits until none is left. No other process could then repeat them.
+func (s *service) deletePublished(t *testing.T) {
+	t.Helper()
+
+	// A copy under a former identity stays for the retention if a subscriber has retried the publish.
+	count := "SELECT count(*) FROM " + s.db.Table("inbox_outputs") + " AS o JOIN " + s.db.Table("inbox") +
+		" AS l ON l.key = o.key WHERE l.consumer = '" + consumer + "' AND l.event_id LIKE 'e%'"
+
+	require.Eventually(t, "all outputs are deleted", func() bool {
+		closing, err := s.inbox.Publisher("closing", publisher{s})
+		require.OK(t, err)
+		require.OK(t, closing.Close()) // which deletes at once
+
+		return s.db.Int(t, count) == 0
+	})
+}
