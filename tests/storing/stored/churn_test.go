@@ -103,9 +103,9 @@ func TestChurn(t *testing.T) {
 		first.store(t, ids...)
 		first.close(t)
 
-		for deadline := time.Now().Add(2 * require.Patience); !allFinished(); {
-			if time.Now().After(deadline) {
-				t.Fatal("there is no end")
+		for !allFinished() {
+			if runs := int(c.runs.Load()); runs > 20*len(ids) { // every second run commits
+				t.Fatalf("there is no end after %d runs", runs)
 			}
 
 			var handlers sync.WaitGroup
