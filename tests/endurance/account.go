@@ -24,6 +24,13 @@ func (t tally) isRight() bool {
 		t.published.outputs == t.outputs && t.published.unexplained == 0 && t.waiting == 0
 }
 
+// isAsFarAs ignores further copies of outputs, because a faulty inbox could send them for ever.
+func (t tally) isAsFarAs(other tally) bool {
+	t.published, other.published = copies{outputs: t.published.outputs}, copies{outputs: other.published.outputs}
+
+	return t == other
+}
+
 func areRight(tallies []tally) bool {
 	return !slices.ContainsFunc(tallies, func(t tally) bool { return !t.isRight() })
 }
@@ -54,11 +61,15 @@ func (w *world) account(ctx context.Context) error {
 	for pause(ctx, time.Second) && time.Since(moved) < patience {
 		var now []tally
 
-		if now, failed = w.tallies(ctx); failed == nil && !slices.Equal(now, tallies) {
-			tallies, moved = now, time.Now()
+		if now, failed = w.tallies(ctx); failed != nil {
+			continue
 		}
 
-		if failed == nil && areRight(now) && time.Since(moved) > quiet {
+		if !slices.EqualFunc(now, tallies, tally.isAsFarAs) {
+			moved = time.Now()
+		}
+
+		if tallies = now; areRight(now) && time.Since(moved) > quiet {
 			break
 		}
 	}
