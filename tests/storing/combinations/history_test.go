@@ -267,8 +267,8 @@ func (h history) deliver(events ...*event) {
 
 	for _, e := range events {
 		d := delivery{copies: 1 + h.random.IntN(2), delayed: h.oneIn(8), redelivered: h.oneIn(5), altered: h.oneIn(3) && e.isDuplicate()}
-		if e.want.Returned+e.want.Sent > 0 { // the message would be stored if its outputs are not deleted yet
-			d.delayed = false
+		if e.want.Returned+e.want.Sent > 0 && (d.delayed || h.model.isHeld(e)) {
+			h.service.deletePublished(h.t) // otherwise the duplicate would be stored, and wait for its turn to publish them
 		}
 
 		messages = append(messages, h.plan(e, d)...)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -38,6 +39,16 @@ func (p publisher) Publish(topic string, messages ...*message.Message) error {
 }
 
 func (publisher) Close() error { return nil }
+
+// routerPublisher returns the publisher of the returned messages. AddHandler and Inbox.Publisher watch its results. Otherwise the inbox
+// relies on the router's ack, which it cannot see on a copied message.
+func (s *service) routerPublisher() message.Publisher {
+	if s.entry == viaAddHandler || s.has(copiedMessage) {
+		return publish.Watch(publisher{s})
+	}
+
+	return publisher{s}
+}
 
 func (o *observation) countCopy(topic string) {
 	switch topic {

@@ -166,7 +166,7 @@ func (s *service) startHandler(t *testing.T) {
 	var handler *message.Handler
 
 	if s.has(outputs) {
-		handler = s.router.AddHandler(consumer, topic, sub, returnedTopic, publisher{s}, h)
+		handler = s.router.AddHandler(consumer, topic, sub, returnedTopic, s.routerPublisher(), h)
 	} else {
 		handler = s.router.AddConsumerHandler(consumer, topic, sub, fixture.WithoutOutputs(h))
 	}
@@ -187,7 +187,7 @@ func (s *service) startHandler(t *testing.T) {
 func (s *service) connect(h message.HandlerFunc) (message.Subscriber, message.HandlerFunc, error) {
 	switch s.entry {
 	case viaAddHandler:
-		return s.inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // which is all that AddHandler does
+		return s.inbox.WrapHandler(consumer, s.broker, h, s.subscriberOptions()...) // as AddHandler does
 	case viaMiddleware:
 		h = s.inbox.Middleware(h)
 	case viaInTx:
