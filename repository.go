@@ -56,7 +56,8 @@ type Entry struct {
 	// Steps are the names of the steps whose results [Once] keeps. Only [Inbox.Entries] with [Filter].Keys fills them in.
 	Steps []string
 	// Outputs are the messages that the handler gave to [Inbox.Publisher], followed by the messages that it returned.
-	// They are kept to publish them again on redelivery. Only [Inbox.Entries] with [Filter].Keys fills them in.
+	// Published messages are deleted, so Outputs has only unpublished messages and replies to requests. Messages that were
+	// returned outside a router, or saved by an earlier version, also remain. Only [Inbox.Entries] with [Filter].Keys fills them in.
 	Outputs []*message.Message
 	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message. Of
 	// more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
@@ -77,6 +78,13 @@ type Entry struct {
 	Resolution *Resolution
 	// Erasure is set if the event's data was erased, whether or not the event had been handled.
 	Erasure *Resolution
+	// UnpublishedSince is the time since which the outputs of a handled event wait to be published. It is zero unless publishing
+	// has failed, in which case LastError says why, or has not finished within 30 s. Without a LastError, the process has probably
+	// stopped before it published the outputs or recorded the result.
+	//
+	// A redelivery, [Inbox.Run] or the subscriber of a stored message publishes the outputs, and [Inbox.Discard] gives them up.
+	// The retention keeps the event until then.
+	UnpublishedSince time.Time
 }
 
 // MaxBehind is the limit at which [Entry].Behind stops counting.
@@ -115,7 +123,8 @@ type Filter struct {
 	// EventID also finds a UUID in lower or upper case, unless the same consumer and source have it in the given case.
 	EventID string
 	Keys    []Key // see [KeyOf]
-	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
+	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter. With
+	// Unpublished, it is the minimum time for which the outputs have waited.
 	OlderThan time.Duration
 	// Limit is the maximum number of events. Zero means no limit.
 	Limit int
@@ -130,6 +139,8 @@ type Filter struct {
 	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and the event's
 	// outputs, steps and original. It is for lists, requires Keys, and takes precedence over Brief.
 	WithoutPayloads bool
+	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It excludes Newest.
+	Unpublished bool
 }
 
 func (f Filter) check() error {
@@ -140,6 +151,8 @@ func (f Filter) check() error {
 		return fmt.Errorf("Filter.OlderThan %s must not be negative", f.OlderThan)
 	case f.Blocking && (f.State != StateDead || f.Newest):
 		return fmt.Errorf("Filter.Blocking needs Filter.State %q, without Filter.Newest", StateDead)
+	case f.Unpublished && f.Newest:
+		return errors.New("Filter.Unpublished excludes Filter.Newest")
 	case f.WithoutPayloads && f.Keys == nil:
 		return errors.New("Filter.WithoutPayloads needs Filter.Keys")
 	case f.Newest && f.State != StateDead:
@@ -157,7 +170,7 @@ func (f Filter) check() error {
 func (f Filter) internal() operator.Filter {
 	converted := operator.Filter{
 		State: string(f.State), Consumer: f.Consumer, EventID: f.EventID, OlderThan: f.OlderThan,
-		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking, WithoutPayloads: f.WithoutPayloads,
+		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking, WithoutPayloads: f.WithoutPayloads, Unpublished: f.Unpublished,
 	}
 	if f.Keys != nil {
 		converted.Keys = identityKeys(f.Keys)
@@ -173,8 +186,8 @@ func (f Filter) internal() operator.Filter {
 // Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
 // consistent snapshot. An error ends the iteration.
 //
-// Keys, unprocessed states, dead letters, and ids with a time (UUIDv7 and ULID) are found by an index; anything else reads
-// the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
+// Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an index;
+// anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
 func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		found := 0
@@ -261,6 +274,7 @@ func entryOf(f operator.Entry) Entry {
 		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
 		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message, Blocking: f.Blocking,
 		Resolution: resolutionOf(f.Resolution), Erasure: resolutionOf(f.Erasure), OrderingKey: f.OrderingKey, Behind: f.Behind,
+		UnpublishedSince: f.UnpublishedSince,
 	}
 
 	if e.State == StateWaiting || e.State == StateReceived {
@@ -365,7 +379,7 @@ type Part string
 const (
 	PartMessage   Part = operator.PartMessage   // the payload of the stored message
 	PartOriginal  Part = operator.PartOriginal  // the payload before an edit, see [Entry].Original
-	PartOutput    Part = operator.PartOutput    // the payload of an output
+	PartOutput    Part = operator.PartOutput    // the payload of a saved output, see [Entry].Outputs
 	PartStep      Part = operator.PartStep      // a result of [Once], or the ordering key that a dead letter has blocked
 	PartLastError Part = operator.PartLastError // of an event that was given up, see [Entry].Resolution
 )

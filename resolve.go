@@ -55,9 +55,13 @@ func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, pa
 	return nil
 }
 
-// Discard deletes the messages of dead letters, and returns how many of the keys were dead letters. The events remain
-// recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from handled events. [Inbox.Resolve] also
-// records a name and a reason.
+// Discard gives up dead letters and unpublished outputs, and returns the number of these events. It leaves other events alone.
+// The events remain recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from handled events.
+// [Inbox.Resolve] also records a name and a reason.
+//
+// Of a dead letter, Discard deletes the message. Of an event with [Entry].UnpublishedSince, it deletes all saved outputs and any
+// stored message, unless a worker has leased that message. The handler's writes remain. Outputs that a process is publishing at
+// that moment may still reach the broker.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionDiscarded}, keys...)
 }
@@ -70,8 +74,8 @@ func (ib *Inbox) discard(ctx context.Context, keys []identity.Key, d operator.De
 // number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next
 // message of an ordering key can run. [Entry].Resolution tells them from handled events.
 //
-// It skips events that are being handled, processed events whose outputs are not published yet, and dead letters (see
-// [Inbox.Discard]).
+// It skips events that are being handled, processed events whose outputs are not published yet, and dead letters. For the
+// last two, see [Inbox.Discard].
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionCancelled}, keys...)
 }

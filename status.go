@@ -35,6 +35,21 @@ type ConsumerStats struct {
 	BlockedKeys int64
 }
 
+// UnpublishedStats counts a consumer's events whose outputs wait to be published, see [Entry].UnpublishedSince. An event with a
+// stored message is also in [ConsumerStats].
+type UnpublishedStats struct {
+	Consumer string
+	Events   int64
+	// Oldest is how long the outputs of the oldest event have waited.
+	Oldest time.Duration
+	// LastError is the last error of the oldest event that has an error. It is empty if the processes have stopped before they
+	// published the outputs or recorded the result.
+	LastError string
+	// AtLeast reports that counting stopped after the oldest 2,000 events of all consumers on a shard. Events is then a lower
+	// bound, and other consumers may be missing.
+	AtLeast bool
+}
+
 // Stats is the state of an inbox.
 type Stats struct {
 	// Consumers lists the consumers with unfinished messages or dead letters, ordered by name.
@@ -58,6 +73,8 @@ type Stats struct {
 	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none has
 	// recorded a retention. It is for tools, which do not have the options of the services.
 	RecordedRetention time.Duration
+	// Unpublished lists the consumers whose outputs wait to be published, ordered by name. [Filter].Unpublished lists the events.
+	Unpublished []UnpublishedStats
 }
 
 // UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
@@ -70,8 +87,8 @@ type UpkeepStats struct {
 	LastError                string    // of the last failure, printable, up to 2,000 bytes
 }
 
-// Stats counts unfinished messages and reports on upkeep and tables. Its cost is bounded, see [ConsumerStats], so it
-// can be called every few seconds. On SQLite, however, it reads all unfinished messages.
+// Stats counts unfinished messages and unpublished outputs, and reports on upkeep and tables. Its cost is bounded, see
+// [ConsumerStats], so it can be called every few seconds. On SQLite, however, it reads all unfinished messages.
 func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	r, err := operator.For(ib.db).Report(ctx)
 	if err != nil {
@@ -85,6 +102,15 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 
 	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {
 		return Stats{}, fmt.Errorf("inbox: reading the recorded retention: %w", err)
+	}
+
+	unpublished, err := operator.For(ib.db).CountUnpublished(ctx)
+	if err != nil {
+		return Stats{}, fmt.Errorf("inbox: counting unpublished outputs: %w", err)
+	}
+
+	for _, u := range unpublished {
+		stats.Unpublished = append(stats.Unpublished, UnpublishedStats(u))
 	}
 
 	for _, c := range r.Consumers {

@@ -20,6 +20,7 @@ type Filter struct {
 	OlderThan                time.Duration
 	Newest, Brief, Blocking  bool
 	WithoutPayloads          bool
+	Unpublished              bool
 }
 
 // The values of inbox.State that decide which listing is read.
@@ -35,12 +36,15 @@ func isUnprocessed(state string) bool {
 
 func (f Filter) matches(e Entry) bool {
 	since := e.ReceivedAt
-	if !e.DeadAt.IsZero() {
+	if f.Unpublished {
+		since = e.UnpublishedSince
+	} else if !e.DeadAt.IsZero() {
 		since = e.DeadAt
 	}
 
 	return (f.State == "" || f.State == e.State || f.State == stateUnprocessed && isUnprocessed(e.State)) &&
 		(!f.Blocking || e.Blocking) &&
+		(!f.Unpublished || !e.UnpublishedSince.IsZero()) &&
 		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&
 		(f.EventID == "" || f.matchesID(e.Event.ID)) &&
 		(f.OlderThan == 0 || time.Since(since) > f.OlderThan)
@@ -71,6 +75,8 @@ func (o *Operator) listCandidates(ctx context.Context, f Filter, each func(Entry
 		entries, err = o.Find(ctx, f.Keys, f.Brief)
 	case f.EventID != "":
 		entries, err = o.FindID(ctx, f.EventID, f.Brief)
+	case f.Unpublished:
+		return o.Each(ctx, WaitingOutputs, store.Position{}, f.Brief, each)
 	case f.Blocking:
 		return o.Each(ctx, BlockingDeadLetters, store.Position{}, f.Brief, each)
 	case f.Newest:
@@ -194,7 +200,7 @@ func (p *pager) fill(ctx context.Context) error {
 		)
 
 		err := p.shard.Read(ctx, func(tx *store.Tx) (err error) {
-			if page, err = For(p.shard).Page(ctx, tx, p.listing, p.after, size); err == nil {
+			if page, err = p.readPage(ctx, tx, size); err == nil {
 				entries, err = For(p.shard).entriesOf(ctx, tx, keysOf(page), !p.brief)
 			}
 
@@ -214,6 +220,14 @@ func (p *pager) fill(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+func (p *pager) readPage(ctx context.Context, tx *store.Tx, size int) ([]store.Position, error) {
+	if p.listing == WaitingOutputs {
+		return For(p.shard).pageOfWaiting(ctx, tx, p.after, size)
+	}
+
+	return For(p.shard).Page(ctx, tx, p.listing, p.after, size)
 }
 
 const cursorFormat = "%d.%d"

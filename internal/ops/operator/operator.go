@@ -66,10 +66,17 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, 
 	})
 }
 
-// DiscardAll deletes dead letters, whose events then count as processed, and returns how many of the keys were dead letters.
+// DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number of events.
 func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
-		return o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+		if err != nil {
+			return 0, err
+		}
+
+		handled, err := o.discardUnpublished(ctx, c, keys, d)
+
+		return dead + handled, err
 	})
 }
 
@@ -91,6 +98,8 @@ var (
 	erasing    = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change, "outputs": schema.Remove, "steps": schema.Remove}
 	forgetting = schema.Needs{"payloads": schema.Remove, "ledger": schema.Remove, "outputs": schema.Remove, "steps": schema.Remove}
 	pausing    = schema.Needs{"upkeep": schema.Remove}
+
+	droppingOutputs = schema.Needs{"outputs": schema.Remove}
 )
 
 // changeMessages is [queue.ChangeMessages] for a role whose policies allow the action.

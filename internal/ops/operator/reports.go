@@ -34,6 +34,9 @@ type Entry struct {
 
 	OrderingKey string
 	Behind      int64
+
+	UnpublishedSince time.Time
+	outputsStamp     int64 // of the unpublished outputs
 }
 
 // ScanEntry reads an entry from the columns key, consumer, source, event id, event type, state, received, processed, due,
@@ -125,10 +128,14 @@ func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.
 		return nil, err
 	}
 
-	return entries, o.AddResolutions(ctx, tx, entries)
+	if err := o.AddResolutions(ctx, tx, entries); err != nil {
+		return nil, err
+	}
+
+	return entries, o.addUnpublished(ctx, tx, entries)
 }
 
-// plainEntriesOf returns entries in the order of keys, without their resolutions.
+// plainEntriesOf returns entries in the order of keys, without their resolutions and unpublished outputs.
 func (o *Operator) plainEntriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
@@ -317,6 +324,7 @@ const (
 	DeadLetters                        // the oldest first
 	NewestDeadLetters                  // the newest first
 	BlockingDeadLetters                // by ordering key, which is the Seq of a position
+	WaitingOutputs                     // with a row of outputs that waits, the oldest first; not a listing of [Statements.Page]
 )
 
 // Backlog returns the number of unfinished messages of each consumer, without dead letters, and within the limits of a [Report].

@@ -86,7 +86,7 @@ func (e *Entry) addResolution(encoded []byte) {
 // keeps the other facts.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
-	r.Handled = e.IsStored && !e.ProcessedAt.IsZero() // its message only waited for the publication of its outputs
+	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
 
 	if now.Before(e.ReceivedAt) { // after a failover, for example
 		r.At = e.ReceivedAt
