@@ -154,18 +154,23 @@ func eventAfter(key inbox.Key, done string, n int64) string {
 	return fmt.Sprintf("event?id=%s&%s=%d&follow=%d", key, done, n, maxReloads)
 }
 
-// checkUnchanged returns an error if a dead letter was given up after its page was made, perhaps for another reason.
+// checkUnchanged returns an error if a dead letter has failed again after its page was made, perhaps for another reason, or in
+// publishing its outputs.
 func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.Time) error {
 	if until.IsZero() { // it was not dead
 		return nil
 	}
 
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: []inbox.Key{key}, WithoutPayloads: true}))
-	if err == nil && len(found) > 0 && found[0].DeadAt.After(until) {
+	if err != nil || len(found) == 0 {
+		return err
+	}
+
+	if e := found[0]; e.DeadAt.After(until) || e.DeadAt.IsZero() && !e.UnpublishedSince.IsZero() {
 		return problem{http.StatusConflict, "Nothing was changed", "The event has failed again since you opened the page. Review its new error first."}
 	}
 
-	return err
+	return nil
 }
 
 // keysOfGroup returns the dead letters that the page of a group has counted, at most. Nobody has seen older ones, nor those that were

@@ -118,15 +118,16 @@ var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)
 }{
-	"":          {"Consumers", (*console).consumers},
-	"dead":      {"Dead letters", (*console).dead},
-	"events":    {"Unprocessed", (*console).events},
-	"event":     {"Event", (*console).event},
-	"search":    {"Search", (*console).search},
-	"blocked":   {"Blocked ordering keys", (*console).blocked},
-	"edit":      {"Edit and requeue", (*console).edit},
-	"processes": {"Processes", (*console).processes},
-	"upkeep":    {"Upkeep", (*console).upkeep},
+	"":            {"Consumers", (*console).consumers},
+	"dead":        {"Dead letters", (*console).dead},
+	"events":      {"Unprocessed", (*console).events},
+	"event":       {"Event", (*console).event},
+	"search":      {"Search", (*console).search},
+	"blocked":     {"Blocked ordering keys", (*console).blocked},
+	"unpublished": {"Unpublished messages", (*console).unpublished},
+	"edit":        {"Edit and requeue", (*console).edit},
+	"processes":   {"Processes", (*console).processes},
+	"upkeep":      {"Upkeep", (*console).upkeep},
 }
 
 //go:embed style.css

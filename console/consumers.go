@@ -22,6 +22,7 @@ type consumersPage struct {
 	AtLeast           bool
 	Oldest            time.Duration
 	Failing           []inbox.UpkeepStats // duties of the upkeep
+	Unpublished       []inbox.UnpublishedStats
 
 	Reported bool // some process has written a heartbeat
 	Alive    int  // processes
@@ -61,7 +62,7 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := consumersPage{Live: r.FormValue("live") != ""}
+	p := consumersPage{Live: r.FormValue("live") != "", Unpublished: stats.Unpublished}
 
 	for _, s := range stats.Consumers {
 		p.Consumers = append(p.Consumers, consumer{ConsumerStats: s})
@@ -80,6 +81,10 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 	}
 
 	p.addProcesses(processes)
+
+	for _, u := range stats.Unpublished {
+		p.consumer(u.Consumer) // or the page would say that there is no backlog
+	}
 
 	for _, name := range stats.Paused {
 		p.consumer(name).Paused = true

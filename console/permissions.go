@@ -16,8 +16,9 @@ const (
 	mayReadPayloads permission = "WithAuthorizePayloads"
 )
 
-// WithAuthorize lets a request requeue, retry and discard events, and pause and resume consumers, if fn returns true for it.
-// It does not allow editing, cancelling or erasing. By default the console is read-only. fn must be safe for concurrent use.
+// WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause and resume consumers,
+// if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console is read-only. fn must be
+// safe for concurrent use.
 func WithAuthorize(fn func(r *http.Request) bool) Option { return grant(mayChange, fn) }
 
 // WithAuthorizeEdit lets a request edit a dead letter's payload and requeue it, if fn returns true and the request may read
