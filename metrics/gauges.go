@@ -17,6 +17,7 @@ type gauges struct {
 	label   func(consumer string) string
 
 	up, events, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, bytes *prometheus.Desc
+	unpublished, oldestUnpublished                                                                              *prometheus.Desc
 
 	watched atomic.Pointer[inbox.Inbox]
 	queries singleflight.Group // concurrent scrapes share a query
@@ -45,12 +46,18 @@ func newGauges(c config) *gauges {
 		partitionEnd: desc("oldest_partition_end_timestamp_seconds", "Unix time at which the oldest partition's period ends."),
 		retention:    desc("retention_seconds", "Retention of processed events, or 0 if they are kept forever."),
 		bytes:        desc("table_bytes", "Size of the inbox's tables on disk, including indexes."),
+
+		unpublished:       desc("unpublished_events", "Number of handled events whose messages wait to be published.", "consumer"),
+		oldestUnpublished: desc("oldest_unpublished_seconds", "How long the oldest unpublished messages have waited.", "consumer"),
 	}
 }
 
 // Describe implements [prometheus.Collector].
 func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{g.up, g.events, g.atLeast, g.oldest, g.blocked, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes} {
+	for _, d := range []*prometheus.Desc{
+		g.up, g.events, g.atLeast, g.oldest, g.blocked, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes,
+		g.unpublished, g.oldestUnpublished,
+	} {
 		ch <- d
 	}
 }
@@ -99,6 +106,11 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		gauge(g.oldest, c.OldestUnprocessed.Seconds(), consumer)
 	}
 
+	for consumer, u := range g.unpublishedByLabel(stats.Unpublished) {
+		gauge(g.unpublished, float64(u.Events), consumer)
+		gauge(g.oldestUnpublished, u.Oldest.Seconds(), consumer)
+	}
+
 	for label := range g.byLabel(pausedOf(stats)) {
 		gauge(g.paused, 1, label)
 	}
@@ -139,6 +151,17 @@ func (g *gauges) byLabel(stats []inbox.ConsumerStats) map[string]inbox.ConsumerS
 			OldestUnprocessed: max(sum.OldestUnprocessed, c.OldestUnprocessed), AtLeast: sum.AtLeast || c.AtLeast,
 			BlockedKeys: sum.BlockedKeys + c.BlockedKeys,
 		}
+	}
+
+	return sums
+}
+
+func (g *gauges) unpublishedByLabel(stats []inbox.UnpublishedStats) map[string]inbox.UnpublishedStats {
+	sums := make(map[string]inbox.UnpublishedStats, len(stats))
+
+	for _, u := range stats {
+		label := g.label(u.Consumer)
+		sums[label] = inbox.UnpublishedStats{Events: sums[label].Events + u.Events, Oldest: max(sums[label].Oldest, u.Oldest)}
 	}
 
 	return sums

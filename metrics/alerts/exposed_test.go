@@ -60,6 +60,7 @@ func exposed(t *testing.T) (labels map[string][]string, series string) {
 
 	bury(t, ib, "billing", message.NewMessage("e2", nil), errors.New("broken"))
 	requireOK(t, ib.Pause(t.Context(), "billing"))
+	failToPublish(t, ib)
 
 	_, err = db.ExecContext(t.Context(), `UPDATE inbox SET processed_at = '2001-01-01' WHERE processed_at IS NOT NULL`)
 	requireOK(t, err)
@@ -251,6 +252,26 @@ func requireOK(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// failToPublish handles an event whose message waits to be published.
+func failToPublish(t *testing.T, ib *inbox.Inbox) {
+	t.Helper()
+
+	closed := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	requireOK(t, closed.Close())
+
+	publisher, err := ib.Publisher("events", closed)
+	requireOK(t, err)
+
+	_, err = ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, publisher.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+	})(message.NewMessage("e3", nil))
+	if err == nil {
+		t.Fatal("the message was published")
+	}
+
+	requireOK(t, publisher.Close()) // records the failure
 }
 
 // bury makes a dead letter of a message.

@@ -51,6 +51,15 @@ groups:
           description: The consumer is stopped, too slow or failing. `inbox stale` lists the events, and `inbox status` shows their states.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxeventsunprocessed
 
+      - alert: InboxMessagesUnpublished
+        expr: max without (instance, pod) (inbox_oldest_unpublished_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} has messages that are not published after {{ $value | humanizeDuration }}."
+          description: The events were handled, but the broker lacks their messages. `inbox unpublished` lists the events and their errors.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxmessagesunpublished
+
       - alert: InboxConsumerPaused
         expr: max without (instance, pod) (inbox_paused) == 1
         for: 30m
@@ -152,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the oldest partition of inbox {{ $labels.inbox }} ended {{ $value | humanizeDuration }} ago and has not been dropped."
-          description: The partition holds unprocessed events or dead letters, or the table cannot be locked. `inbox partitions` shows the reason.
+          description: The partition holds unprocessed events, dead letters or unpublished messages, or the table cannot be locked. See `inbox partitions`.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxoldestpartitionnotdropped
 
       # The largest bucket of a classic histogram is 30 days, so more than that is not seen.

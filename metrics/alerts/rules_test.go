@@ -109,6 +109,11 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			`inbox_oldest_unprocessed_seconds{inbox="i", consumer="c"} 0x60`,
 			[]at{{20, ""}, {30, ""}, {38, `{consumer="c", inbox="i"}`}},
 		},
+		"InboxMessagesUnpublished": {
+			`inbox_oldest_unpublished_seconds{inbox="i", consumer="c"} 0+60x30 stale`,
+			`inbox_oldest_unpublished_seconds{inbox="i", consumer="c"} 0+60x5 0+60x5 stale`,
+			[]at{{10, ""}, {15, ""}, {16, `{consumer="c", inbox="i"}`}, {32, ""}},
+		},
 		"InboxConsumerPaused": {
 			`inbox_paused{inbox="i", consumer="c"} _x9 1x40 _x20`,
 			`inbox_paused{inbox="i", consumer="c"} _x9 1x20 _x40`,
