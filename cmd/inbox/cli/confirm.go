@@ -59,7 +59,7 @@ func countOlder(ctx context.Context, ib *inbox.Inbox, age time.Duration) (string
 			return "at least " + plural(n, "record"), nil
 		case err != nil:
 			return "", err
-		case time.Since(e.ProcessedAt) >= age:
+		case time.Since(e.ProcessedAt) >= age && e.UnpublishedSince.IsZero():
 			n++
 		}
 	}

@@ -20,13 +20,15 @@ type decision struct {
 	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
 	kind       inbox.ResolutionKind // of a decision that gives events up; recordedAs then sets apply
 	hint       string               // follows the message that nothing was changed
+
+	unpublished bool // it also applies to named events whose messages wait to be published
 }
 
 var (
 	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Requeue}
 	discarded = decision{
 		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, kind: inbox.ResolutionDiscarded,
-		hint: "; for a waiting event, use inbox cancel",
+		hint: "; for a waiting event, use inbox cancel", unpublished: true,
 	}
 	cancelled = decision{
 		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, kind: inbox.ResolutionCancelled,
@@ -43,9 +45,12 @@ of attempts. Use --limit to try a fix on a few dead letters first.`)
 }
 
 func (a *app) discard() *cobra.Command {
-	return a.decisionCommand(discarded, "Discard dead letters", `
-Their messages are deleted. Their events stay on record as discarded, with your
-login, the reason and the last error. A redelivery is skipped.`)
+	return a.decisionCommand(discarded, "Discard dead letters or unpublished messages", `
+The messages are deleted. Their events stay on record as discarded, with your
+login, the reason and the last error. A redelivery is skipped.
+
+Filters and --all select only dead letters. To give up messages that wait to be
+published, name their events; inbox unpublished lists them.`)
 }
 
 func (a *app) cancel() *cobra.Command {
@@ -157,6 +162,8 @@ func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err er
 
 // resolveAll is resolve for decisions that apply to all named events or to none.
 func (a *app) resolveAll(ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string) ([]inbox.Entry, error) {
+	s.unpublished = d.unpublished
+
 	events, missing, err := a.resolve(ctx, ib, s, names)
 	if len(missing) > 0 {
 		return nil, answerNo("%s, so nothing was %s%s", d.describeMissing(missing), d.done, d.hint)
@@ -167,6 +174,10 @@ func (a *app) resolveAll(ctx context.Context, ib *inbox.Inbox, d decision, s sco
 
 func (d decision) describeMissing(names []string) string {
 	text := fmt.Sprintf("no %s has the key or id %q", d.noun, names[0])
+	if d.unpublished {
+		text += ", nor has an event with unpublished messages"
+	}
+
 	if len(names) > 1 {
 		text += fmt.Sprintf(" (%d more not found)", len(names)-1)
 	}

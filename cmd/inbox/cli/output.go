@@ -217,8 +217,8 @@ type entry struct {
 	LastError   string            `json:"last_error,omitempty"`
 	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
 	DeadAt      *time.Time        `json:"dead_at,omitempty"`
-	Outputs     int               `json:"outputs,omitempty"`
-	Steps       []string          `json:"steps,omitempty"` // whose results are kept
+	Outputs     int               `json:"outputs,omitempty"` // that are still saved
+	Steps       []string          `json:"steps,omitempty"`   // whose results are kept
 	MessageUUID string            `json:"message_uuid,omitempty"`
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Payload     []byte            `json:"payload,omitempty"`          // in base64
@@ -231,6 +231,7 @@ type entry struct {
 	History     []historyRecord   `json:"history,omitempty"`
 	Resolution  *resolution       `json:"resolution,omitempty"` // of a processed event that was not handled
 	Erasure     *resolution       `json:"erasure,omitempty"`
+	Unpublished *time.Time        `json:"unpublished_since,omitempty"`
 }
 
 func entryOf(e inbox.Entry, payload bool) entry {
@@ -240,6 +241,7 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
 		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
 		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure), OrderingKey: e.OrderingKey, Behind: e.Behind,
+		Unpublished: orNull(e.UnpublishedSince),
 	}
 
 	if payload && e.Original != nil {

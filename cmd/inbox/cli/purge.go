@@ -20,7 +20,8 @@ func (a *app) purge() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "purge --older-than 30d",
 		Short: "Delete old processed events",
-		Long: `Delete old processed events and their outputs. Unprocessed events are kept.
+		Long: `Delete old processed events and their outputs. Unprocessed events are kept, and
+so are events whose messages wait to be published: see inbox unpublished.
 Nothing is archived: if your services archive events, use inbox archive export.
 
 If --older-than is below the services' retention, the command asks for
@@ -69,6 +70,10 @@ func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.O
 	rows, err := ib.Purge(ctx, age)
 
 	bar.end()
+
+	if err == nil {
+		err = a.warnOfUnpublished(ctx, ib, age)
+	}
 
 	if a.flags.json {
 		return errors.Join(err, a.printJSON(map[string]int64{"purged": rows}))

@@ -68,6 +68,8 @@ func shortState(e inbox.Entry) string {
 
 func describeState(e inbox.Entry) string {
 	switch {
+	case !e.UnpublishedSince.IsZero():
+		return shortState(e) + ", its messages wait to be published"
 	case e.Resolution == nil:
 		return shortState(e)
 	case e.Resolution.Handled:

@@ -110,6 +110,7 @@ func findKeyLayout(lines []string) (layout, error) {
 // scope limits the events that a key or an event id may refer to.
 type scope struct {
 	states           []inbox.State // nil for all
+	unpublished      bool          // also events in other states whose messages wait to be published
 	consumer, source string
 }
 
@@ -120,9 +121,23 @@ func (s *scope) addTo(c *cobra.Command) {
 
 func (s *scope) contains(e inbox.Entry) bool {
 	unprocessed := e.State != inbox.StateDead && e.State != inbox.StateProcessed
+	inState := s.states == nil || slices.Contains(s.states, e.State) || unprocessed && slices.Contains(s.states, inbox.StateUnprocessed)
 
-	return (s.states == nil || slices.Contains(s.states, e.State) || unprocessed && slices.Contains(s.states, inbox.StateUnprocessed)) &&
+	return (inState || s.unpublished && !e.UnpublishedSince.IsZero()) &&
 		(s.consumer == "" || e.Event.Consumer == s.consumer) && (s.source == "" || e.Event.Source == s.source)
+}
+
+// listings returns filters that together cover the scope's states. An event may be in several listings.
+func (s *scope) listings() (filters []inbox.Filter) {
+	for _, state := range s.states {
+		filters = append(filters, inbox.Filter{State: state, Brief: true})
+	}
+
+	if s.unpublished {
+		filters = append(filters, inbox.Filter{Unpublished: true, Brief: true})
+	}
+
+	return filters
 }
 
 // resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope. For an
@@ -183,14 +198,14 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 		return candidates, nil
 	}
 
-	for _, state := range s.states {
-		for e, err := range ib.Entries(ctx, inbox.Filter{State: state, Brief: true}) {
+	for _, listing := range s.listings() {
+		for e, err := range ib.Entries(ctx, listing) {
 			if err != nil {
 				return nil, err
 			}
 
 			for _, name := range unindexed[e.Event.ID] {
-				if hasID(e, name) {
+				if hasID(e, name) && !slices.Contains(keysOf(candidates[name]), e.Key) {
 					candidates[name] = append(candidates[name], e)
 				}
 			}

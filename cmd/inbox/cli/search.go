@@ -18,8 +18,8 @@ func (a *app) search() *cobra.Command {
 		Short: "Find events by a text in their payloads, originals or outputs",
 		Long: `Find events by an exact text, such as an order number or a mail address. The
 search covers the payloads of unprocessed events and dead letters, the originals
-of edited events, step results, outputs, and the last errors of events that were
-given up. It reads all of them, so it may take long.
+of edited events, step results, unpublished outputs, replies, and the last
+errors of events that were given up. It reads all of them, so it may take long.
 
 To change the matches, pass them on:
   inbox search ann@example.com --json | inbox erase - --yes`,

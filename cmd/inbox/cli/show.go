@@ -269,7 +269,12 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 		field("attempts", fmt.Sprint(e.Attempts))
 	}
 
-	field("last error", e.LastError)
+	if e.UnpublishedSince.IsZero() {
+		field("last error", e.LastError)
+	} else {
+		when("waits since", e.UnpublishedSince)
+		field("last error", whyUnpublished(e.LastError))
+	}
 
 	if !e.NextAttemptAt.IsZero() {
 		field("next attempt", e.NextAttemptAt.UTC().Format(timeLayout))
@@ -288,6 +293,10 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 		}
 
 		field("output", description)
+	}
+
+	if e.State == inbox.StateProcessed && len(e.Outputs) == 0 && e.Resolution == nil && e.Erasure == nil {
+		field("outputs", "none saved; published messages are not kept")
 	}
 
 	if e.Message != nil {

@@ -24,6 +24,8 @@ type status struct {
 	Processes       []processStatus  `json:"processes"`
 	Activity        []activityStatus `json:"activity"`
 	Stalls          []string         `json:"stalls"` // sentences for people
+
+	Unpublished []unpublishedStatus `json:"unpublished"`
 }
 
 type consumerStatus struct {
@@ -53,14 +55,16 @@ func (a *app) status() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show unfinished events, dead letters, processes and the upkeep",
-		Long: `Show unfinished events and dead letters, each consumer's last hour, the
-processes that call Inbox.Run, and its upkeep (the background maintenance).
+		Long: `Show unfinished events, dead letters and unpublished messages, each consumer's
+last hour, the processes that call Inbox.Run, and its upkeep (the background
+maintenance).
 A number with a + is a lower bound. ALIVE counts a consumer's live processes,
 SUCCESS is its last success, and RUNNING its longest running attempt.
 
 For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 5 or more dead letters. --fail-if-stale 10m does so if, for longer than that,
   - an event has been unprocessed, or an attempt has been running,
+  - messages have waited to be published,
   - all attempts of a consumer have failed, or
   - a process has been silent, and no other process has taken over.`,
 		Args: cobra.NoArgs,
@@ -120,6 +124,12 @@ func check(stats inbox.Stats, live liveness, stale time.Duration, dead int64) er
 
 		if stale > 0 && s.OldestUnprocessed > stale {
 			return answerNo("the oldest unprocessed event of %q has waited for %s, longer than %s", s.Consumer, short(s.OldestUnprocessed), stale)
+		}
+	}
+
+	for _, u := range stats.Unpublished {
+		if stale > 0 && u.Oldest > stale {
+			return answerNo("messages of %q have waited for %s to be published, longer than %s", u.Consumer, short(u.Oldest), stale)
 		}
 	}
 
@@ -193,6 +203,10 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
 	}
 
+	if err := a.printUnpublished(stats.Unpublished); err != nil {
+		return err
+	}
+
 	fmt.Fprintln(a.out)
 
 	if err := a.printLiveness(live); err != nil {
@@ -216,7 +230,7 @@ func statusOf(stats inbox.Stats, live liveness) status {
 	s := status{
 		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
 		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
-		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: live.stalls(0),
+		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: live.stalls(0), Unpublished: []unpublishedStatus{},
 	}
 	for _, p := range live.processes {
 		s.Processes = append(s.Processes, processStatusOf(p))
@@ -230,6 +244,10 @@ func statusOf(stats inbox.Stats, live liveness) status {
 		s.Consumers = append(s.Consumers, consumerStatus{
 			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys,
 		})
+	}
+
+	for _, u := range stats.Unpublished {
+		s.Unpublished = append(s.Unpublished, unpublishedStatus{u.Consumer, u.Events, u.Oldest.Seconds(), u.LastError, u.AtLeast})
 	}
 
 	for _, u := range stats.Upkeep {

@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -95,14 +94,14 @@ func TestShow(t *testing.T) {
 		out, _ = s.run(t, done, "show", early)
 		requireHas(t, out, "created       2074-07-", " UTC, in ")
 
-		events, err := s.ib.Publisher("events", gochannel.NewGoChannel(gochannel.Config{}, nil))
+		events, err := s.ib.Publisher("events", new(downBroker)) // published messages are not kept
 		require.OK(t, err)
 
 		_, err = s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			return []*message.Message{message.NewMessage("receipt", []byte("12345"))},
 				events.Publish("paid", message.NewMessageWithContext(msg.Context(), "notice", nil))
 		})(message.NewMessage("e3", nil))
-		require.OK(t, err)
+		require.ErrorNames(t, err, brokerIsDown)
 
 		out, _ = s.run(t, done, "show", keyOf("e3"))
 		requireHas(t, out, "state         processed", "output        message receipt, 5 bytes\n",
@@ -133,7 +132,9 @@ func TestStatus(t *testing.T) {
 
 		out, _ = s.run(t, done, "status", "--json")
 		got := object(t, out)
-		require.Equal(t, "fields", slices.Sorted(maps.Keys(got)), []string{"activity", "bytes", "consumers", "partitions", "paused", "processes", "stalls", "upkeep"})
+		require.Equal(t, "fields", slices.Sorted(maps.Keys(got)), []string{
+			"activity", "bytes", "consumers", "partitions", "paused", "processes", "stalls", "unpublished", "upkeep",
+		})
 		require.Equal(t, "fields of a consumer", slices.Sorted(maps.Keys(got["consumers"].([]any)[0].(map[string]any))), []string{
 			"at_least", "blocked_keys", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",
 		})

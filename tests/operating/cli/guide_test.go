@@ -159,7 +159,7 @@ func requireFits(t testing.TB, out, line string) {
 
 	for row := range strings.Lines(out) {
 		if n := utf8.RuneCountInString(strings.TrimRight(row, "\n")); n > 80 && looking.MatchString(line) && !strings.HasPrefix(line, "inbox show") &&
-			!strings.Contains(row, " fails: ") {
+			!strings.Contains(row, " fails: ") && !strings.HasPrefix(row, "    inbox: ") { // a pipe gets an error in one line
 			t.Errorf("%s: %q has %d columns", line, row, n)
 		}
 	}

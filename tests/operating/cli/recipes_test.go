@@ -90,6 +90,17 @@ var recipes = map[string]recipe{
 		},
 		told: []string{"billing", "KEY", "state         received"},
 	},
+	"InboxMessagesUnpublished": {
+		happened: func(t testing.TB, db *testdb.DB) *scene {
+			t.Helper()
+
+			s := newSender(t, db)
+			s.fail(t, "e1")
+
+			return &scene{station: s.station, key: keyOf("e1")}
+		},
+		told: []string{"wait to be published", "KEY", "to topic invoices of publisher events", "1 discarded"},
+	},
 	"InboxConsumerPaused": {
 		happened: func(t testing.TB, db *testdb.DB) *scene {
 			t.Helper()

@@ -1,0 +1,149 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+// whyUnpublished explains an empty last error.
+func whyUnpublished(lastError string) string {
+	return cmp.Or(lastError, "no error: the process stopped before it published the messages or recorded the result; "+
+		"Inbox.Run or a redelivery publishes them")
+}
+
+func (a *app) unpublished() *cobra.Command {
+	f := inbox.Filter{Unpublished: true, Brief: true}
+
+	c := &cobra.Command{
+		Use:   "unpublished",
+		Short: "List handled events whose messages wait to be published",
+		Long: `List handled events whose messages wait to be published, oldest first. Their
+publishing has failed, or has not finished within 30 seconds. A redelivery,
+Inbox.Run or the subscriber of a stored message tries again.
+
+To give the messages up, pass the events on:
+  inbox unpublished --consumer billing --limit 0 --json | inbox discard -`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if f.Limit < 0 {
+				return usage("--limit %d must not be negative", f.Limit)
+			}
+
+			if err := refuseEmpty(c); err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			return a.listUnpublished(c.Context(), ib, f)
+		},
+	}
+	c.Flags().StringVar(&f.Consumer, "consumer", "", "only events of this consumer")
+	c.Flags().Var((*durationFlag)(&f.OlderThan), "older-than", "only events whose messages have waited for longer than this")
+	c.Flags().IntVar(&f.Limit, "limit", 50, "the maximum number to list, or 0 for all")
+
+	return c
+}
+
+func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filter) error {
+	limit := f.Limit
+	f.Limit = 0
+
+	var rows [][]string
+
+	found := 0
+
+	for e, err := range ib.Entries(ctx, f) {
+		if err != nil {
+			return err
+		}
+
+		if found++; limit > 0 && found > limit {
+			fmt.Fprintln(a.err, "there are more: --limit 0 lists all")
+
+			break
+		}
+
+		if !a.flags.json {
+			why := e.Event.Consumer + ": " + whyUnpublished(e.LastError)
+			rows = append(rows, []string{e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, why})
+		} else if err := a.printJSON(entryOf(e, false)); err != nil {
+			return err
+		}
+	}
+
+	if found == 0 {
+		return answerNo("no event with unpublished messages matches")
+	}
+
+	return a.printTable("KEY SINCE EVENT", rows)
+}
+
+// unpublishedStatus is the JSON form of a consumer's unpublished messages. Fields are never removed or renamed.
+type unpublishedStatus struct {
+	Consumer      string  `json:"consumer"`
+	Events        int64   `json:"events"`
+	OldestSeconds float64 `json:"oldest_seconds"`
+	LastError     string  `json:"last_error"`
+	AtLeast       bool    `json:"at_least"`
+}
+
+// printUnpublished prints a section of the status, or nothing if no messages wait.
+func (a *app) printUnpublished(consumers []inbox.UnpublishedStats) error {
+	if len(consumers) == 0 {
+		return nil
+	}
+
+	var rows [][]string
+
+	for _, u := range consumers {
+		events := strconv.FormatInt(u.Events, 10)
+		if u.AtLeast {
+			events += "+"
+		}
+
+		rows = append(rows, []string{cut(u.Consumer, 24), events, short(u.Oldest), whyUnpublished(u.LastError)})
+	}
+
+	fmt.Fprintln(a.out, "\nHandled events have messages that wait to be published: inbox unpublished")
+
+	return a.printTable("CONSUMER UNPUBLISHED OLDEST", rows)
+}
+
+// warnOfUnpublished reports the old events that a purge has kept.
+func (a *app) warnOfUnpublished(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
+	const most = 1000
+
+	entries, err := collect(ib.Entries(ctx, inbox.Filter{Unpublished: true, Brief: true, Limit: most}))
+
+	var kept int64
+
+	for _, e := range entries {
+		if time.Since(e.ProcessedAt) >= age {
+			kept++
+		}
+	}
+
+	if kept == 0 {
+		return err
+	}
+
+	events := plural(kept, "old event")
+	if len(entries) == most {
+		events = "at least " + events
+	}
+
+	fmt.Fprintf(a.err, "warning: kept %s whose messages wait to be published: inbox unpublished\n", events)
+
+	return nil
+}
