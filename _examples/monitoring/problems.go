@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -79,6 +80,15 @@ var problems = []problem{
 			return s.backdate(ctx, "", "received_at", time.Hour)
 		},
 		remedy: "the handler's dependency responds again",
+	},
+	{
+		alert: "InboxMessagesUnpublished",
+		options: func(*service) []inbox.Option {
+			return []inbox.Option{inbox.WithConsumer(func(*message.Message) string { return "billing" })}
+		},
+		cause:  failToPublish,
+		remedy: "the messages are discarded",
+		fix:    discardUnpublished,
 	},
 	{
 		alert:  "InboxConsumerPaused",
@@ -288,4 +298,37 @@ func hang(s *service, msg *message.Message) error {
 	case <-msg.Context().Done():
 		return msg.Context().Err()
 	}
+}
+
+// failToPublish handles an event whose invoice has been waiting for an hour, because its broker is closed.
+func failToPublish(ctx context.Context, s *service) error {
+	closed := gochannel.NewGoChannel(gochannel.Config{}, nil)
+
+	publisher, err := s.inbox.Publisher("invoices", closed)
+	if err := errors.Join(err, closed.Close()); err != nil {
+		return err
+	}
+
+	_, err = s.inbox.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, publisher.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice-1", nil))
+	})(message.NewMessage("order-1", nil))
+	if err == nil {
+		return errors.New("a closed broker has accepted a message")
+	}
+
+	return s.backdate(ctx, "_outputs", "waits_since", time.Hour)
+}
+
+func discardUnpublished(ctx context.Context, s *service) error {
+	for e, err := range s.inbox.Entries(ctx, inbox.Filter{Unpublished: true}) {
+		if err == nil {
+			_, err = s.inbox.Discard(ctx, e.Key)
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
