@@ -23,11 +23,12 @@ type gauges struct {
 	queries singleflight.Group // concurrent collections share a query
 
 	up, unfinished, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, size metric.Int64ObservableGauge
+	unpublished, oldestUnpublished                                                                                 metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: unfinished messages, their age,
-// paused consumers, the state of the upkeep and the size of the tables. If the database does not answer within 2 s,
-// inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
+// unpublished messages, paused consumers, the state of the upkeep and the size of the tables. If the database does not
+// answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
 func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	if ib == nil {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
@@ -59,6 +60,9 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		partitionEnd: gauge("inbox.partitions.oldest_end", "s",
 			"Unix time at which the oldest partition's period ends."),
 		size: gauge("inbox.size", "By", "Size of the inbox's tables on disk, including indexes."),
+
+		unpublished:       gauge("inbox.unpublished", "{event}", "Number of handled events whose messages wait to be published."),
+		oldestUnpublished: gauge("inbox.unpublished.oldest", "s", "How long the oldest unpublished messages have waited."),
 	}
 
 	if err := errors.Join(errs...); err != nil {
@@ -105,6 +109,11 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 		o.ObserveInt64(g.atLeast, oneIf(c.AtLeast), g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.blocked, c.BlockedKeys, g.ofConsumer(c.Consumer))
 		o.ObserveInt64(g.oldest, int64(c.OldestUnprocessed.Seconds()), g.ofConsumer(c.Consumer))
+	}
+
+	for _, u := range stats.Unpublished {
+		o.ObserveInt64(g.unpublished, u.Events, g.ofConsumer(u.Consumer))
+		o.ObserveInt64(g.oldestUnpublished, int64(u.Oldest.Seconds()), g.ofConsumer(u.Consumer))
 	}
 
 	for _, consumer := range stats.Paused {

@@ -73,6 +73,29 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
+func TestUnpublishedEventsAreCounted(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, inbox.WithConsumer(func(*message.Message) string { return "billing" }))
+	_, err := s.Watch(s.ib)
+	requireOK(t, err)
+
+	closed := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	requireOK(t, closed.Close())
+
+	publisher, err := s.ib.Publisher("events", closed)
+	requireOK(t, err)
+
+	_, _ = s.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		return nil, publisher.Publish("invoices", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+	})(newMessage("e1"))
+	requireOK(t, publisher.Close()) // records the failure
+
+	if got := s.collect(t); !strings.Contains(got, "inbox.unpublished 1") || !strings.Contains(got, "inbox.unpublished.oldest") {
+		t.Errorf("no unpublished event in\n%s", got)
+	}
+}
+
 // A histogram is a series for each of its buckets.
 func TestConsumersDoNotMultiplyTheHistogramsOfSteps(t *testing.T) {
 	t.Parallel()
