@@ -29,11 +29,14 @@ type progress struct {
 	usedAt         time.Time
 }
 
-// handover is a delivery whose ack shows that the router has published the returned messages.
+// handover is a delivery whose ack shows that the router has published the returned messages. The end of its context shows nothing,
+// because a Timeout middleware ends that context before the router publishes.
 type handover struct {
-	msg   *message.Message
-	ended <-chan struct{} // the context of msg
+	msg      *message.Message // gets no answer if a middleware has given the inbox a copy
+	reported chan struct{}    // closed when the router's publisher has reported its result
 }
+
+func newHandover(msg *message.Message) *handover { return &handover{msg, make(chan struct{})} }
 
 // errNotReturned is all that the inbox knows about a router's publisher that is not its own.
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
@@ -56,7 +59,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		}
 
 		if patience == nil {
-			patience = time.After(r.DB.Timing.Publish)
+			patience = time.After(r.DB.Timing.Publish - time.Since(p.usedAt))
 		}
 
 		if !r.await(ctx, p, patience) {
@@ -81,11 +84,11 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 
 // await releases r.mu until the delivery that has the turn or the handover has ended. It returns false if it has given up.
 func (r *Relay) await(ctx context.Context, p *progress, patience <-chan time.Time) bool {
-	var acked, nacked, ended <-chan struct{}
+	var acked, nacked, reported <-chan struct{}
 
 	turn := p.turn
 	if h := p.handover; turn == nil {
-		acked, nacked, ended = h.msg.Acked(), h.msg.Nacked(), h.ended
+		acked, nacked, reported = h.msg.Acked(), h.msg.Nacked(), h.reported
 	}
 
 	r.mu.Unlock()
@@ -95,8 +98,7 @@ func (r *Relay) await(ctx context.Context, p *progress, patience <-chan time.Tim
 	case <-turn:
 	case <-acked:
 	case <-nacked:
-	case <-ended: // a middleware may have given the inbox a copy, which gets no answer
-		return isClosed(acked) || isClosed(nacked)
+	case <-reported:
 	case <-patience:
 		return false
 	case <-ctx.Done():
@@ -164,6 +166,10 @@ func (p *progress) noteFailure(text string, isRouted bool) {
 // noteResult records what the router's publisher has reported. After a failure of a named publisher, the returned messages become its
 // publication, so that Inbox.Run can send them.
 func (p *progress) noteResult(result publish.Result) {
+	if p.handover != nil {
+		close(p.handover.reported)
+	}
+
 	if p.handover = nil; len(p.left.Returned) == 0 {
 		return
 	}

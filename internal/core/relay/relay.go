@@ -151,7 +151,7 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, a
 	topic, uuids := d.routerTopic(), uuidsOf(returned)
 
 	if topic != "" && ackIsProof && !isClosed(d.Message.Acked()) {
-		r.update(p, func() { p.handover = &handover{msg: d.Message, ended: d.Message.Context().Done()} })
+		r.update(p, func() { p.handover = newHandover(d.Message) })
 	}
 
 	publish.OnResult(returned, func(result publish.Result) {
