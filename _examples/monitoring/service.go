@@ -39,7 +39,10 @@ type service struct {
 	stopUpkeep context.CancelFunc
 }
 
-const topic = "payments"
+const (
+	topic          = "payments"
+	maxConnections = 5
+)
 
 func newService(ctx context.Context, env *environment, p problem) (s *service, err error) {
 	s = &service{problem: p, db: env.db, table: env.db.schema + "." + strings.ToLower(p.alert), resolved: make(chan struct{})}
@@ -53,6 +56,10 @@ func newService(ctx context.Context, env *environment, p problem) (s *service, e
 	if s.pool, err = sql.Open("postgres", dsn.String()); err != nil {
 		return nil, err
 	}
+
+	// The in-memory broker delivers any number of messages at once. On a slow machine each would open a connection.
+	s.pool.SetMaxOpenConns(maxConnections)
+	s.pool.SetMaxIdleConns(maxConnections)
 
 	patient := metrics.WithScrapeTimeout(patience) // on a busy machine, a slow query is no outage
 
