@@ -310,4 +310,7 @@ var errPoolClosed = func() error {
 	return db.PingContext(context.Background())
 }()
 
+// IsPoolClosed reports whether an operation has failed because the user has closed the pool.
+func IsPoolClosed(err error) bool { return errors.Is(err, errPoolClosed) }
+
 type noConnector struct{ driver.Connector }

@@ -209,7 +209,7 @@ func (r *Relay) noteSave(err error) {
 	switch {
 	case err == nil:
 		r.failingSince, r.warned = time.Time{}, false
-	case r.DB.IsClosed():
+	case store.IsPoolClosed(err):
 		r.mu.Lock()
 		defer r.mu.Unlock()
 
