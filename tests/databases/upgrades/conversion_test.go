@@ -32,7 +32,12 @@ func TestConversion(t *testing.T) {
 	testdb.ForEach(t, postgres, "can be run again after SIGKILL", func(t *testing.T, db *testdb.DB) {
 		outputs := seed(t, "035669b", db, ids)
 		before := describeSchema(t, db)
-		release := holdLock(t, db, "inbox_outputs", "SHARE") // stops the conversion at the keys, its last step
+
+		// The trigger stops the conversion at the keys, its last step.
+		db.Exec(t, fmt.Sprintf(`CREATE FUNCTION %[1]s.pause() RETURNS trigger LANGUAGE plpgsql
+			AS 'BEGIN LOCK TABLE %[1]s.effects IN ROW SHARE MODE; RETURN NULL; END';
+			CREATE TRIGGER pause BEFORE UPDATE ON %[1]s.inbox_outputs EXECUTE FUNCTION %[1]s.pause()`, db.Schema))
+		release := holdLock(t, db, "effects", "EXCLUSIVE")
 
 		converting := launchService(t, current, db)
 		db.AwaitLock(t, "%UPDATE "+db.Table("inbox_outputs")+"%")
