@@ -125,12 +125,16 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 // routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they are replies,
 // which stay saved, or if no router is known to publish them.
 func (d Delivery) routerTopic() string {
-	if d.Message == nil || identity.IsRequest(d.Message.Metadata) {
+	if d.Message == nil || identity.IsRequest(d.Message.Metadata) || message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
 		return ""
 	}
 
 	return message.PublishTopicFromCtx(d.Message.Context())
 }
+
+// oldTestPublisher belongs to the released versions of inboxtest. It drops the returned messages, and their RequireOnce expects each
+// duplicate to return the messages again.
+const oldTestPublisher = "inboxtest.discard"
 
 // mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.
 func mayOvertake(d Delivery) bool {

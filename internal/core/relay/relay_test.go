@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"context"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -38,6 +39,48 @@ func TestWhichRowsWait(t *testing.T) {
 		}
 	}
 }
+
+// The name of the publisher is frozen, because released versions of inboxtest have it.
+func TestTheAckOfAReleasedInboxtestProvesNothing(t *testing.T) {
+	t.Parallel()
+
+	for publisher, want := range map[string]string{"inboxtest.discard": "", "kafka.Publisher": "invoices"} {
+		router, topics := message.NewDefaultRouter(nil), make(chan string, 1)
+		router.AddHandler("billing", "orders", oneMessage{}, "invoices", named(publisher), func(msg *message.Message) ([]*message.Message, error) {
+			topics <- Delivery{Message: msg}.routerTopic()
+
+			return nil, nil
+		})
+
+		if err := router.Run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		if got := <-topics; got != want {
+			t.Errorf("%s: the router's topic is %q, want %q", publisher, got, want)
+		}
+	}
+}
+
+// named is a publisher with a name.
+type named string
+
+func (n named) String() string                          { return string(n) }
+func (named) Publish(string, ...*message.Message) error { return nil }
+func (named) Close() error                              { return nil }
+
+// oneMessage is a subscriber that delivers one message, after which its router stops.
+type oneMessage struct{}
+
+func (oneMessage) Subscribe(context.Context, string) (<-chan *message.Message, error) {
+	messages := make(chan *message.Message, 1)
+	messages <- message.NewMessage("e1", nil)
+	close(messages)
+
+	return messages, nil
+}
+
+func (oneMessage) Close() error { return nil }
 
 func TestRunLeavesTheOutputsOfAnotherServiceAlone(t *testing.T) {
 	t.Parallel()
