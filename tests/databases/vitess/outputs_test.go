@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/released"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
 var byID = inbox.WithShardKey(func(msg *message.Message) (string, error) { return msg.UUID, nil })
@@ -109,4 +110,32 @@ func TestOutputsStayOnTheirShardUntilTheyArePublished(t *testing.T) {
 	s.awaitOutputs(t, "true", 0)
 	require.Equal(t, "invoices", slices.Sorted(slices.Values(invoicing.Sent())),
 		slices.Concat(running.Numbered("invoice of after%d", events), running.Numbered("invoice of before%d", events)))
+}
+
+func TestOperatorDiscardsUnpublishedOutputsOnAllShards(t *testing.T) {
+	t.Parallel()
+
+	const events = 6
+
+	s := newService(t, shop, "text")
+	ib := s.newInbox(t, s.DB, byID)
+
+	fixture.NewInvoicing(t, ib).LeaveUnsent(t, running.Numbered("after%d", events)...)
+	s.requireOutputsOnEachShard(t)
+	s.awaitOutputs(t, "last_error IS NULL", 0)
+
+	stats, err := ib.Stats(t.Context())
+	require.OK(t, err)
+	require.Equal(t, "consumers", len(stats.Unpublished), 1)
+	require.Equal(t, "counted", stats.Unpublished[0].Events, events)
+
+	listed := testdb.Entries(t, ib, inbox.Filter{Unpublished: true})
+	require.Equal(t, "oldest first", slices.IsSortedFunc(listed, func(a, b inbox.Entry) int {
+		return a.UnpublishedSince.Compare(b.UnpublishedSince)
+	}), true)
+
+	discarded, err := ib.Discard(t.Context(), keysOf(listed)...)
+	require.OK(t, err)
+	require.Equal(t, "discarded", discarded, events)
+	require.Equal(t, "outputs", s.count(t, s.table+"_outputs"), 0)
 }
