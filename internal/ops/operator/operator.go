@@ -69,12 +69,12 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, 
 // DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number of events.
 func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
-		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
+		handled, err := o.discardUnpublished(ctx, c, keys, d)
 		if err != nil {
 			return 0, err
 		}
 
-		handled, err := o.discardUnpublished(ctx, c, keys, d)
+		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
 
 		return dead + handled, err
 	})

@@ -41,25 +41,19 @@ func (o *Operator) selectUnpublished(ctx context.Context, tx *store.Tx, rows []s
 	return found, nil
 }
 
-// findUnpublished costs no statement if there are no keys.
-func (o *Operator) findUnpublished(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]unpublished, error) {
+// addUnpublished completes the entries of events with unpublished outputs. It costs no statement if no event is processed.
+func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []Entry) error {
+	keys, byKey := selectEntries(entries, func(e Entry) bool { return !e.ProcessedAt.IsZero() })
 	if len(keys) == 0 {
-		return nil, nil
+		return nil
 	}
 
 	rows, err := o.db.Ledger.FindWaitingOutputs(ctx, tx, keys)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	return o.selectUnpublished(ctx, tx, rows)
-}
-
-// addUnpublished completes the entries of events with unpublished outputs.
-func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []Entry) error {
-	keys, byKey := selectEntries(entries, func(e Entry) bool { return !e.ProcessedAt.IsZero() })
-
-	found, err := o.findUnpublished(ctx, tx, keys)
+	found, err := o.selectUnpublished(ctx, tx, rows)
 	for _, u := range found {
 		e := byKey[u.Key]
 		e.UnpublishedSince, e.LastError, e.outputsStamp = u.Since.Time(), cmp.Or(e.LastError, u.LastError), u.Stamp
@@ -126,16 +120,9 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 }
 
 // discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored message that
-// only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped.
+// only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped. Unless an event is
+// processed, the role needs no access to the outputs.
 func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys []identity.Key, d Decision) (int, error) {
-	if found, err := o.findUnpublished(ctx, c.Tx, keys); err != nil || len(found) == 0 { // lock nothing in vain
-		return 0, err
-	}
-
-	if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, droppingOutputs); err != nil {
-		return 0, err
-	}
-
 	entries, locked, err := o.lockEntries(ctx, c, keys, false)
 	if err == nil {
 		err = o.addUnpublished(ctx, c.Tx, entries)
@@ -148,6 +135,10 @@ func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys
 	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.UnpublishedSince.IsZero() || e.IsStored && !locked[e.Key] })
 	if len(entries) == 0 {
 		return 0, nil
+	}
+
+	if err := schema.For(o.db).CheckPolicies(ctx, c.Tx, droppingOutputs); err != nil {
+		return 0, err
 	}
 
 	if stored, _ := selectEntries(entries, func(e Entry) bool { return e.IsStored }); len(stored) > 0 {
