@@ -66,8 +66,9 @@ const (
 	routedKnown  = known + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
-	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` + nowIfWaiting + `, ?)
-		ON DUPLICATE KEY UPDATE messages = VALUES(messages), stamp = VALUES(stamp), waits_since = VALUES(waits_since), last_error = NULL`
+	// routedOutputs names the columns of migration 9 only in its list. In an expression, vtgate would refuse them until it has noticed
+	// the migration.
+	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` + nowIfWaiting + `, ?)`
 )
 
 // Prepared returns the frequent writes of routed transactions. For queries, see inlineArguments.
@@ -125,9 +126,17 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 		return e.Engine.StoreOutputs(ctx, tx, key, o)
 	}
 
-	err := e.fits(ctx, tx, o.Encoded)
-	if err == nil {
-		_, err = tx.Exec(ctx, routedOutputs, routed(tx, key[:], o.Encoded, o.Stamp, o.Waits)...)
+	if err := e.fits(ctx, tx, o.Encoded); err != nil {
+		return false, err
+	}
+
+	args := routed(tx, key[:], o.Encoded, o.Stamp, o.Waits)
+
+	_, err := tx.Exec(ctx, routedOutputs, args...)
+	if number(err) == duplicate { // Vitess has no REPLACE for sharded tables
+		if _, err = tx.Exec(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...); err == nil {
+			_, err = tx.Exec(ctx, routedOutputs, args...)
+		}
 	}
 
 	return err == nil, err

@@ -31,9 +31,9 @@ func (s *service) requireOutputsOnEachShard(t *testing.T) {
 	}
 }
 
-func (s *service) awaitOutputs(t *testing.T, condition string, want int) {
+func (s *service) awaitOutputs(t *testing.T, want int) {
 	t.Helper()
-	require.Eventually(t, "outputs "+condition, func() bool { return s.count(t, s.table+"_outputs WHERE "+condition) == want })
+	require.Eventually(t, "published outputs are deleted", func() bool { return s.count(t, s.table+"_outputs") == want })
 }
 
 func TestVersion8WorksBesideTheCurrentVersion(t *testing.T) {
@@ -76,7 +76,7 @@ func TestVersion8WorksBesideTheCurrentVersion(t *testing.T) {
 
 	invoicing.Send(t, before...)
 	fixture.StartUpkeep(t, ib)
-	s.awaitOutputs(t, "true", 1)
+	s.awaitOutputs(t, 1)
 	require.Equal(t, "the current process's messages", slices.Sorted(slices.Values(invoicing.Sent())),
 		slices.Concat(running.Numbered("invoice of after%d", 6), running.Numbered("old invoice of before%d", 6)))
 	require.Equal(t, "the released process's messages for a duplicate", old.Ask(t, "send "+before[0]), "")
@@ -100,14 +100,14 @@ func TestOutputsStayOnTheirShardUntilTheyArePublished(t *testing.T) {
 	invoicing.LeaveUnsent(t, running.Numbered("after%d", events)...)
 	s.requireOutputsOnEachShard(t)
 	invoicing.Send(t, running.Numbered("before%d", events)...)
-	s.awaitOutputs(t, "last_error IS NULL", 0)
+	s.awaitOutputs(t, events)
 
 	purged, err := ib.Purge(t.Context(), 0)
 	require.OK(t, err)
 	require.Equal(t, "purged", purged, events)
 
 	fixture.StartUpkeep(t, ib)
-	s.awaitOutputs(t, "true", 0)
+	s.awaitOutputs(t, 0)
 	require.Equal(t, "invoices", slices.Sorted(slices.Values(invoicing.Sent())),
 		slices.Concat(running.Numbered("invoice of after%d", events), running.Numbered("invoice of before%d", events)))
 }
@@ -122,7 +122,13 @@ func TestOperatorDiscardsUnpublishedOutputsOnAllShards(t *testing.T) {
 
 	fixture.NewInvoicing(t, ib).LeaveUnsent(t, running.Numbered("after%d", events)...)
 	s.requireOutputsOnEachShard(t)
-	s.awaitOutputs(t, "last_error IS NULL", 0)
+
+	for shard := range shop.shards { // vtgate may not know the column yet
+		db := shop.behind(t, shard)
+		require.Eventually(t, "the errors are saved", func() bool {
+			return db.Int(t, "SELECT COUNT(*) FROM "+s.table+"_outputs WHERE last_error IS NULL") == 0
+		})
+	}
 
 	stats, err := ib.Stats(t.Context())
 	require.OK(t, err)
@@ -138,4 +144,20 @@ func TestOperatorDiscardsUnpublishedOutputsOnAllShards(t *testing.T) {
 	require.OK(t, err)
 	require.Equal(t, "discarded", discarded, events)
 	require.Equal(t, "outputs", s.count(t, s.table+"_outputs"), 0)
+}
+
+func TestOutputsReplaceARowThatHasLostItsRecord(t *testing.T) {
+	t.Parallel()
+
+	s := newService(t, shop, "text")
+	ib := s.newInbox(t, s.DB, byID)
+
+	_, err := ib.Middleware(message.PassthroughHandler)(message.NewMessage("e1", nil))
+	require.OK(t, err)
+	s.Exec(t, "DELETE FROM "+s.table+" WHERE shard_key = 'e1'")
+
+	invoicing := fixture.NewInvoicing(t, ib)
+	invoicing.Send(t, "e1")
+	require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of e1"})
+	s.awaitOutputs(t, 0)
 }
