@@ -152,7 +152,12 @@ func mayOvertake(d Delivery) bool {
 // handOver follows the returned messages to the router. ackIsProof is false if the router may get an error, because then an ack
 // comes from a middleware such as PoisonQueue, which may have dropped the messages.
 func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, ackIsProof bool) {
-	topic, uuids := d.routerTopic(), uuidsOf(returned)
+	topic := d.routerTopic()
+	if topic == "" && d.NoteError == nil { // nobody needs a result, so the caller's messages stay untouched
+		return
+	}
+
+	uuids := uuidsOf(returned)
 
 	if topic != "" && ackIsProof && !isClosed(d.Message.Acked()) {
 		r.update(p, func() { p.handover = newHandover(d.Message) })
