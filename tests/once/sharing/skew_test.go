@@ -156,7 +156,7 @@ func TestWriteSkew(t *testing.T) {
 		s, ib, router, broker := newSaga(t, db, briefly), fixture.New(t, db).Inbox, running.NewRouter(t), running.NewBroker()
 		s.DB = ib.DB()
 
-		orderOf := func(msg *message.Message) string { return fmt.Sprint(msg.Payload) }
+		orderOf := func(msg *message.Message) string { return fmt.Sprint(msg.Payload[0]) }
 		_, err := ib.AddConsumerHandler(router, "saga", "parts", broker, fixture.WithoutOutputs(s.handle), inbox.WithOrderingKey(orderOf))
 		require.OK(t, err)
 
