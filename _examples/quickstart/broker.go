@@ -111,15 +111,19 @@ func isAcked(msg *message.Message) bool {
 	}
 }
 
-// redeliver publishes all unacked messages again. Call it when the old router has stopped and the new one is running.
-func (b *broker) redeliver() error {
+// remaining returns the unacked messages in their order.
+func (b *broker) remaining() []*sentMessage {
 	b.progress()
 
 	b.mu.Lock()
-	again := slices.SortedFunc(maps.Values(b.unacked), func(x, y *sentMessage) int { return cmp.Compare(x.number, y.number) })
-	b.mu.Unlock()
+	defer b.mu.Unlock()
 
-	for _, sent := range again {
+	return slices.SortedFunc(maps.Values(b.unacked), func(x, y *sentMessage) int { return cmp.Compare(x.number, y.number) })
+}
+
+// redeliver publishes all unacked messages again. Call it when the old router has stopped and the new one is running.
+func (b *broker) redeliver() error {
+	for _, sent := range b.remaining() {
 		if err := b.channel.Publish(sent.topic, sent.msg); err != nil {
 			return err
 		}

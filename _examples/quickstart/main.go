@@ -129,8 +129,9 @@ func demonstrate(ctx context.Context, cfg config, stdout io.Writer) (_ *report, 
 
 	introduce(stdout, cfg, file)
 
-	n := &counters{}
-	err = deliverAll(ctx, cfg, schedule(file.lines), n, &narrator{w: stdout, start: time.Now()})
+	n, b := &counters{}, newBroker()
+	err = deliverAll(ctx, cfg, b, schedule(file.lines), n, &narrator{w: stdout, start: time.Now()})
+	err = errors.Join(err, b.shutDown(), recordRemainingReceipts(ctx, db, b))
 
 	if problem := n.problem(); problem != nil {
 		err = errors.Join(err, fmt.Errorf("%d deliveries failed, the last with: %w", n.unexpected.Load(), problem))
@@ -163,10 +164,7 @@ func introduce(w io.Writer, cfg config, file *eventFile) {
 }
 
 // deliverAll delivers the first half of the events to one instance of the service, and the rest to the next.
-func deliverAll(ctx context.Context, cfg config, deliveries []orderEvent, n *counters, tell *narrator) (err error) {
-	b := newBroker()
-	defer func() { err = errors.Join(err, b.shutDown()) }()
-
+func deliverAll(ctx context.Context, cfg config, b *broker, deliveries []orderEvent, n *counters, tell *narrator) error {
 	watching, stopWatching := context.WithCancel(ctx)
 
 	var watcher sync.WaitGroup
@@ -178,7 +176,7 @@ func deliverAll(ctx context.Context, cfg config, deliveries []orderEvent, n *cou
 	half := len(deliveries) / 2
 	unfinished := min(half, mostUnacked)
 
-	err = withService(ctx, cfg, b, n, func() error {
+	err := withService(ctx, cfg, b, n, func() error {
 		if err := deliver(ctx, b, deliveries[:half-unfinished]); err != nil {
 			return err
 		}

@@ -81,18 +81,34 @@ func newRouter(ctx context.Context, db *sql.DB, withInbox bool, b *broker, n *co
 	// This handler could belong to another service. It needs no inbox, because the receipt's UUID is the primary key of
 	// its table.
 	router.AddConsumerHandler("record_receipt", receiptsTopic, b, func(msg *message.Message) error {
-		var r receipt
-		if err := json.Unmarshal(msg.Payload, &r); err != nil {
-			return fmt.Errorf("decoding a receipt: %w", err)
-		}
-
-		_, err := db.ExecContext(msg.Context(), `INSERT INTO receipts (uuid, source, event_id) VALUES (?, ?, ?)
-			ON CONFLICT (uuid) DO NOTHING`, msg.UUID, r.Source, r.EventID)
-
-		return err
+		return recordReceipt(msg.Context(), db, msg)
 	})
 
 	return router, nil
+}
+
+func recordReceipt(ctx context.Context, db *sql.DB, msg *message.Message) error {
+	var r receipt
+	if err := json.Unmarshal(msg.Payload, &r); err != nil {
+		return fmt.Errorf("decoding a receipt: %w", err)
+	}
+
+	_, err := db.ExecContext(ctx, `INSERT INTO receipts (uuid, source, event_id) VALUES (?, ?, ?)
+		ON CONFLICT (uuid) DO NOTHING`, msg.UUID, r.Source, r.EventID)
+
+	return err
+}
+
+// recordRemainingReceipts empties the broker after an interruption. A real broker would keep the receipts that it has
+// accepted, but this broker ends with the program.
+func recordRemainingReceipts(ctx context.Context, db *sql.DB, b *broker) (err error) {
+	for _, sent := range b.remaining() {
+		if sent.topic == receiptsTopic {
+			err = errors.Join(err, recordReceipt(context.WithoutCancel(ctx), db, sent.msg))
+		}
+	}
+
+	return err
 }
 
 // stop closes the router, which waits for running handlers. Some messages still fail: Watermill cancels the handlers'
