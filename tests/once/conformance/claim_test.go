@@ -179,13 +179,15 @@ func testFreshCost(t *testing.T, db *testdb.DB, sent func() []string) {
 	require.OK(t, err)
 
 	handling := []string{"BEGIN", "INSERT INTO " + db.Table("inbox") + " ", db.InsertEffect()}
-	if db.Engine.Dialect == inbox.SQLite { // it keeps fingerprints in a separate table
+	storing := []string{"INSERT INTO " + db.Table("inbox_outputs") + " "}
+
+	if db.Engine.Dialect == inbox.SQLite { // it keeps fingerprints and the state of outputs in separate tables
 		handling = slices.Insert(handling, 2, "REPLACE INTO "+db.Table("inbox_fingerprints")+" ")
+		storing = append(storing, "REPLACE INTO "+db.Table("inbox_waiting")+" ")
 	}
 
 	requireSent("e1", nil, append(handling, "COMMIT")...)
-	requireSent("e2", []*message.Message{delivery("o1"), delivery("o2")},
-		append(handling, "INSERT INTO "+db.Table("inbox_outputs")+" ", "COMMIT")...)
+	requireSent("e2", []*message.Message{delivery("o1"), delivery("o2")}, slices.Concat(handling, storing, []string{"COMMIT"})...)
 }
 
 func testDuplicateTakesNoXID(t *testing.T, db *testdb.DB) {
