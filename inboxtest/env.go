@@ -25,7 +25,7 @@ type Env struct {
 
 	faults    *faults
 	publisher message.Publisher // of Inbox
-	histories sync.Map          // *history by inbox.Key
+	histories *sync.Map         // *history by inbox.Key
 }
 
 // New returns an inbox on an SQLite database in a temporary file. Pass the options that determine how events are
@@ -69,7 +69,7 @@ func open(t testing.TB, dsn string) *sql.DB {
 func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.Option) *Env {
 	t.Helper()
 
-	env := &Env{DB: db, faults: &faults{}}
+	env := &Env{DB: db, faults: &faults{}, histories: new(sync.Map)}
 
 	failing := sql.OpenDB(connector{pool, env.faults})
 	failing.SetMaxIdleConns(-1) // return connections to the original pool
