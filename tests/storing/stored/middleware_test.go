@@ -186,8 +186,9 @@ func TestMiddleware(t *testing.T) {
 
 	// The subscriber does not know that the event is processed.
 	forEachEngine(t, "publishes outputs again after the last attempt, even if the subscriber has a connection pool of its own", func(t *testing.T, db *testdb.DB) {
-		named := fixture.Consumer(billing)
-		s := serveBehind(t, another(t, db).New(t), db.New(t, named), func(_ int, msg *message.Message) ([]*message.Message, error) {
+		// This claim reads the record, so MySQL's default level would repeat the handler for a new snapshot.
+		named, level := fixture.Consumer(billing), inbox.WithTxOptions(&sql.TxOptions{Isolation: sql.LevelReadCommitted})
+		s := serveBehind(t, another(t, db).New(t), db.New(t, named, level), func(_ int, msg *message.Message) ([]*message.Message, error) {
 			return invoicing(db)(msg)
 		}, 1, retryAtOnce, inbox.WithMaxAttempts(1))
 
