@@ -29,6 +29,8 @@ const (
 	returnDelay = 100 * time.Millisecond
 	// redeliveryTimeout is how long an ordering key waits for a message that is overdue. After that, another member probably has it.
 	redeliveryTimeout = 5 * time.Second
+	// ackProcessing is how long an ending subscription gives a busy server to act on the last acks.
+	ackProcessing = 100 * time.Millisecond
 	// flushTimeout limits how long Close waits for the server to receive the last acks.
 	flushTimeout = 5 * time.Second
 )

@@ -251,7 +251,16 @@ func (c *consumer) collect() {
 		return
 	}
 
-	for begin := time.Now(); time.Since(begin) < flushTimeout; {
+	// The server answers a flush before it has processed the last acks, each of which makes it send another message.
+	deadline := time.Now().Add(flushTimeout)
+	c.awaitPause(deadline)
+	time.Sleep(ackProcessing)
+	c.awaitPause(deadline)
+}
+
+// awaitPause returns when no message has arrived during a round trip to the server.
+func (c *consumer) awaitPause(deadline time.Time) {
+	for time.Now().Before(deadline) {
 		before, _ := c.sub.Delivered()
 
 		if c.conn.FlushTimeout(flushTimeout) != nil {
