@@ -46,7 +46,8 @@ func (s *subscription) complete(c completion) {
 
 	c.Token, c.OrderingKey, c.Seq = d.claim().Token, d.row.orderingKey, d.row.seq
 	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
-	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata)
+	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata) &&
+		!s.host.Processor.Relay.IsWithheld(d.Event.Key)
 
 	if c.err == nil {
 		c.err = errNacked

@@ -33,3 +33,23 @@ func TestLacksPublisher(t *testing.T) {
 		t.Errorf("got %t, %v for a handler with a publisher", lacks, err)
 	}
 }
+
+func TestOnlyTheRouterTakesAnOfferedMessage(t *testing.T) {
+	t.Parallel()
+
+	passed, dropped := message.NewMessage("passed", nil), message.NewMessage("dropped", nil)
+	router := message.NewDefaultRouter(watermill.NopLogger{})
+	router.AddHandler("billing", "orders", oneMessage{}, "invoices", gochannel.NewGoChannel(gochannel.Config{}, nil),
+		func(msg *message.Message) ([]*message.Message, error) {
+			for _, output := range []*message.Message{passed, dropped} {
+				output.SetContext(msg.Context())
+				Offer(output)
+			}
+
+			return []*message.Message{passed}, nil
+		})
+
+	if err := router.Run(t.Context()); err != nil || !IsTaken(passed) || IsTaken(dropped) {
+		t.Errorf("got %v; taken: %t for the passed message, %t for the dropped message", err, IsTaken(passed), IsTaken(dropped))
+	}
+}

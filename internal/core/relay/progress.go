@@ -24,19 +24,11 @@ type progress struct {
 
 	turn     chan struct{} // closed when the delivery that is publishing has finished; nil if none is
 	handover *handover     // nil unless the router has the returned messages
+	withheld bool          // the last delivery was acked, but the router had not taken its returned messages
 
 	changes, saved int // the database lacks a change if these differ
 	usedAt         time.Time
 }
-
-// handover is a delivery whose ack shows that the router has published the returned messages. The end of its context shows nothing,
-// because a Timeout middleware ends that context before the router publishes.
-type handover struct {
-	msg      *message.Message // gets no answer if a middleware has given the inbox a copy
-	reported chan struct{}    // closed when the router's publisher has reported its result
-}
-
-func newHandover(msg *message.Message) *handover { return &handover{msg, make(chan struct{})} }
 
 // errNotReturned is all that the inbox knows about a router's publisher that is not its own.
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
@@ -75,7 +67,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		p.left.Returned = withoutCancel(publish.Copy(d.Outputs.Returned))
 	}
 
-	p.event, p.shard, p.turn = d.Event, d.shard, make(chan struct{})
+	p.event, p.shard, p.turn, p.withheld = d.Event, d.shard, make(chan struct{}), false
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
 	r.remember(p)
 
@@ -188,15 +180,25 @@ func (p *progress) noteResult(result publish.Result) {
 
 // readAnswer ends the handover if the router has answered.
 func (p *progress) readAnswer() {
-	switch {
-	case p.handover == nil:
-	case isClosed(p.handover.msg.Acked()):
-		p.handover = nil
-		p.dropReturned()
-	case isClosed(p.handover.msg.Nacked()):
-		p.handover = nil
-		p.noteFailure(errNotReturned, true)
+	if p.handover == nil {
+		return
 	}
+
+	switch p.handover.answer() {
+	case unanswered:
+		return
+	case published:
+		p.dropReturned()
+	case nacked:
+		p.noteFailure(errNotReturned, true)
+	case poisoned:
+		p.withheld = true
+		p.noteFailure(errNotReturned, true)
+	case unproven:
+		p.withheld = true
+	}
+
+	p.handover = nil
 }
 
 func (p *progress) dropReturned() {

@@ -40,7 +40,7 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 
 				first := message.NewMessageWithContext(ended, "e1", nil)
 				p, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: outputs, Message: first})
-				p.handover = newHandover(first)
+				p.handover = newHandover(first, nil)
 				r.endTurn(p)
 
 				left := make(chan wire.Outputs, 1)

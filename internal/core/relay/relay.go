@@ -3,6 +3,7 @@
 //
 //	relay.go     one delivery of an event publishes what is left of its outputs
 //	progress.go  what this process knows beyond the database: which messages are out, and who is publishing
+//	handover.go  what the router's answer says about the returned messages
 //	save.go      writes that knowledge a few times a second, for all events at once
 //	resend.go    Inbox.Run publishes the messages for which no delivery comes
 //
@@ -122,6 +123,22 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	return returned, err
 }
 
+// IsWithheld reports whether an event's last delivery was acked although the router had not taken its returned messages, which must
+// then stay saved.
+func (r *Relay) IsWithheld(key identity.Key) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	p := r.events[key]
+	if p == nil {
+		return false
+	}
+
+	p.readAnswer()
+
+	return p.withheld
+}
+
 // routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they are replies,
 // which stay saved, or if no router is known to publish them.
 func (d Delivery) routerTopic() string {
@@ -160,7 +177,7 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, a
 	uuids := uuidsOf(returned)
 
 	if topic != "" && ackIsProof && !isClosed(d.Message.Acked()) {
-		r.update(p, func() { p.handover = newHandover(d.Message) })
+		r.update(p, func() { p.handover = newHandover(d.Message, returned) })
 	}
 
 	publish.OnResult(returned, func(result publish.Result) {

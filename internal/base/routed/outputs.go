@@ -1,0 +1,54 @@
+package routed
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
+
+// Offer prepares a handler's returned message for [IsTaken]. The router adds its publish topic to the context of each message that
+// it is about to publish, so Offer hides the topic that the context has inherited from the handled message.
+func Offer(msg *message.Message) { msg.SetContext(offered{msg.Context()}) }
+
+// IsTaken reports whether a router has passed an offered message to its publisher. It returns false if a middleware has dropped the
+// message, or has replaced the message or its context. The router must have finished with the message.
+func IsTaken(msg *message.Message) bool {
+	ctx := msg.Context()
+
+	return ctx.Value(publishTopicKey) != nil && ctx.Value(offered{}) != nil
+}
+
+// offered is a context without the publish topic. Its zero value is the key under which it finds itself.
+type offered struct{ context.Context }
+
+func (o offered) Value(key any) any {
+	switch key {
+	case publishTopicKey:
+		return nil
+	case offered{}:
+		return o
+	default:
+		return o.Context.Value(key)
+	}
+}
+
+// publishTopicKey is the router's unexported context key.
+var publishTopicKey = func() any {
+	spy := &keySpy{Context: context.Background()}
+	message.PublishTopicFromCtx(spy)
+
+	return spy.key
+}()
+
+// keySpy is a context that remembers the key of the last lookup.
+type keySpy struct {
+	context.Context
+
+	key any
+}
+
+func (s *keySpy) Value(key any) any {
+	s.key = key
+
+	return nil
+}

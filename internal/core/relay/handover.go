@@ -1,0 +1,60 @@
+package relay
+
+import (
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
+)
+
+// handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing about them,
+// because a Timeout middleware ends that context before the router publishes.
+type handover struct {
+	msg      *message.Message // gets no answer if a middleware has given the inbox a copy
+	returned []*message.Message
+	reported chan struct{} // closed when the router's publisher has reported its result
+}
+
+func newHandover(msg *message.Message, returned []*message.Message) *handover {
+	for _, output := range returned {
+		routed.Offer(output)
+	}
+
+	return &handover{msg, slices.Clone(returned), make(chan struct{})} // a middleware may filter the slice in place
+}
+
+// answer is the outcome of a handover.
+type answer int
+
+const (
+	unanswered answer = iota
+	published         // the router has taken the messages and acked
+	nacked
+	poisoned // a middleware has failed and dropped the messages, and a PoisonQueue has turned its error into an ack
+	unproven // acked, but a middleware has dropped the messages or given the router others; the inbox cannot tell which
+)
+
+// answer reads the router's answer. An ack alone is no proof, because the router also acks if a middleware has dropped the messages.
+func (h *handover) answer() answer {
+	switch {
+	case isClosed(h.msg.Nacked()):
+		return nacked
+	case !isClosed(h.msg.Acked()):
+		return unanswered
+	}
+
+	// The repeated ack changes nothing, but takes the message's lock. That orders the following reads after the router's own ack,
+	// even if a middleware has acked earlier.
+	h.msg.Ack()
+
+	switch {
+	case !slices.ContainsFunc(h.returned, func(msg *message.Message) bool { return !routed.IsTaken(msg) }):
+		return published
+	case h.msg.Metadata.Get(middleware.ReasonForPoisonedKey) != "":
+		return poisoned
+	default:
+		return unproven
+	}
+}
