@@ -110,7 +110,10 @@ func inBubble(t *testing.T, opts prefetch.Options, test func(s *subscription)) {
 		opts.NackPause = nackPause
 		opts.UnmarshalPause = unmarshalPause
 		opts.RedeliveryTimeout = redeliveryTimeout
-		opts.Logger = watermill.NopLogger{}
+
+		if opts.Logger == nil {
+			opts.Logger = watermill.NopLogger{}
+		}
 
 		if opts.Distance == 0 {
 			opts.Distance = 1000

@@ -22,6 +22,7 @@ type keyQueue struct {
 	last     *ordering.Ticket // of the last one released; nil after a nack
 	inInbox  bool             // the inbox has the last one released
 	awaited  *redelivery      // nothing is released before it; nil if there is none
+	failures int              // since the key's last ack
 }
 
 // redelivery is what a key waits for after one of its messages was nacked and given back to the broker.
@@ -99,6 +100,7 @@ func (k keys) remove(e *Entry) *Entry {
 	}
 
 	q.remove(e)
+	q.failures = 0
 
 	return k.advance(e.key, q)
 }

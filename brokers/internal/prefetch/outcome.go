@@ -49,19 +49,31 @@ func (s *Subscription) settle(e *Entry, tell func()) {
 
 // nacked has the message come again when no other one of its key is out, and then after a pause unless the inbox has refused it.
 func (s *Subscription) nacked(e *Entry, pause time.Duration) {
+	if stall := s.queueAgain(e, pause); stall != nil {
+		s.warnOfStall(e, stall)
+	}
+}
+
+func (s *Subscription) queueAgain(e *Entry, pause time.Duration) (stall error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if e.state != running {
-		return
+		return nil
 	}
 
 	e.cancel(nil)
 	e.source.doneRunning()
 
 	e.state = waiting
-	e.failed, e.pause = !e.ticket.WasRefused() && !e.interrupted, pause
+
+	if e.failed, e.pause = !e.ticket.WasRefused() && !e.interrupted, pause; e.failed {
+		stall = s.noteFailure(e)
+	}
+
 	s.schedule(s.keys.endLine(e))
+
+	return stall
 }
 
 // afterPause dispatches a nacked message again, or gives it back to the broker.

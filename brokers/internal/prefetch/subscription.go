@@ -48,6 +48,8 @@ type Subscription struct {
 	sources map[*Source]struct{}
 	blocked map[*Source]struct{} // sources waiting for room
 	closed  bool
+
+	warnedOfStall bool
 }
 
 // New returns a subscription without sources. It must be closed.

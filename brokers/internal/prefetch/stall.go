@@ -1,0 +1,36 @@
+package prefetch
+
+import "fmt"
+
+// failuresOfAStall is how often in a row a key must have failed before it counts as stalled, so that a single failure in a burst
+// causes no warning.
+const failuresOfAStall = 3
+
+// noteFailure counts a failure of an entry's key. It returns an error the first time that the source's window is filled with the
+// messages of stalled keys, which keeps the messages of all other keys out.
+func (s *Subscription) noteFailure(e *Entry) error {
+	q := s.keys[e.key]
+	if q == nil {
+		return nil
+	}
+
+	if q.failures++; s.warnedOfStall || len(q.entries) == 1 || s.window.room(e.source.used) {
+		return nil
+	}
+
+	for other := range e.source.entries {
+		if q := s.keys[other.key]; q == nil || q.failures < failuresOfAStall {
+			return nil
+		}
+	}
+
+	s.warnedOfStall = true
+
+	return fmt.Errorf("all %d messages in flight have failed or wait for a failed message", e.source.used)
+}
+
+func (s *Subscription) warnOfStall(e *Entry, cause error) {
+	s.opts.Logger.Error("A failing message and the later messages of its ordering key fill the prefetch window, which stops all keys; "+
+		"fix the failure, or use step 2 (ib.AddHandler), which stores the failed message and lets the other keys continue",
+		cause, s.opts.Fields.Add(e.delivery.Fields()))
+}
