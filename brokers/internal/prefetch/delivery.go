@@ -75,6 +75,9 @@ type Entry struct {
 	pauseTimer  *time.Timer
 }
 
+// Key returns the ordering key of an entry that is not yet in the window, or "".
+func (e *Entry) Key() string { return e.key }
+
 // Return gives an entry that was never in the window back to the broker.
 func (e *Entry) Return() { e.delivery.Return() }
 
