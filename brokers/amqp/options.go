@@ -44,8 +44,11 @@ func WithPrefetch(n int) SubscriberOption {
 //
 // The order holds only within one subscription. If a queue has several consumers, declare it with
 // x-single-active-consumer, or distribute the keys to several queues with an exchange of type x-consistent-hash.
-func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
-	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
+//
+// [NewDurablePublisher] accepts the option, so that a producer's code is the same for every broker. It never calls fn,
+// because a queue keeps the order of all its messages.
+func WithOrderingKey(fn func(*message.Message) string) ClientOption {
+	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
 }
 
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
@@ -64,10 +67,15 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 
 // ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
 type ClientOption struct {
-	configure func(*amqp.Config)
+	configure func(*amqp.Config) // from WithClientConfig
+	set       option             // from any other option
 }
 
-func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements SubscriberOption
+func (o ClientOption) apply(s *settings) error {
+	if o.set != nil {
+		return o.set(s)
+	}
+
 	s.client = append(s.client, o)
 
 	return nil

@@ -12,6 +12,8 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
 const (
@@ -40,7 +42,12 @@ var _ message.Publisher = (*Publisher)(nil)
 // form. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it declares. If the exchange
 // exists, the user needs only write permission on it. After a lost connection, the next Publish reconnects.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
-	conn, err := newConnection(wmamqp.ConnectionConfig{AmqpURI: url}, opts, watermill.NopLogger{})
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
+	if err != nil {
+		return nil, fmt.Errorf("amqp: %w", err)
+	}
+
+	conn, err := newConnection(wmamqp.ConnectionConfig{AmqpURI: url}, set.client, watermill.NopLogger{})
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}

@@ -248,6 +248,8 @@ func (a *assignment) feed(
 			}
 
 			entry := src.Prepare(a.delivery(record))
+			a.warnOfSplitKey(entry.Key(), record)
+
 			if !src.Offer(entry) && !a.waitForRoom(src, entry, ended, claim.Partition()) {
 				return
 			}

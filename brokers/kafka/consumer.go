@@ -26,6 +26,8 @@ type consumer struct {
 	values       context.Context // provides the values of messages' contexts
 	preset       bool
 
+	keyPartitions *keyPartitions
+
 	health    *health.Subscription
 	refusal   atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
 	lastStamp topicStamp            // of the previous session; belongs to the goroutine of run
@@ -37,12 +39,13 @@ const minDistance = 1 << 14
 
 func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields watermill.LogFields) *consumer {
 	return &consumer{
-		config: s.config,
-		topic:  topic,
-		preset: s.durable != nil,
-		logger: s.logger,
-		fields: fields,
-		values: context.WithoutCancel(ctx),
+		config:        s.config,
+		topic:         topic,
+		preset:        s.durable != nil,
+		logger:        s.logger,
+		fields:        fields,
+		values:        context.WithoutCancel(ctx),
+		keyPartitions: newKeyPartitions(),
 		subscription: prefetch.New(prefetch.Options{
 			Prefetch:       s.settings.Prefetch,
 			Distance:       max(minDistance, 4*s.settings.Prefetch),

@@ -27,7 +27,8 @@
 // # Ordering
 //
 // Records with the same key are handled sequentially, in the order of their partition. Records without a key have no
-// order. [WithOrderingKey] sets another key, and WithPrefetch(1) preserves the order of each partition.
+// order. [WithOrderingKey] sets another key, and WithPrefetch(1) preserves the order of each partition. Kafka
+// keeps no order between partitions, so pass the same WithOrderingKey to [NewDurablePublisher].
 //
 // # Offsets
 //

@@ -44,8 +44,12 @@ func WithPrefetch(n int) SubscriberOption {
 // is the record's key, which handlers get from kafka.MessageKeyFromCtx of Watermill's package. A nil fn is an error. fn
 // is called once for each record, and must be safe for concurrent use. A record has no key until it is unmarshaled
 // successfully.
-func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
-	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
+//
+// For [NewDurablePublisher], the ordering key becomes the record's key, so that all messages of a key go to one partition.
+// The metadata [MetadataRecordKey] takes precedence. A subscription logs an error when it first receives one key from two
+// partitions; it cannot notice that if they are assigned to different instances.
+func WithOrderingKey(fn func(*message.Message) string) ClientOption {
+	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
 }
 
 // WithReadUncommitted also delivers records of transactions that are not committed, or were aborted. By default,
@@ -78,10 +82,15 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 
 // ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
 type ClientOption struct {
-	configure func(*sarama.Config)
+	configure func(*sarama.Config) // from WithClientConfig
+	set       option               // from any other option
 }
 
-func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements SubscriberOption
+func (o ClientOption) apply(s *settings) error {
+	if o.set != nil {
+		return o.set(s)
+	}
+
 	s.client = append(s.client, o)
 
 	return nil

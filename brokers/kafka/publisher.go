@@ -10,6 +10,8 @@ import (
 	"github.com/IBM/sarama"
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
 // Publisher is a Watermill publisher that succeeds only when all in-sync replicas have the record. It is safe for
@@ -17,6 +19,7 @@ import (
 type Publisher struct {
 	client   sarama.Client
 	producer sarama.SyncProducer
+	settings *settings
 	existed  *sync.Map // the names of topics that have existed; a pointer keeps Publisher comparable
 
 	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
@@ -28,9 +31,17 @@ var _ message.Publisher = (*Publisher)(nil)
 // sends records in Watermill's format, and reconnects by itself. It creates a topic that is missing at the first Publish;
 // if the topic is deleted later, Publish fails. If the topic exists, the user needs only the Write permission on it.
 //
-// A message's metadata [MetadataRecordKey] becomes the record's key, so that messages with the same key stay in order.
-// Messages without it go to random partitions.
+// The record's key is the message's metadata [MetadataRecordKey] or, without that, its key from [WithOrderingKey]. Records
+// with the same key go to one partition, and so stay in order. Records without a key go to random partitions.
+//
+// Like Watermill's publisher, it hashes keys with FNV-1a. Java's producers use murmur2, and choose other partitions for the
+// same keys. To share keys with them, set Producer.Partitioner to sarama.NewMurmur2Partitioner with [WithClientConfig].
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
+	if err != nil {
+		return nil, fmt.Errorf("kafka: %w", err)
+	}
+
 	brokers, err := parseBrokers(url)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
@@ -43,7 +54,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	config.Metadata.RefreshFrequency = time.Minute // so that all publishers soon agree on a key's partition
 	setPresetDefaults(config)
 
-	if err := configureClient(config, opts); err != nil {
+	if err := configureClient(config, set.client); err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 
@@ -57,7 +68,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 	}
 
-	return &Publisher{client: client, producer: producer, existed: new(sync.Map)}, nil
+	return &Publisher{client: client, producer: producer, settings: &set, existed: new(sync.Map)}, nil
 }
 
 // Publish sends the messages in order, and waits for each to be acknowledged. After an error, some of the messages may
@@ -110,13 +121,21 @@ func (p *Publisher) send(topic string, msg *message.Message) error {
 		return err
 	}
 
-	if key := msg.Metadata[MetadataRecordKey]; key != "" {
+	if key := p.recordKey(msg); key != "" {
 		record.Key = sarama.StringEncoder(key)
 	}
 
 	_, _, err = p.producer.SendMessage(record)
 
 	return err
+}
+
+func (p *Publisher) recordKey(msg *message.Message) string {
+	if key := msg.Metadata[MetadataRecordKey]; key != "" || p.settings.OrderingKey == nil {
+		return key
+	}
+
+	return p.settings.OrderingKey(msg)
 }
 
 // Close waits for running Publish calls, and closes the connections.

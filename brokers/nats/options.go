@@ -46,8 +46,11 @@ func WithPrefetch(n int) SubscriberOption {
 // The order holds across restarts, as the package documentation describes, but only while the consumer has one subscriber:
 // other members of a queue group may handle messages with the same key at the same time. A subscription logs an error when
 // it first notices that a message went elsewhere.
-func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
-	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
+//
+// [NewDurablePublisher] accepts the option, so that a producer's code is the same for every broker. It never calls fn,
+// because a stream keeps the order of all its messages.
+func WithOrderingKey(fn func(*message.Message) string) ClientOption {
+	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
 }
 
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
@@ -66,10 +69,15 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 
 // ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
 type ClientOption struct {
-	configure func(*nats.Options)
+	configure func(*nats.Options) // from WithClientConfig
+	set       option              // from any other option
 }
 
-func (o ClientOption) apply(s *settings) error { //nolint:unparam // implements SubscriberOption
+func (o ClientOption) apply(s *settings) error {
+	if o.set != nil {
+		return o.set(s)
+	}
+
 	s.client = append(s.client, o)
 
 	return nil

@@ -8,6 +8,8 @@ import (
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 )
 
 // Publisher is a Watermill publisher that succeeds only when a JetStream stream has stored the message. It is safe for
@@ -31,11 +33,16 @@ var _ message.Publisher = (*Publisher)(nil)
 // It does not set Nats-Msg-Id: the stream would silently drop a message that is published again on purpose, as from a
 // poison queue.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
+	if err != nil {
+		return nil, fmt.Errorf("nats: %w", err)
+	}
+
 	if err := validateURL(url); err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
 
-	conn, err := connect(url, presetOptions(), opts)
+	conn, err := connect(url, presetOptions(), set.client)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
