@@ -1,139 +1,211 @@
 package nats
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
+	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
-// soleSuffix marks the deliver subjects of subscriptions that follow this file's rules.
-const soleSuffix = ".sole"
-
-// A subscription with an ordering key is its consumer's only subscriber, like RabbitMQ's single active consumer. That rests on two
-// rules of the server:
+// A preset with an ordering key is exclusive: one instance is active, and the others stand by, as with RabbitMQ's single
+// active consumer. That rests on two rules of the server:
 //
 //  1. It refuses to change a consumer's deliver subject while the subject has a subscriber.
-//  2. When the subject changes, it redelivers all unacked messages at once, and before any new message.
+//  2. When the subject changes, it redelivers all unacked messages at once.
 //
-// So each instance tries to point the consumer at a subject of its own. It never gives a message back, and begins a new term
-// when it has missed a delivery.
+// So an instance becomes active by moving the consumer to a deliver subject of its own. If a subscriber that handles no
+// messages prevents the move, the instance signs the consumer's description, and listens on the present subject. In both
+// cases, a [catchUp] puts the unacked messages first. The consumer is never replaced and its position never changes, so a
+// wrong guess about another instance costs only duplicates.
+
+// termSuffix ends the deliver subjects of exclusive subscriptions.
+const termSuffix = ".active"
+
+// term is a period in which this instance is active, and receives every delivery of the consumer.
 type term struct {
-	mu       sync.Mutex
-	next     uint64      // the number of the next delivery
-	broken   bool        // a delivery is missing
-	due      int         // the redeliveries that the term begins with
-	withheld []*nats.Msg // those that have arrived; messages whose AckWait ended earlier come first
+	holder holder // identifies the term in the consumer's configuration
+
+	mu   sync.Mutex // held while a delivery is received
+	next uint64     // the number of the next delivery; 0 before the first delivery
+	over bool
 }
 
-// admit returns the messages that can be handled now. A nil msg ends the wait for redeliveries.
-func (t *term) admit(msg *nats.Msg) (admitted []*nats.Msg) {
-	if msg != nil {
-		meta, err := msg.Metadata()
-		if err != nil { // a heartbeat or flow control
-			_ = msg.Respond(nil)
+// admit reports whether a delivery belongs to the term. A missing delivery ends the term, because later messages would
+// overtake it. The caller holds t.mu.
+func (t *term) admit(number uint64) bool {
+	t.over = t.over || t.next != 0 && number != t.next
+	t.next = number + 1
 
-			return nil
-		}
-
-		if t.broken = t.broken || meta.Sequence.Consumer != t.next; t.broken {
-			return nil
-		}
-
-		t.next++
-
-		if t.withheld = append(t.withheld, msg); len(t.withheld) < t.due && meta.NumDelivered > 1 {
-			return nil
-		}
-	}
-
-	admitted, t.withheld, t.due = t.withheld, nil, 0
-	slices.SortFunc(admitted, func(a, b *nats.Msg) int { return cmp.Compare(sequenceOf(a), sequenceOf(b)) })
-
-	return admitted
+	return !t.over
 }
 
-func sequenceOf(msg *nats.Msg) uint64 {
-	meta, _ := msg.Metadata()
-
-	return meta.Sequence.Stream
-}
-
-// pass admits a message, and reports whether the term is intact.
-func (c *consumer) pass(t *term, msg *nats.Msg) bool {
+func (t *term) isOver() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if !t.broken {
-		for _, admitted := range t.admit(msg) {
-			c.receive(admitted)
-		}
-	}
-
-	return !t.broken
+	return t.over
 }
 
-func (c *consumer) isSole() bool { return c.durable != nil && c.settings.OrderingKey != nil }
+func (c *consumer) isExclusive() bool { return c.durable != nil && c.hasUserKey && !c.sharing.Load() }
 
-// claim begins a term, unless another instance has the consumer.
-func (c *consumer) claim(info *nats.ConsumerInfo) error {
-	if info.PushBound {
+func (c *consumer) isStandingBy() bool { return c.isExclusive() && c.term == nil }
+
+// contend continues this instance's term, begins a term, or stands by, as the server's report requires.
+func (c *consumer) contend(info *nats.ConsumerInfo) error {
+	if c.term != nil && c.sub.IsValid() && info.PushBound && holderOf(info) == c.term.holder && !c.term.isOver() {
 		return nil
 	}
 
-	t, config := &term{next: info.Delivered.Consumer + 1, due: info.NumAckPending}, info.Config
-	config.DeliverSubject = c.conn.NewInbox() + soleSuffix
+	c.endTerm()
 
-	sub, err := c.conn.QueueSubscribe(config.DeliverSubject, config.DeliverGroup, func(msg *nats.Msg) { c.pass(t, msg) })
-	if err != nil {
+	err := c.tryBeginTerm(info)
+
+	switch {
+	case errors.Is(err, errUpdateRefused):
+		c.sharing.Store(true)
+		c.logger.Error("The subscriber cannot become the only active instance, so WithOrderingKey keeps the order only while "+
+			"one instance runs; allow its user to update the consumer (CONSUMER.CREATE)", err, c.fields)
+
+		return c.subscribe(info)
+	case err != nil && !errors.Is(err, errContested):
+		return fmt.Errorf("becoming the active instance of consumer %q: %w", info.Name, err)
+	case c.term != nil && c.announcedStandby:
+		c.announcedStandby = false
+		preset.Notice(c.logger, "This instance is now the active subscriber", c.fields)
+	case c.term == nil && !c.announcedStandby:
+		c.announcedStandby = true
+		preset.Notice(c.logger, "The consumer has another subscriber, so this instance stands by to keep the order of keys", c.fields)
+	}
+
+	return nil
+}
+
+// tryBeginTerm returns errContested if the consumer belongs to another subscriber.
+func (c *consumer) tryBeginTerm(info *nats.ConsumerInfo) error {
+	verdict := c.standby.observe(info, time.Now())
+	beside := holder{subject: info.Config.DeliverSubject, signature: newSignature()}
+
+	switch verdict {
+	case occupied:
+		return errContested
+	case silent: // outside the queue group, this instance also gets the messages that go to the silent instance
+		err := c.beginTerm(info, beside, "")
+		if err == nil {
+			c.logger.Error("The active instance has stopped answering, so this instance takes over; check for a frozen process or node",
+				errors.New("its messages were neither acked nor reported as in progress within AckWait"), c.fields)
+		}
+
+		return err
+	default:
+	}
+
+	err := c.beginTerm(info, holder{subject: c.conn.NewInbox() + termSuffix}, info.Config.DeliverGroup)
+	if verdict != abandoned || !errors.Is(err, errContested) {
 		return err
 	}
 
-	c.sub, c.term = sub, t
-	_ = sub.SetPendingLimits(-1, -1)
-
-	if _, err = c.js.UpdateConsumer(info.Stream, &config); errors.Is(err, nats.ErrConsumerNameAlreadyInUse) || isNameInUse(err) {
-		return nil // another instance was first
+	if err = c.beginTerm(info, beside, info.Config.DeliverGroup); err == nil {
+		preset.Notice(c.logger, "Another client listens on the consumer's deliver subject, for example with a wildcard, "+
+			"which delays each handover by up to AckWait", c.fields)
 	}
 
 	return err
 }
 
-func isNameInUse(err error) bool {
-	refusal := new(nats.APIError)
+// beginTerm subscribes to the holder's subject, and then records the holder in the consumer.
+func (c *consumer) beginTerm(info *nats.ConsumerInfo, h holder, group string) error {
+	t := &term{holder: h}
 
-	return errors.As(err, &refusal) && (refusal.ErrorCode == nats.JSErrCodeConsumerNameExists || strings.Contains(refusal.Description, "already in use"))
+	t.mu.Lock() // deliveries wait for the outcome
+	defer t.mu.Unlock()
+
+	sub, err := c.conn.QueueSubscribe(h.subject, group, func(msg *nats.Msg) { c.receiveInTerm(t, msg) })
+	if err != nil {
+		return err
+	}
+
+	if err = sub.SetPendingLimits(-1, -1); err == nil { // MaxAckPending is the limit
+		err = c.recordHolder(info, h)
+	}
+
+	if err != nil {
+		t.over = true
+		_ = sub.Unsubscribe()
+
+		return err
+	}
+
+	c.sub, c.term, c.standby = sub, t, standby{}
+
+	return nil
 }
 
-// contend keeps a term, begins one, or ends that of an instance that has fallen silent.
-func (w *watcher) contend(stream *nats.StreamInfo, info *nats.ConsumerInfo) error {
-	if w.sub.IsValid() && w.sub.Subject == info.Config.DeliverSubject && info.PushBound && w.pass(w.term, nil) {
-		return nil
+// receiveInTerm is called by the NATS client, for one message at a time.
+func (c *consumer) receiveInTerm(t *term, msg *nats.Msg) {
+	meta, err := msg.Metadata()
+	if err != nil {
+		c.answerFlowControl(msg)
+
+		return
 	}
 
-	w.unsubscribe()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-	// A living holder reports its messages as in progress, so after the beginning of its term nothing is redelivered.
-	before := w.rival
-	if w.rival = info; before == nil || before.Config.DeliverSubject != info.Config.DeliverSubject {
-		w.rivalSeen = 0
+	wasOver := t.over
+
+	if t.admit(meta.Sequence.Consumer) {
+		c.receive(msg)
+
+		return
 	}
 
-	w.rivalSeen++
+	_ = msg.NakWithDelay(returnDelay) // otherwise it comes again after AckWait
 
-	silent := w.rivalSeen > 2 && info.PushBound && strings.HasSuffix(info.Config.DeliverSubject, soleSuffix) &&
-		(info.NumRedelivered > before.NumRedelivered || info.Delivered.Stream == before.Delivered.Stream && info.Delivered.Consumer > before.Delivered.Consumer)
-	if silent && stream != nil && stream.Config.Retention != nats.InterestPolicy {
-		if err := w.js.DeleteConsumer(info.Stream, info.Name); err != nil {
-			return fmt.Errorf("replacing a silent instance: %w", err)
+	if !wasOver {
+		signal(c.recheck)
+	}
+}
+
+// answerFlowControl answers a request for flow control, or a heartbeat that repeats the request. The client does that only
+// for subscriptions that it has bound to a consumer itself.
+func (c *consumer) answerFlowControl(msg *nats.Msg) {
+	for _, subject := range []string{msg.Reply, msg.Header.Get("Nats-Consumer-Stalled")} {
+		if subject != "" {
+			_ = c.conn.Publish(subject, nil)
 		}
+	}
+}
 
-		return w.recreate(stream)
+// endTerm leaves the messages beyond the window to the next term. Messages in the window are older, and are finished here.
+func (c *consumer) endTerm() {
+	if c.term == nil {
+		return
 	}
 
-	return w.claim(info)
+	c.term.mu.Lock()
+	c.term.over = true
+	c.term.mu.Unlock()
+
+	c.term = nil
+	c.unsubscribe()
+
+	c.mu.Lock()
+
+	if c.lost[c.sub] { // the consumer is gone, and the stream may have dropped its messages
+		c.mu.Unlock()
+
+		return
+	}
+
+	rest := append(c.cutBacklog(len(c.backlog)), c.catchUp.release()...)
+	c.mu.Unlock()
+
+	for _, entry := range rest {
+		entry.Return()
+	}
 }

@@ -1,0 +1,222 @@
+package nats
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+)
+
+const (
+	// maxCatchUp limits a catch-up however long AckWait is, because it stalls all keys.
+	maxCatchUp = time.Minute
+	// transitTime is how long a delivery may lag behind the server's report that counts it.
+	transitTime = time.Second
+	// The pause between two lookups of a catch-up doubles from minLookupPause to maxLookupPause.
+	minLookupPause = 2 * time.Millisecond
+	maxLookupPause = 250 * time.Millisecond
+)
+
+// link identifies a subscription on one connection. Within a link, no message is lost in transit.
+type link struct {
+	sub        *nats.Subscription
+	reconnects uint64
+}
+
+// catchUp keeps the order of ordering keys after a restart, a crash or a lost connection. The server sends new messages at
+// once, but unacked messages only after their NakDelay or AckWait. So the messages of a new link are withheld until all of the
+// consumer's unacked messages have arrived, and are then released in the order of the stream.
+//
+// A delivery to another member of the queue group ends the catch-up: members share no order, and would wait for each other.
+type catchUp struct {
+	link         link
+	stream, name string // of the server's consumer
+	last         uint64 // the number of the link's latest delivery
+	arriving     uint64 // the stream sequence of that delivery, until receive returns; otherwise 0
+
+	began      time.Time // zero while no catch-up is running
+	reported   uint64    // the number of deliveries in the first report of this catch-up
+	awaitsLoss bool      // the next gap may be the messages that the previous connection lost
+	withheld   []withheldEntry
+}
+
+type withheldEntry struct {
+	sequence uint64
+	entry    *prefetch.Entry
+}
+
+func (u *catchUp) isRunning() bool { return !u.began.IsZero() }
+
+// release ends the catch-up, and returns the withheld entries in the order of the stream.
+func (u *catchUp) release() []*prefetch.Entry {
+	slices.SortStableFunc(u.withheld, func(a, b withheldEntry) int { return cmp.Compare(a.sequence, b.sequence) })
+
+	entries := make([]*prefetch.Entry, len(u.withheld))
+	for i, w := range u.withheld {
+		entries[i] = w.entry
+	}
+
+	u.began, u.awaitsLoss, u.withheld = time.Time{}, false, nil
+
+	return entries
+}
+
+// noteDelivery begins a catch-up at the first delivery of a link. It reports whether that has happened, and whether the
+// numbers of the deliveries have a gap that no lost connection explains.
+func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap bool) {
+	skipped := meta.Sequence.Consumer > u.last+1
+
+	switch began = u.link != current; {
+	case began:
+		// After a reconnect, the client first passes on the unread messages of the previous connection.
+		awaitsLoss := current.sub == u.link.sub && !skipped
+		*u = catchUp{
+			link: current, stream: meta.Stream, name: meta.Consumer, began: time.Now(), awaitsLoss: awaitsLoss, withheld: u.withheld,
+		}
+	case skipped:
+		gap, u.awaitsLoss = !u.awaitsLoss, false
+	}
+
+	u.last, u.arriving = meta.Sequence.Consumer, meta.Sequence.Stream
+
+	return began, gap
+}
+
+// trackDelivery begins a catch-up, or ends it at a gap. It reports whether the message may overtake a message that went
+// elsewhere. Call finishArrival when the message has its place.
+func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtakes bool) {
+	current := link{sub: msg.Sub, reconnects: c.conn.Stats().Reconnects}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	began, gap := c.catchUp.noteDelivery(current, meta)
+	overtakes = c.frontier.advance(msg.Sub, meta.Sequence.Stream, gap)
+
+	switch {
+	case began:
+		signal(c.linked)
+	case gap && c.catchUp.isRunning():
+		c.endCatchUp()
+
+		return true
+	}
+
+	return overtakes
+}
+
+func (c *consumer) finishArrival() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.catchUp.arriving = 0
+}
+
+// endCatchUp moves the withheld entries to the backlog. The caller holds c.mu.
+func (c *consumer) endCatchUp() {
+	c.backlog = append(c.backlog, c.catchUp.release()...)
+
+	signal(c.arrived)
+}
+
+// runCatchUps completes each catch-up that trackDelivery begins, until ctx ends.
+func (c *consumer) runCatchUps(ctx context.Context) {
+	for {
+		select {
+		case <-c.linked:
+			c.awaitUnacked(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// awaitUnacked looks up the consumer until the running catch-up has ended.
+func (c *consumer) awaitUnacked(ctx context.Context) {
+	announced := false
+
+	for pause := minLookupPause; ; pause = min(2*pause, maxLookupPause) {
+		before, expired := c.expireCatchUp()
+		if expired {
+			preset.Notice(c.logger, "Unacked messages were not redelivered in time, so later messages of their keys go first", c.fields)
+		}
+
+		if !before.isRunning() || c.tryEndCatchUp(ctx, before) {
+			return
+		}
+
+		if !announced && time.Since(before.began) > transitTime {
+			announced = true
+
+			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep the order of their keys", c.fields)
+		}
+
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// expireCatchUp ends a catch-up that has reached its time limit, and returns the resulting state.
+func (c *consumer) expireCatchUp() (state catchUp, expired bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	expired = c.catchUp.isRunning() && time.Since(c.catchUp.began) > min(c.ackWait+redeliveryTimeout, maxCatchUp)
+	if expired {
+		c.endCatchUp()
+	}
+
+	return c.catchUp, expired
+}
+
+// tryEndCatchUp ends the catch-up, and returns true, if the server's report leaves nothing to wait for.
+func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	info, err := c.js.ConsumerInfo(before.stream, before.name, nats.Context(ctx))
+	gone := errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrStreamNotFound)
+	unread, _, _ := before.link.sub.Pending()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	u := &c.catchUp
+	if u.link != before.link || err != nil && !gone {
+		return false
+	}
+
+	if !gone {
+		u.reported = cmp.Or(u.reported, info.Delivered.Consumer)
+		shared := !c.isExclusive() && u.last < u.reported && unread == 0 && time.Since(before.began) > transitTime
+
+		if !shared && c.countHeld(info.Delivered.Stream) < info.NumAckPending {
+			return false
+		}
+	}
+
+	c.endCatchUp()
+
+	return true
+}
+
+// countHeld returns the number of unanswered messages up to a stream sequence. It omits a message that is still being
+// unmarshaled, which the release would not sort. The caller holds c.mu.
+func (c *consumer) countHeld(upTo uint64) (count int) {
+	for sequence := range c.held {
+		if sequence <= upTo && sequence != c.catchUp.arriving {
+			count++
+		}
+	}
+
+	return count
+}

@@ -1,0 +1,179 @@
+package nats
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/nats-io/nats.go"
+)
+
+// signaturePrefix begins a signature at the end of a consumer's description. Consumers have no metadata before NATS 2.10.
+const signaturePrefix = " active-instance="
+
+var (
+	errContested     = errors.New("another subscriber has the consumer")
+	errUpdateRefused = errors.New("the server refuses to update the consumer")
+)
+
+// holder identifies a consumer's active instance.
+type holder struct {
+	subject   string // the deliver subject
+	signature string // empty if the instance has moved the consumer to the subject
+}
+
+func holderOf(info *nats.ConsumerInfo) holder {
+	_, signature, _ := strings.Cut(info.Config.Description, signaturePrefix)
+
+	return holder{subject: info.Config.DeliverSubject, signature: signature}
+}
+
+func newSignature() string { return watermill.NewShortUUID() }
+
+// sign returns the description with the holder's signature instead of a former signature.
+func (h holder) sign(description string) string {
+	description, _, _ = strings.Cut(description, signaturePrefix)
+	if h.signature == "" {
+		return description
+	}
+
+	return description + signaturePrefix + h.signature
+}
+
+// consumerReply is the server's answer to a lookup or an update of a consumer.
+type consumerReply struct {
+	info   nats.ConsumerInfo
+	config map[string]json.RawMessage // includes the settings that the client does not know
+}
+
+// recordHolder updates the consumer, after the caller has subscribed to the holder's subject. It returns errContested if the
+// consumer has changed since the report, or if its deliver subject cannot move. It returns errUpdateRefused if no later
+// attempt can succeed either.
+func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
+	current, err := s.requestConsumer("$JS.API.CONSUMER.INFO."+report.Stream+"."+report.Name, nil)
+	if err != nil {
+		return err
+	}
+
+	if denial := denialOf(s.conn, h.subject); denial != nil { // the lookup has flushed the answer to the subscription
+		return fmt.Errorf("%w: %w", errUpdateRefused, denial)
+	}
+
+	if holderOf(&current.info) != holderOf(report) || !isSameConsumer(&current.info, report) {
+		return errContested
+	}
+
+	current.config["deliver_subject"], _ = json.Marshal(h.subject)
+	current.config["description"], _ = json.Marshal(h.sign(current.info.Config.Description))
+
+	request, err := json.Marshal(map[string]any{"stream_name": report.Stream, "config": current.config, "action": "update"})
+	if err != nil {
+		return err
+	}
+
+	updated, err := s.requestConsumer(s.updateSubject(&current.info), request)
+	if err != nil {
+		return classifyUpdateError(err)
+	}
+
+	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the stream.
+	if !updated.info.Created.Equal(current.info.Created) && ackFloorOf(&updated.info) < ackFloorOf(&current.info) {
+		return cmp.Or(s.js.DeleteConsumer(report.Stream, report.Name), errContested)
+	}
+
+	return nil
+}
+
+// updateSubject returns the subject that the client would use, which is the subject that permissions name.
+func (s *Subscriber) updateSubject(info *nats.ConsumerInfo) string {
+	var major, minor int
+
+	name := info.Stream + "." + info.Name
+
+	if _, err := fmt.Sscanf(s.conn.ConnectedServerVersion(), "%d.%d", &major, &minor); err == nil && major == 2 && minor < 9 {
+		return "$JS.API.CONSUMER.DURABLE.CREATE." + name
+	}
+
+	if filter := info.Config.FilterSubject; filter != "" && filter != ">" {
+		name += "." + filter
+	}
+
+	return "$JS.API.CONSUMER.CREATE." + name
+}
+
+func classifyUpdateError(err error) error {
+	refusal := new(nats.APIError)
+
+	switch {
+	case errors.Is(err, nats.ErrPermissionViolation):
+		return fmt.Errorf("%w: %w", errUpdateRefused, err)
+	case !errors.As(err, &refusal):
+		return err
+	case refusal.ErrorCode == nats.JSErrCodeConsumerNameExists, refusal.ErrorCode == codeConsumerDoesNotExist:
+		return errContested
+	case refusal.Code == http.StatusBadRequest:
+		return fmt.Errorf("%w: %w", errUpdateRefused, err)
+	default:
+		return err
+	}
+}
+
+// codeConsumerDoesNotExist is the server's answer to an update of a deleted consumer (JSConsumerDoesNotExist).
+const codeConsumerDoesNotExist nats.ErrorCode = 10149
+
+// requestConsumer sends a request of the JetStream API. Unlike the client, it does not wait for the answer to a request that the
+// user's permissions deny.
+func (s *Subscriber) requestConsumer(subject string, request []byte) (*consumerReply, error) {
+	replies, err := s.conn.SubscribeSync(s.conn.NewInbox() + ".reply")
+	if err != nil {
+		return nil, err
+	}
+
+	defer replies.Unsubscribe() //nolint:errcheck // fails only if the connection is closed
+
+	if err := s.conn.PublishRequest(subject, replies.Subject, request); err != nil {
+		return nil, err
+	}
+
+	if err := s.conn.FlushTimeout(requestTimeout); err != nil {
+		return nil, err
+	}
+
+	if denial := denialOf(s.conn, subject); denial != nil {
+		return nil, denial
+	}
+
+	msg, err := replies.NextMsg(requestTimeout)
+	if err != nil {
+		return nil, err
+	}
+
+	return parseConsumerReply(msg.Data)
+}
+
+func parseConsumerReply(data []byte) (*consumerReply, error) {
+	var raw struct {
+		Error  *nats.APIError             `json:"error"`
+		Config map[string]json.RawMessage `json:"config"`
+	}
+
+	if err := json.Unmarshal(data, &raw); err != nil {
+		return nil, err
+	}
+
+	if raw.Error != nil {
+		return nil, raw.Error
+	}
+
+	if raw.Config == nil {
+		return nil, errors.New("the server's answer has no consumer")
+	}
+
+	reply := &consumerReply{config: raw.Config}
+
+	return reply, json.Unmarshal(data, &reply.info)
+}

@@ -1,0 +1,39 @@
+package nats
+
+import (
+	"errors"
+
+	"github.com/nats-io/nats.go"
+)
+
+// frontier finds out whether a gap in the numbers of a subscription's deliveries has skipped a new message. A change of the
+// consumer's leader can also leave a gap, but often loses only redeliveries of handled messages.
+type frontier struct {
+	sub    *nats.Subscription
+	newest uint64 // the highest stream sequence that sub has received
+	hadGap bool   // since newest
+}
+
+// advance records a delivery, and reports whether it overtakes a message that was delivered elsewhere.
+func (f *frontier) advance(sub *nats.Subscription, sequence uint64, afterGap bool) (overtakes bool) {
+	if sub != f.sub { // its stream may be new, and count from 1
+		*f = frontier{sub: sub}
+	}
+
+	f.hadGap = f.hadGap || afterGap
+
+	if sequence > f.newest {
+		overtakes = f.hadGap && sequence > f.newest+1
+		f.newest, f.hadGap = sequence, false
+	}
+
+	return overtakes
+}
+
+// warnOfOvertaking logs once per subscription. WithPrefetch(1) alone stays quiet, because it also serves to limit the load.
+func (c *consumer) warnOfOvertaking() {
+	if c.hasUserKey && !c.warnedOfOvertaking.Swap(true) {
+		c.logger.Error("The subscriber missed some deliveries, so WithOrderingKey cannot keep their order; run one instance at a time",
+			errors.New("another member of the queue group received them, or a failing node lost them"), c.fields)
+	}
+}

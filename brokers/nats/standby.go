@@ -1,0 +1,72 @@
+package nats
+
+import (
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+const (
+	// standbyInterval is how often a standby instance looks up its consumer. It is the usual pause of a handover.
+	standbyInterval = 500 * time.Millisecond
+	// settleTime is how long the effects of a handover may take to show in the server's reports.
+	settleTime = 2 * time.Second
+)
+
+// occupancy is what a standby instance knows about the consumer's subscribers.
+type occupancy int
+
+const (
+	occupied  occupancy = iota
+	vacant              // the consumer has no subscriber
+	abandoned           // it has been vacant for settleTime, so no other instance is about to move it
+	silent              // the active instance is subscribed, but does not answer
+)
+
+// standby infers the state of the active instance from successive reports of the server. The zero value has seen no report.
+type standby struct {
+	last   *nats.ConsumerInfo
+	lastAt time.Time
+	since  time.Time // of the first report with the same holder and subscription state as last
+}
+
+// observe takes the report that the server has sent at the given time.
+func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
+	before, current := *s, holderOf(info)
+	s.last, s.lastAt = info, now
+
+	// After a break in the reports, redeliveries may be due to an outage of the server.
+	if before.last == nil || now.Sub(before.lastAt) > requestTimeout ||
+		holderOf(before.last) != current || before.last.PushBound != info.PushBound {
+		s.since = now
+	}
+
+	settled := s.since.Add(settleTime)
+
+	switch {
+	case !info.PushBound && now.After(settled):
+		return abandoned
+	case !info.PushBound:
+		return vacant
+	case current.signature != "": // the term began without a move, so it waits for redeliveries
+		settled = settled.Add(info.Config.AckWait)
+	case !strings.HasSuffix(current.subject, termSuffix): // other subscribers cause redeliveries by their nacks
+		return occupied
+	}
+
+	if before.lastAt.After(settled) && isNeglected(before.last, info) {
+		return silent
+	}
+
+	return occupied
+}
+
+// isNeglected reports whether the server has redelivered messages between two reports, while its ack floor stood still. A
+// running active instance prevents that: it retries messages itself, and reports them as in progress.
+func isNeglected(before, after *nats.ConsumerInfo) bool {
+	redelivered := after.NumRedelivered > before.NumRedelivered ||
+		after.Delivered.Stream == before.Delivered.Stream && after.Delivered.Consumer > before.Delivered.Consumer
+
+	return redelivered && after.NumAckPending > 0 && after.AckFloor.Stream == before.AckFloor.Stream
+}
