@@ -81,12 +81,24 @@ func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err e
 		return o.recovered, nil
 	}
 
-	err = fmt.Errorf("inbox: waiting for the database: %w", context.Cause(ctx))
-	if o.unavailable.Load() { // without an outage, the handler may have used up its own deadline
-		err = excusedError{err}
-	}
+	return recovered, o.explainEnd(ctx)
+}
 
-	return recovered, err
+// explainEnd returns the error of work whose context has ended before a probe succeeded.
+func (o *Outages) explainEnd(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	waiting := fmt.Errorf("inbox: waiting for the database: %w", cause)
+
+	switch {
+	case o.unavailable.Load():
+		return excusedError{waiting}
+	case !errors.Is(ctx.Err(), context.Canceled): // the handler may have used up its own deadline
+		return waiting
+	case errors.Is(cause, context.Canceled):
+		return cause
+	default: // the database is not at fault, and Watermill's router does not log context.Canceled
+		return fmt.Errorf("%w: %w", context.Canceled, cause)
+	}
 }
 
 // checkHealth returns the result of one probe. It does not wait for the end of an outage.

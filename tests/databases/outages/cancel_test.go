@@ -1,0 +1,43 @@
+package outages_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// lib/pq closes the connection of a cancelled statement, even if that statement succeeds. The commit then fails as in an outage.
+func TestACancelledHandlerDoesNotBlameTheDatabase(t *testing.T) {
+	t.Parallel()
+
+	billing := func(*message.Message) string { return "billing" }
+	orders := func(*message.Message) string { return "orders" }
+	ib := testdb.Open(t, testdb.PQ).New(t, inbox.WithConsumer(billing), inbox.WithSource(orders))
+	errRevoked := errors.New("the partition was revoked")
+
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+
+	_, err := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+		cancel(errRevoked)
+
+		tx, _ := inbox.TxFromContext(msg.Context())
+		_, _ = tx.ExecContext(t.Context(), "SELECT pg_terminate_backend(pg_backend_pid())")
+
+		return nil, nil
+	})(message.NewMessageWithContext(ctx, "e1", nil))
+
+	require.ErrorIs(t, err, errRevoked)
+	require.ErrorIs(t, err, context.Canceled) // which the router does not log
+
+	if strings.Contains(err.Error(), "waiting for the database") {
+		t.Errorf("the error reports an outage: %v", err)
+	}
+}
