@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -186,6 +187,17 @@ func hasCode(err error, code int) bool {
 	var refusal *amqp.Error
 
 	return errors.As(err, &refusal) && refusal.Server && refusal.Code == code
+}
+
+// isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with each
+// attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command.
+func isNetworkFailure(err error) bool {
+	var failure *amqp.Error
+	if errors.As(err, &failure) {
+		return !failure.Server && failure.Code != amqp.AccessRefused
+	}
+
+	return errors.As(err, new(*net.OpError))
 }
 
 // reusable returns a configuration of the client that is good for more than one connection: the client blanks the

@@ -219,7 +219,8 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 
 		c.health.Lost(err)
 
-		if err.Error() != logged { // health logs only once a minute, and the reason may have changed
+		// health logs only once a minute, which would hide a new reason that needs an operator.
+		if !isNetworkFailure(err) && err.Error() != logged {
 			logged = err.Error()
 			c.logger.Error("Cannot consume, trying again", err, c.fields)
 		}
