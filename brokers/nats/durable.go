@@ -97,6 +97,10 @@ func ensureStream(js nats.JetStreamContext, topic string) (string, error) {
 	}
 
 	if err != nil {
+		if name, lookupErr := js.StreamNameBySubject(topic); lookupErr == nil { // an election has hidden it from the first lookup
+			return name, checkWildcard(js, name, topic)
+		}
+
 		return "", fmt.Errorf("creating a stream for %q with %d replicas: %w", topic, config.Replicas, err)
 	}
 
