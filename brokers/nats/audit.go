@@ -117,15 +117,23 @@ func (a *audit) reportRecreation(cause error, stream *nats.StreamInfo, consumer 
 	if config.DeliverPolicy == nats.DeliverAllPolicy {
 		a.logger.Error("The consumer was deleted, and is recreated at the stream's oldest message; expect duplicates", cause, a.fields)
 	} else {
-		a.logger.Error("The consumer was deleted, and is recreated at its last acked position; expect this once when Watermill's "+
-			"subscriber stops, and otherwise find out who deletes it", cause, a.fields.Add(watermill.LogFields{"nats_start_sequence": config.OptStartSeq}))
+		a.logger.Error("The consumer was deleted, and is recreated at its last acked position; find out who deletes it", cause,
+			a.fields.Add(watermill.LogFields{"nats_start_sequence": config.OptStartSeq}))
 	}
 
+	a.reportRemovals(cause, stream, consumer, false)
+}
+
+// reportRemovals logs if the stream may have removed messages before the consumer was recreated. A bookmark keeps an interest
+// stream from doing so.
+func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *nats.ConsumerInfo, bookmarked bool) {
 	if stream == nil || stream.Config.Retention == nats.WorkQueuePolicy {
 		return
 	}
 
-	if stream.Config.Retention == nats.InterestPolicy || config.OptStartSeq > 0 && stream.State.FirstSeq > config.OptStartSeq {
+	start := consumer.Config.OptStartSeq
+
+	if stream.Config.Retention == nats.InterestPolicy && !bookmarked || start > 0 && stream.State.FirstSeq > start {
 		a.logger.Error("The stream may have removed messages while the consumer was missing; check for skipped events", cause,
 			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
 	}

@@ -44,6 +44,10 @@ var (
 // exactly the topic's subjects, and for any consumer with a MaxDeliver, which would drop messages.
 // A second subscription to a topic is an error too, because the two would split the messages.
 //
+// Watermill's subscribers lose the consumer that they have created when they stop, so start this subscriber first. It notes
+// the position in the temporary consumer CONSUMER_TOPIC~bookmark, and continues there after the deletion. It stands by while
+// another subscriber uses a durable without a queue group, or the GroupedConsumer CONSUMER of Watermill's pkg/jetstream.
+//
 // The subscriber keeps 16 messages in flight ([WithPrefetch]), reads messages from any producer ([Unmarshaler]),
 // reconnects without limit, leaves a server that has not answered for 20 s, and logs to slog.Default ([WithLogger]). It
 // recreates a deleted consumer at its last acked position, and waits for a deleted stream to be restored.
@@ -155,10 +159,10 @@ func checkMaxDeliver(info *nats.ConsumerInfo) error {
 	return nil
 }
 
-func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
+func (s *Subscriber) presetConfig(topic string) nats.ConsumerConfig {
 	name := s.consumerName(topic)
 
-	info, err := s.addConsumer(stream, &nats.ConsumerConfig{
+	return nats.ConsumerConfig{
 		Durable:        name,
 		DeliverGroup:   name,
 		DeliverSubject: s.conn.NewInbox(),
@@ -168,10 +172,19 @@ func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, e
 		AckWait:        presetAckWait,
 		MaxDeliver:     -1,
 		MaxAckPending:  max(defaultMaxAckPending, s.settings.Prefetch),
-	})
+	}
+}
+
+// createConsumer starts at the oldest message. Nothing distinguishes a new service from a service whose consumer Watermill
+// has deleted, and any later start could skip events.
+func (s *Subscriber) createConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
+	config := s.presetConfig(topic)
+
+	info, err := s.addConsumer(stream, &config)
 	if err == nil && info.NumPending > 0 {
-		preset.Notice(s.logger, "The consumer is new, and receives all messages that the stream already holds", watermill.LogFields{
-			"topic": topic, "nats_stream": stream, "nats_consumer": name, "messages": info.NumPending,
+		preset.Notice(s.logger, "The consumer is new, and receives all messages that the stream already holds; if Watermill's "+
+			"subscriber has handled them before, stop the service and recreate the consumer with a start sequence", watermill.LogFields{
+			"topic": topic, "nats_stream": stream, "nats_consumer": config.Durable, "messages": info.NumPending,
 		})
 	}
 

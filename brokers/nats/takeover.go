@@ -12,28 +12,74 @@ import (
 // findConsumer returns the existing consumer with which the preset continues, or nats.ErrConsumerNotFound. It returns
 // another error if the service has a position in a consumer that the preset cannot use, because a new consumer would
 // deliver the whole stream again.
-//
-// Earlier versions of this package make the first two choices too, so old and new processes share their consumer.
 func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, error) {
 	former, err := s.js.ConsumerInfo(stream, escapeName(s.durable.Name))
 	if err != nil && !errors.Is(err, nats.ErrConsumerNotFound) {
 		return nil, err
 	}
 
-	if err == nil && isPush(former) && (former.Config.FilterSubject == topic || stream == topic && former.Config.FilterSubject == "") {
+	own, err := s.lookUpOptional(stream, s.consumerName(topic))
+	if err != nil {
+		return nil, err
+	}
+
+	switch {
+	case own != nil && own.PushBound: // all instances must share a consumer
+		return own, nil
+	case former == nil:
+		return s.findWithoutDurable(stream, topic, own)
+	case isPush(former) && (former.Config.FilterSubject == topic || stream == topic && former.Config.FilterSubject == ""):
+		if own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former) {
+			return own, nil
+		}
+
 		return former, nil
-	}
-
-	own, err := s.js.ConsumerInfo(stream, s.consumerName(topic))
-	if !errors.Is(err, nats.ErrConsumerNotFound) {
-		return own, err
-	}
-
-	if former == nil || !overlapsAny(filtersOf(former.Config), topic) { // then it serves another topic of this service
+	case own != nil:
+		return own, nil
+	case !overlapsAny(filtersOf(former.Config), topic): // it serves another topic of this service
 		return nil, nats.ErrConsumerNotFound
 	}
 
-	info, err := s.js.StreamInfo(stream)
+	return s.adopt(former, topic)
+}
+
+// findWithoutDurable looks for the service's position if no consumer has the service's name. own may be nil.
+func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.ConsumerInfo) (*nats.ConsumerInfo, error) {
+	if own == nil && stream == topic { // Watermill's pkg/jetstream reads only such streams
+		grouped, err := s.lookUpOptional(stream, "watermill__"+s.durable.Name+"__"+topic)
+
+		switch {
+		case err != nil:
+			return nil, err
+		case grouped != nil && grouped.Config.Durable == "": // GroupedConsumer's; the server deletes it 5 s after the last pull
+			return grouped, nil
+		case grouped != nil:
+			return s.adopt(grouped, topic)
+		}
+	}
+
+	successor, err := s.resumeFromBookmark(stream, topic)
+	if own != nil && errors.Is(err, nats.ErrConsumerNotFound) {
+		return own, nil
+	}
+
+	return successor, err
+}
+
+// lookUpOptional returns nil for a consumer that does not exist, cannot exist, or is hidden by the user's permissions.
+func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, error) {
+	info, err := s.js.ConsumerInfo(stream, name)
+	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) ||
+		isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil {
+		return nil, nil
+	}
+
+	return info, err
+}
+
+// adopt returns the consumer, or an error that says how to continue at its position.
+func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.ConsumerInfo, error) {
+	info, err := s.js.StreamInfo(former.Stream)
 	if err != nil {
 		return nil, fmt.Errorf("looking up the stream's subjects: %w", err)
 	}

@@ -21,7 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	running.SetParallel(16) // the tests mostly wait for a subscription's next check
+	running.SetParallel(64) // the tests mostly wait for a subscription's next check
 	leaks.Verify(m)
 }
 

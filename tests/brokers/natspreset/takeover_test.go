@@ -159,11 +159,34 @@ func TestARollingDeployFromWatermillNeitherRepeatsNorLosesEvents(t *testing.T) {
 
 			s.publish("during the deploy")
 			v.handle("during the deploy")
-			v.awaitLog(watermill.ErrorLogLevel, "last acked position")
+			v.awaitLog(watermill.InfoLogLevel, "last acked position")
+			v.requireNoErrors()
 			require.OK(t, v.Close())
 
 			s.publish("after a restart")
 			s.start().handle("after a restart")
+		})
+	}
+}
+
+// These streams remove messages that no consumer waits for, or refuse a second consumer of a subject.
+func TestATakeoverKeepsTheMessagesOfAnyRetentionPolicy(t *testing.T) {
+	t.Parallel()
+
+	for _, retention := range []natsgo.RetentionPolicy{natsgo.InterestPolicy, natsgo.WorkQueuePolicy} {
+		t.Run(retention.String(), func(t *testing.T) {
+			t.Parallel()
+
+			s := newScene(t)
+			s.addStream(natsgo.StreamConfig{Retention: retention})
+
+			d := &deployment{scene: s, version: oldVersion{group: "billing"}, instances: map[string]instance{}, handlers: map[string][]string{}}
+			d.run("+old1, +new1, -old1, +new2")
+			require.Equal(t, "events that a new instance has repeated", d.repeated(isAny), nil)
+
+			for _, v := range d.started {
+				v.requireNoErrors()
+			}
 		})
 	}
 }

@@ -1,0 +1,79 @@
+package nats
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+)
+
+// awaitTurn handles the consumers of Watermill that a preset cannot share: a pull consumer, and a push consumer without a
+// deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
+// instead, a rolling deployment would stall, or lose the position when the old version stops.
+//
+// It returns false if the preset should subscribe as usual.
+func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) {
+	waited := c.waiting
+	c.waiting = false
+
+	if isPush(info) {
+		contested := waited || info.PushBound || strings.HasSuffix(info.Config.DeliverSubject, successorSuffix)
+		if info.Config.DeliverGroup != "" || c.isExclusive() || !contested {
+			return false, nil
+		}
+	}
+
+	if err := c.accept(info); err != nil {
+		return true, err
+	}
+
+	err = errContested
+	if isPush(info) && !info.PushBound {
+		err = c.takeTurn(info)
+	}
+
+	if errors.Is(err, errUpdateRefused) {
+		return false, nil
+	}
+
+	if c.waiting = err != nil; !errors.Is(err, errContested) {
+		return true, err
+	}
+
+	if !waited {
+		preset.Notice(c.logger, "The consumer has no deliver group, so this instance stands by until its other subscribers have stopped", c.fields)
+	}
+
+	return true, nil
+}
+
+// takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances. On
+// a common subject, each instance would receive every message.
+func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
+	sub, err := c.conn.Subscribe(c.conn.NewInbox()+successorSuffix, func(msg *nats.Msg) {
+		if _, err := msg.Metadata(); err != nil {
+			c.answerFlowControl(msg)
+		} else {
+			c.receive(msg)
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	if err = sub.SetPendingLimits(-1, -1); err == nil { // MaxAckPending is the limit
+		err = c.recordHolder(info, holder{subject: sub.Subject})
+	}
+
+	if err != nil {
+		_ = sub.Unsubscribe()
+
+		return err
+	}
+
+	c.sub, c.accepted.Config.DeliverSubject = sub, sub.Subject
+
+	return nil
+}
