@@ -15,6 +15,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 )
 
@@ -164,6 +165,35 @@ func TestAnOutageIsLoggedAndEndsReadiness(t *testing.T) {
 
 	require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
 	require.Equal(t, "calls of the user's callback", disconnects.Load(), 1)
+}
+
+func TestAnOutageWithManyMessagesInFlightLogsAFewLines(t *testing.T) {
+	t.Parallel()
+
+	const inFlight = 200
+
+	o := newOwnServer(t)
+	v := o.start(nats.WithPrefetch(inFlight), nats.WithClientConfig(func(c *natsgo.Options) { c.ReconnectBufSize = -1 }))
+	o.publish(running.Numbered("m-%d", inFlight)...)
+
+	messages := make([]*message.Message, inFlight)
+	for i := range messages {
+		messages[i] = require.Await(t, "a message", v.messages)
+	}
+
+	require.OK(t, o.Kill())
+	v.awaitLog(watermill.ErrorLogLevel, "lost its broker")
+
+	for _, msg := range messages {
+		msg.Ack()
+	}
+
+	v.awaitLog(watermill.InfoLogLevel, "Cannot ack")
+	require.OK(t, v.Close())
+
+	if lines := append(v.lines(watermill.ErrorLogLevel), v.lines(watermill.InfoLogLevel)...); len(lines) > 5 {
+		t.Errorf("the outage has logged %d lines", len(lines))
+	}
 }
 
 func TestThePresetsOutlastRefusedCredentials(t *testing.T) {
