@@ -71,7 +71,7 @@ func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, er
 	info, err := s.js.ConsumerInfo(stream, name)
 	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) ||
 		isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil {
-		return nil, nil
+		return nil, nil //nolint:nilerr // these errors mean that there is no consumer to use
 	}
 
 	return info, err

@@ -210,7 +210,9 @@ func (d *deployment) inboxOf(name string) string { return "_INBOX." + name }
 
 func (d *deployment) consumers() (all []*natsgo.ConsumerInfo) {
 	for info := range d.js.Consumers(d.stream) {
-		all = append(all, info)
+		if info != nil { // NATS 2.9 lists null for a consumer that it is deleting
+			all = append(all, info)
+		}
 	}
 
 	return all
