@@ -17,10 +17,11 @@ import (
 // Publisher is a Watermill publisher that succeeds only when all in-sync replicas have the record. It is safe for
 // concurrent use.
 type Publisher struct {
-	client   sarama.Client
-	producer sarama.SyncProducer
-	settings *settings
-	existed  *sync.Map // the names of topics that have existed; a pointer keeps Publisher comparable
+	client    sarama.Client
+	producer  sarama.SyncProducer
+	unbatched sarama.SyncProducer // sends one record per request
+	settings  *settings
+	existed   *sync.Map // the names of topics that have existed; a pointer keeps Publisher comparable
 
 	mu sync.RWMutex // read-locked by Publish: sarama panics if a producer is closed during a send
 }
@@ -68,11 +69,17 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 	}
 
-	return &Publisher{client: client, producer: producer, settings: &set, existed: new(sync.Map)}, nil
+	unbatched, err := sarama.NewSyncProducerFromClient(withoutBatching(client))
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("kafka: %w", err), producer.Close(), client.Close())
+	}
+
+	return &Publisher{client: client, producer: producer, unbatched: unbatched, settings: &set, existed: new(sync.Map)}, nil
 }
 
 // Publish sends the messages in order, and waits for each to be acknowledged. After an error, some of the messages may
-// have been published.
+// have been published. If Kafka refuses a batch of concurrent messages as too large or invalid, each is sent again
+// alone, so that no message fails because of another.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -86,7 +93,12 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	}
 
 	for _, msg := range messages {
-		if err := p.send(topic, msg); err != nil {
+		err := p.send(p.producer, topic, msg)
+		if isBatchRefusal(err) {
+			err = p.send(p.unbatched, topic, msg)
+		}
+
+		if err != nil {
 			return fmt.Errorf("kafka: publishing to %q: %w", topic, err)
 		}
 	}
@@ -115,7 +127,7 @@ func (p *Publisher) ensureTopic(topic string) error {
 	return nil
 }
 
-func (p *Publisher) send(topic string, msg *message.Message) error {
+func (p *Publisher) send(producer sarama.SyncProducer, topic string, msg *message.Message) error {
 	record, err := wmkafka.DefaultMarshaler{}.Marshal(topic, msg)
 	if err != nil {
 		return err
@@ -125,7 +137,7 @@ func (p *Publisher) send(topic string, msg *message.Message) error {
 		record.Key = sarama.StringEncoder(key)
 	}
 
-	_, _, err = p.producer.SendMessage(record)
+	_, _, err = producer.SendMessage(record)
 
 	return err
 }
@@ -147,5 +159,5 @@ func (p *Publisher) Close() error {
 		return nil
 	}
 
-	return errors.Join(p.producer.Close(), p.client.Close())
+	return errors.Join(p.producer.Close(), p.unbatched.Close(), p.client.Close())
 }

@@ -1,0 +1,30 @@
+package kafka
+
+import (
+	"errors"
+
+	"github.com/IBM/sarama"
+)
+
+// isBatchRefusal reports whether Kafka has refused a whole batch for its size, or for one of its records. Kafka has then
+// stored none of the records. Unlike Java's producer, sarama does not split such a batch.
+func isBatchRefusal(err error) bool {
+	return errors.Is(err, sarama.ErrMessageSizeTooLarge) || errors.Is(err, sarama.ErrMessageSetSizeTooLarge) ||
+		errors.Is(err, sarama.ErrInvalidRecord)
+}
+
+// withoutBatching returns a client with the same connections, whose producers send each record at once and alone.
+func withoutBatching(client sarama.Client) sarama.Client {
+	config := *client.Config()
+	flush := &config.Producer.Flush
+	flush.Bytes, flush.Messages, flush.Frequency, flush.MaxMessages = 0, 0, 0, 1
+
+	return reconfigured{client, &config}
+}
+
+type reconfigured struct {
+	sarama.Client
+	config *sarama.Config
+}
+
+func (r reconfigured) Config() *sarama.Config { return r.config }
