@@ -200,21 +200,35 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 	}
 
 	a.feed(src, session, claim, records, first)
-
-	why, grace := errRevoked, time.Duration(0)
-	if a.subscribed.Err() != nil { // let handlers finish before their contexts end
-		why, grace = errClosing, a.handlerTimeout()/3
-	}
-
-	if abandoned := src.Drain(why, grace, a.handlerTimeout()); abandoned > 0 {
-		a.logger.Info("Partition released while handlers are running", a.fields.Add(watermill.LogFields{
-			"kafka_partition": claim.Partition(),
-			"running":         abandoned,
-			"reason":          why.Error(),
-		}))
-	}
+	a.release(session, src, claim.Partition())
 
 	return nil
+}
+
+// release waits for the partition's running handlers. They keep their contexts for a third of that time, because the group
+// gives the partition to no other member meanwhile, unless it has already removed this member.
+func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.Source, partition int32) {
+	why, grace := errRevoked, a.handlerTimeout()/3
+
+	switch {
+	case a.subscribed.Err() != nil:
+		why = errClosing
+	case isRemoval(context.Cause(session.Context())):
+		grace = 0
+	}
+
+	fields := a.fields.Add(watermill.LogFields{"kafka_partition": partition, "reason": why.Error()})
+	a.logger.Debug("Releasing a partition", fields)
+
+	if abandoned := src.Drain(why, grace, a.handlerTimeout()); abandoned > 0 {
+		a.logger.Info("Partition released while handlers are running", fields.Add(watermill.LogFields{"running": abandoned}))
+	}
+}
+
+// isRemoval reports whether the cause of a session's end says that the group has continued without this member.
+func isRemoval(cause error) bool {
+	return errors.Is(cause, sarama.ErrUnknownMemberId) || errors.Is(cause, sarama.ErrIllegalGeneration) ||
+		errors.Is(cause, sarama.ErrFencedInstancedId)
 }
 
 func (a *assignment) feed(
@@ -274,8 +288,9 @@ func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.Con
 			break
 		}
 
-		a.logger.Error("Cannot commit the group's first offset, trying again", err,
-			a.fields.Add(watermill.LogFields{"kafka_partition": claim.Partition()}))
+		if session.Context().Err() == nil { // otherwise a rebalance has interrupted the commit
+			a.logClientError(fmt.Errorf("committing the group's first offset of partition %d: %w", claim.Partition(), err))
+		}
 
 		select {
 		case <-time.After(a.config.ReconnectRetrySleep):

@@ -28,9 +28,10 @@ type consumer struct {
 
 	keyPartitions *keyPartitions
 
-	health    *health.Subscription
-	refusal   atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
-	lastStamp topicStamp            // of the previous session; belongs to the goroutine of run
+	health     *health.Subscription
+	errorKinds errorKinds
+	refusal    atomic.Pointer[error] // the latest denial of access, which sarama only reports and retries
+	lastStamp  topicStamp            // of the previous session; belongs to the goroutine of run
 }
 
 // minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered records
@@ -87,8 +88,7 @@ func (c *consumer) connect(ctx context.Context) sarama.Client {
 	go func() {
 		client, err := newClient(c.config.Brokers, c.config.OverwriteSaramaConfig)
 		if err != nil {
-			c.logger.Error("Cannot reconnect", err, c.fields)
-			c.health.Lost(err)
+			c.logLoss("Cannot reconnect", err)
 		}
 
 		select {
@@ -112,7 +112,7 @@ func (c *consumer) connect(ctx context.Context) sarama.Client {
 func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 	group, err := sarama.NewConsumerGroupFromClient(c.config.ConsumerGroup, tolerant{client})
 	if err != nil {
-		c.logger.Error("Cannot create consumer group", errors.Join(err, client.Close()), c.fields)
+		c.logLoss("Cannot create consumer group", errors.Join(err, client.Close()))
 
 		return
 	}
@@ -127,22 +127,22 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 
 	defer func() {
 		if err := errors.Join(group.Close(), client.Close()); err != nil {
-			c.logger.Info("Consumer group closed with error", c.fields.Add(watermill.LogFields{"err": err.Error()}))
+			c.logger.Info("Consumer group closed with error", c.withError(err))
 		}
 
 		background.Wait()
 	}()
 
 	for ctx.Err() == nil {
-		if err := c.runSession(ctx, client, group, &background); err != nil {
+		// sarama gives up joining if other members interrupt it a few times in a row, as in a deployment.
+		if err := c.runSession(ctx, client, group, &background); err != nil && !errors.Is(err, sarama.ErrRebalanceInProgress) {
 			if errors.Is(err, sarama.ErrInconsistentGroupProtocol) {
 				err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has no strategy that "+
 					"the other members of the group support: %w", err)
 			}
 
 			if !errors.Is(err, context.Canceled) && !errors.Is(err, errRecreated) {
-				c.logger.Error("Group consume error", err, c.fields)
-				c.health.Lost(c.explain(err))
+				c.logLoss("Group consume error", err)
 			}
 
 			return
@@ -163,14 +163,6 @@ func (c *consumer) runSession(ctx context.Context, client sarama.Client, group s
 	}
 
 	return group.Consume(sessionCtx, []string{c.topic}, revocationWatcher{handler, c.logClientError})
-}
-
-func (c *consumer) logClientError(err error) {
-	if forGood(err) {
-		c.refusal.Store(&err)
-	}
-
-	c.logger.Error("Sarama internal error", err, c.fields)
 }
 
 // handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time that

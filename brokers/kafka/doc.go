@@ -57,10 +57,11 @@
 //
 // # Rebalancing
 //
-// When a partition is revoked, the subscriber stops dispatching its records and cancels the contexts of its messages.
-// Running handlers have half of Net.ReadTimeout or Consumer.Group.Rebalance.Timeout, whichever is shorter, to finish:
-// 15 s by default. Acks within that time are committed, and later acks have no effect. A slower handler runs
-// concurrently with the partition's next owner, which an inbox treats as a concurrent duplicate.
+// When a partition is revoked, the subscriber stops dispatching its records. Running handlers have half of
+// Net.ReadTimeout or Consumer.Group.Rebalance.Timeout, whichever is shorter, to finish: 15 s by default. Their contexts
+// are cancelled after a third of that time, or at once if the group has already removed this member. Acks within the
+// whole time are committed, and later acks have no effect. A slower handler runs concurrently with the partition's next
+// owner, which an inbox treats as a concurrent duplicate.
 //
 // With the cooperative-sticky strategy and sarama 1.61 or later, partitions that stay with this member are not interrupted.
 //
@@ -69,10 +70,15 @@
 // Commits carry the topic's id as metadata (Kafka 2.8 or later). If the topic is deleted and created again, the
 // subscriber notices within seconds, logs an error, and reads the new topic from its start.
 //
+// # Outages
+//
+// A subscription logs an error when it loses its group, and then once a minute until it is back. Failed requests are logged
+// once a minute for each of Kafka's error codes. The debug level shows every attempt.
+//
 // # Shutdown
 //
-// Calling Close or cancelling the context of Subscribe stops fetching. Running handlers have as long to finish as in a
-// rebalance, and their contexts are cancelled after a third of that time.
+// Calling Close or cancelling the context of Subscribe stops fetching. Running handlers have the same time as in a
+// rebalance.
 //
 // Do not downgrade sarama below 1.50.3: earlier versions can panic when a paused partition is revoked.
 //

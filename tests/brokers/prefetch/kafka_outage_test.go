@@ -79,15 +79,7 @@ func TestCloseDoesNotWaitForABrokerThatDoesNotAnswer(t *testing.T) {
 	_, err = sub.Subscribe(context.Background(), tp.name)
 	require.OK(t, err)
 	g.set(true)
-	require.Eventually(t, "the subscriber reconnects", func() bool {
-		for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-			if entry.Msg == "Cannot reconnect" {
-				return true
-			}
-		}
-
-		return false
-	})
+	require.Eventually(t, "the subscriber reconnects", func() bool { return countLogged(logger, "Cannot reconnect") > 0 })
 	way.vanished.Store(true)
 	require.Await(t, "an attempt to connect", way.attempts)
 

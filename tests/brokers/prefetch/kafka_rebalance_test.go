@@ -91,7 +91,10 @@ func TestHandlersThatFinishWithinTheirTimeAtARevokeAreMarked(t *testing.T) {
 	tp := newTopic(t, address(t, "kafka"), 1, nil)
 	tp.publish(0, "0", "1", "2")
 
-	_, messages := sole(t, tp)
+	config := tp.config()
+	config.OverwriteSaramaConfig.Consumer.Group.Rebalance.Timeout = 12 * time.Second // 4 s remain after the contexts end
+
+	messages := messagesOf(t, tp.subscriber(config), tp.name)
 	held := []*message.Message{}
 
 	for range 3 {
@@ -211,10 +214,8 @@ func TestAHandlerThatDoesNotFinishKeepsNobodyFromJoining(t *testing.T) {
 		t.Fatal("it does not come again")
 	}
 
-	for _, entry := range logger.Captured()[watermill.ErrorLogLevel] {
-		if entry.Msg == "Group consume error" {
-			t.Errorf("a member has left: %v", entry.Err)
-		}
+	if countLogged(logger, "Group consume error") > 0 {
+		t.Errorf("a member has left: %q", loggedErrors(logger))
 	}
 }
 

@@ -1,0 +1,71 @@
+package kafka
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill"
+)
+
+// repeatInterval is how often errors of one kind are logged.
+const repeatInterval = time.Minute
+
+// errorKinds limits the log during an outage, in which sarama reports every retry of every partition. A kind is one of
+// Kafka's error codes; errors without a code, such as network errors, are one kind together. The zero value is ready to
+// use, and safe for concurrent use.
+type errorKinds struct {
+	mu     sync.Mutex
+	logged map[sarama.KError]time.Time
+}
+
+// due reports whether err should be logged, and if so records that it was.
+func (k *errorKinds) due(err error, now time.Time) bool {
+	var code sarama.KError
+
+	errors.As(err, &code)
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if last, ok := k.logged[code]; ok && now.Sub(last) < repeatInterval {
+		return false
+	}
+
+	if k.logged == nil {
+		k.logged = make(map[sarama.KError]time.Time)
+	}
+
+	k.logged[code] = now
+
+	return true
+}
+
+// logClientError logs an error after which the subscription continues. Repetitions get the debug level, and so do commits
+// that Kafka refuses during a rebalance: at worst, their records are delivered again.
+func (c *consumer) logClientError(err error) {
+	if forGood(err) {
+		c.refusal.Store(&err)
+	}
+
+	rebalancing := errors.Is(err, sarama.ErrRebalanceInProgress) || errors.Is(err, sarama.ErrIllegalGeneration)
+	if rebalancing || !c.errorKinds.due(err, time.Now()) {
+		c.logger.Debug("A request to Kafka has failed", c.withError(err))
+
+		return
+	}
+
+	c.logger.Error("A request to Kafka has failed, and the subscription keeps trying; check the brokers if this repeats", err, c.fields)
+}
+
+// logLoss reports that the subscription is not a member of its group. Only the health monitor logs errors for that, so
+// that an outage is not logged once per attempt.
+func (c *consumer) logLoss(msg string, err error) {
+	c.logger.Debug(msg, c.withError(err))
+	c.health.Lost(c.explain(err))
+}
+
+func (c *consumer) withError(err error) watermill.LogFields {
+	return c.fields.Add(watermill.LogFields{"err": err.Error()})
+}
