@@ -26,11 +26,13 @@ func TestOnlyARecordThatKafkaRefusesAloneIsRefused(t *testing.T) {
 		cause   error
 	}{
 		"above the topic's limit": {
-			map[string]string{"max.message.bytes": "256000"}, 100_000,
+			map[string]string{"max.message.bytes": "256000"},
+			100_000,
 			message.NewMessage("large-0", make([]byte, 300_000)), sarama.ErrMessageSizeTooLarge,
 		},
 		"without a key on a compacted topic": {
-			map[string]string{"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"}, 10,
+			map[string]string{"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"},
+			10,
 			message.NewMessage("-0", nil), sarama.ErrInvalidRecord,
 		},
 	} {
