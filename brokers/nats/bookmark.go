@@ -56,6 +56,7 @@ type takeover struct {
 	former   *nats.ConsumerInfo
 	began    time.Time
 	lifetime time.Duration // of the bookmark; 0 if there is none
+	activeAt time.Time     // when a pull consumer last made progress or had no messages
 }
 
 func (t *takeover) isRecent() bool { return t != nil && time.Since(t.began) < takeoverPeriod }
@@ -75,7 +76,7 @@ func (c *consumer) trackTakeover(target *nats.ConsumerInfo) {
 		return
 	}
 
-	c.takeover = &takeover{former: target, began: time.Now()}
+	c.takeover = &takeover{former: target, began: time.Now(), activeAt: time.Now()}
 
 	if err := c.createBookmark(); err != nil {
 		c.logger.Error("Cannot create a bookmark, so an instance that starts just after Watermill's subscriber has stopped may receive "+
@@ -242,7 +243,7 @@ func (w *watcher) completeTakeover(stream *nats.StreamInfo, floor uint64) error 
 		return err
 	}
 
-	preset.Notice(w.logger, "The consumer was deleted, as when Watermill's subscriber stops, and is recreated at its last acked position",
+	preset.Notice(w.logger, "Watermill's subscriber has stopped, and a new consumer continues at its last acked position",
 		w.fields.Add(watermill.LogFields{"nats_consumer": successor.Name, "nats_start_sequence": successor.Config.OptStartSeq}))
 	w.audit.reportRemovals(nats.ErrConsumerNotFound, stream, successor, w.takeover.isRecent() && w.takeover.lifetime > 0)
 

@@ -3,11 +3,16 @@ package nats
 import (
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
+
+// pullPatience is how long a preset waits for a pull consumer whose messages nobody handles. The server normally deletes
+// such a consumer after 5 s.
+const pullPatience = 15 * time.Second
 
 // awaitTurn handles the consumers of Watermill that a preset cannot share: a pull consumer, and a push consumer without a
 // deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
@@ -47,6 +52,32 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 	}
 
 	return true, nil
+}
+
+// keepWaiting takes the next report of the consumer that the preset waits for. If the subscriber of a pull consumer is only
+// slow, ending the wait costs duplicates.
+func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) error {
+	if isPush(info) {
+		return w.resubscribe(info)
+	}
+
+	if before := w.accepted; info.NumPending == 0 && info.NumAckPending == 0 ||
+		info.Delivered.Consumer != before.Delivered.Consumer || info.NumAckPending != before.NumAckPending {
+		w.takeover.activeAt = time.Now()
+	}
+
+	if time.Since(w.takeover.activeAt) < pullPatience {
+		return w.resubscribe(info)
+	}
+
+	preset.Notice(w.logger, "Nobody handles the messages of Watermill's consumer, so this instance stops waiting for its deletion", w.fields)
+
+	err := w.completeTakeover(stream, ackFloorOf(info))
+	if err == nil {
+		w.audit = w.newAudit()
+	}
+
+	return err
 }
 
 // takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances. On

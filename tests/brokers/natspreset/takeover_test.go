@@ -190,3 +190,23 @@ func TestATakeoverKeepsTheMessagesOfAnyRetentionPolicy(t *testing.T) {
 		})
 	}
 }
+
+func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.topic = s.stream
+	s.addStream(natsgo.StreamConfig{})
+	s.publish("handled", "new")
+
+	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+		Name: "watermill__billing__" + s.topic, AckPolicy: natsgo.AckExplicitPolicy, InactiveThreshold: 10 * require.Patience,
+		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 2,
+	})
+	require.OK(t, err)
+
+	v := s.start()
+	v.handle("new")
+	v.awaitLog(watermill.InfoLogLevel, "stops waiting")
+	v.requireNoErrors()
+}
