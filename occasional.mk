@@ -48,6 +48,10 @@ test_clusters: $(SERVERS) ## Kill and freeze nodes of three-node broker clusters
 	@$(SERVERS) -with $(CLUSTERS) -install
 	@$(TEST) -tags clusters -run "(?i)^Test($$(echo $(CLUSTERS) | tr , '|'))Cluster/$(RUN)" ./tests/brokers/clusters
 
+.PHONY: test_deployment
+test_deployment: $(SERVERS) ## Take one service through deployments and faults on each broker, and print its order, pauses and log sizes
+	@INBOX_TEST_ALL=1 $(SERVERS) -with postgres,rabbitmq,kafka,nats -- env $(TEST) -v ./tests/brokers/deployment
+
 .PHONY: test_drivers
 test_drivers: $(SERVERS) ## Run the database suites under otelsql and with mattn/go-sqlite3; needs a C compiler
 	@$(SERVERS) -with postgres,mariadb -- env $(TEST) -tags drivers $(or $(SUITES),./tests/once/conformance ./tests/storing/stored)

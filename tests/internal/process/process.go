@@ -86,6 +86,18 @@ func (p *Process) Kill(t *testing.T) {
 	require.Equal(t, "end", p.AwaitEnd(t), "signal: killed")
 }
 
+// Freeze sends SIGSTOP. The process's connections stay open, but it does not answer.
+func (p *Process) Freeze(t *testing.T) {
+	t.Helper()
+	require.OK(t, p.cmd.Process.Signal(syscall.SIGSTOP))
+}
+
+// Thaw lets a frozen process continue.
+func (p *Process) Thaw(t *testing.T) {
+	t.Helper()
+	require.OK(t, p.cmd.Process.Signal(syscall.SIGCONT))
+}
+
 // AwaitEnd waits for the process to end by itself, and returns how it did, such as "exit status 1".
 func (p *Process) AwaitEnd(t *testing.T) string {
 	t.Helper()

@@ -18,7 +18,7 @@ type Wire struct {
 	untilCut atomic.Int64 // transfers, see CutAt
 
 	mu     sync.Mutex
-	target string
+	target string        // empty: there is no server
 	silent chan struct{} // closed when bytes pass; nil: they do
 	delay  time.Duration
 	open   map[net.Conn]struct{}
@@ -62,7 +62,7 @@ func (w *Wire) accept() {
 		w.Dialed.Add(1)
 
 		w.mu.Lock()
-		server, err := net.Dial("tcp", w.target)
+		server, err := w.dial()
 		if err != nil {
 			w.mu.Unlock()
 			client.Close()
@@ -84,6 +84,14 @@ func (w *Wire) accept() {
 			})
 		})
 	}
+}
+
+func (w *Wire) dial() (net.Conn, error) {
+	if w.target == "" {
+		return nil, net.ErrClosed
+	}
+
+	return net.Dial("tcp", w.target)
 }
 
 // atOnce is how many bytes pass at a time, in each direction of a connection.
@@ -155,6 +163,19 @@ func (w *Wire) LeadTo(target string) {
 	defer w.mu.Unlock()
 
 	w.target = target
+}
+
+// Unplug ends all connections, and closes each new connection at once, as a load balancer without a server does. The returned
+// function ends the outage.
+func (w *Wire) Unplug() (plugIn func()) {
+	w.mu.Lock()
+	target := w.target
+	w.target = ""
+	w.mu.Unlock()
+
+	w.Cut()
+
+	return func() { w.LeadTo(target) }
 }
 
 // Delay lets bytes pass only after a delay, 32 kB at a time, so that there is little bandwidth, too. 0 ends that.

@@ -1,0 +1,53 @@
+package deployment
+
+import (
+	"net"
+
+	"github.com/IBM/sarama"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/brokers/amqp"
+	"github.com/watermill-inbox/inbox/brokers/kafka"
+	"github.com/watermill-inbox/inbox/brokers/nats"
+)
+
+// brokers has the names of the servers. This file is the only code that depends on them.
+var brokers = []string{"rabbitmq", "kafka", "nats"}
+
+// route says where the events go.
+type route struct {
+	Broker, URL, Topic string
+}
+
+func (r route) newPublisher() (message.Publisher, error) {
+	switch r.Broker {
+	case "rabbitmq":
+		return amqp.NewDurablePublisher(r.URL, amqp.WithOrderingKey(accountOf))
+	case "kafka":
+		return kafka.NewDurablePublisher(r.URL, kafka.WithOrderingKey(accountOf))
+	default:
+		return nats.NewDurablePublisher(r.URL, nats.WithOrderingKey(accountOf))
+	}
+}
+
+// newSubscriber uses the topic as the consumer name, because a Kafka group spans topics.
+func (r route) newSubscriber() (message.Subscriber, error) {
+	switch r.Broker {
+	case "rabbitmq":
+		return amqp.NewDurableSubscriber(r.URL, r.Topic, amqp.WithOrderingKey(accountOf))
+	case "kafka":
+		return kafka.NewDurableSubscriber(r.URL, r.Topic, kafka.WithOrderingKey(accountOf), kafka.WithClientConfig(r.dialOnlyURL))
+	default:
+		return nats.NewDurableSubscriber(r.URL, r.Topic, nats.WithOrderingKey(accountOf))
+	}
+}
+
+// dialOnlyURL keeps a Kafka client on the trial's wire. Otherwise it would connect to the address that the broker advertises.
+func (r route) dialOnlyURL(config *sarama.Config) {
+	config.Net.Proxy.Enable, config.Net.Proxy.Dialer = true, fixedDialer(r.URL)
+}
+
+// fixedDialer connects to one address.
+type fixedDialer string
+
+func (d fixedDialer) Dial(network, _ string) (net.Conn, error) { return net.Dial(network, string(d)) }

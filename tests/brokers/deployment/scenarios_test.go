@@ -1,0 +1,128 @@
+package deployment
+
+import (
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+const (
+	// stall separates a takeover, which waits for timeouts of the broker and the database, from waiting for the failed instance.
+	stall    = 80 * time.Second
+	patience = 2 * time.Minute
+	// fewLines is how much an instance may log about one fault.
+	fewLines = 10
+	// outage is long enough for each client to try many times.
+	outage = 10 * time.Second
+)
+
+// scenario is a sequence of steps that ends with as many instances as it begins with.
+type scenario struct {
+	name      string
+	instances int
+	isFault   bool // otherwise it is a clean deployment
+	run       func(tr *trial)
+}
+
+// scenarios has the slowest first.
+var scenarios = []scenario{
+	{name: "frozen instance", instances: 2, isFault: true, run: func(tr *trial) {
+		frozen := tr.active()
+		frozen.Freeze(tr.t)
+		tr.awaitProgress()
+		frozen.Thaw(tr.t)
+		tr.awaitProgress()
+	}},
+	{name: "broker outage", instances: 2, isFault: true, run: func(tr *trial) {
+		time.AfterFunc(outage, tr.wire.Unplug())
+		tr.awaitProgress()
+	}},
+	{name: "SIGKILL", instances: 2, isFault: true, run: func(tr *trial) {
+		tr.kill(tr.active())
+		tr.start()
+	}},
+	{name: "rolling deployment", instances: 2, run: func(tr *trial) {
+		for range 2 {
+			tr.start()
+			tr.stop(tr.oldest())
+		}
+	}},
+	{name: "scaling", instances: 1, run: func(tr *trial) {
+		tr.start()
+		tr.start()
+		tr.stop(tr.newest())
+		tr.stop(tr.oldest())
+	}},
+	{name: "replacement with overlap", instances: 1, run: func(tr *trial) {
+		tr.start()
+		tr.stop(tr.oldest())
+	}},
+}
+
+func TestDeployment(t *testing.T) {
+	t.Parallel()
+
+	if !running.Slow(t) {
+		return
+	}
+
+	wirings := []wiring{withMiddleware, withAddHandler}
+
+	for i, s := range scenarios {
+		for j, broker := range brokers {
+			for _, w := range running.Some(wirings[(i+j)%2], wirings[(i+j+1)%2]) {
+				t.Run(s.name+"/"+broker+"/"+string(w), func(t *testing.T) {
+					t.Parallel()
+					s.try(t, broker, w)
+				})
+			}
+		}
+	}
+}
+
+// rounds returns how often a trial repeats the scenario.
+func (s scenario) rounds() int {
+	if running.All() && !s.isFault {
+		return 3
+	}
+
+	return 1
+}
+
+func (s scenario) try(t *testing.T, broker string, w wiring) {
+	t.Helper()
+
+	tr := startTrial(t, broker, w)
+	for range s.instances - 1 {
+		tr.start()
+	}
+
+	for range s.rounds() {
+		s.run(tr)
+	}
+
+	r := tr.finish()
+	t.Logf("%-24s %-8s %s: %4d events, %d out of order, longest pause %4.1f s, %d errors, longest log %d lines",
+		s.name, broker, w, r.events, r.outOfOrder, r.longestPause.Seconds(), r.errors, r.longestLog)
+
+	if r.effects != r.events {
+		t.Errorf("%d events have %d effects", r.events, r.effects)
+	}
+
+	if r.outOfOrder > 0 {
+		t.Errorf("%d of %d events are out of order", r.outOfOrder, r.events)
+	}
+
+	if r.longestPause > stall {
+		t.Errorf("an account has stalled for %s", r.longestPause)
+	}
+
+	if !s.isFault && r.errors > 0 {
+		t.Errorf("a clean deployment has logged %d errors", r.errors)
+	}
+
+	if r.longestLog > fewLines {
+		t.Errorf("an instance has logged %d lines, want at most %d", r.longestLog, fewLines)
+	}
+}
