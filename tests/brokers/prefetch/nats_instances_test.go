@@ -1,0 +1,152 @@
+package prefetch_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/brokers/nats"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+// instance is a preset subscriber of the consumer "billing".
+type instance struct {
+	*nats.Subscriber
+	logs     *watermill.CaptureLoggerAdapter
+	messages <-chan *message.Message
+}
+
+func (r *route) startInstance(t *testing.T, opts ...nats.SubscriberOption) instance {
+	t.Helper()
+
+	logs := watermill.NewCaptureLogger()
+	sub, err := nats.NewDurableSubscriber(r.addr, "billing", append(opts, nats.WithLogger(logs))...)
+	require.OK(t, err)
+
+	return instance{sub, logs, messagesOf(t, sub, r.topic)}
+}
+
+// addBilling creates the consumer that the instances continue with.
+func (r *route) addBilling(t *testing.T, subject string, ackWait time.Duration) *natsgo.ConsumerInfo {
+	t.Helper()
+
+	info, err := r.jetStream(t).AddConsumer(r.topic, &natsgo.ConsumerConfig{
+		Durable: "billing", DeliverGroup: "billing", DeliverSubject: subject, Description: "Invoices",
+		AckPolicy: natsgo.AckExplicitPolicy, AckWait: ackWait,
+	})
+	require.OK(t, err)
+
+	return info
+}
+
+// listen subscribes a client that never answers.
+func (r *route) listen(t *testing.T, subject, group string) *natsgo.Subscription {
+	t.Helper()
+
+	conn, err := natsgo.Connect(r.addr, patient...)
+	require.OK(t, err)
+	t.Cleanup(conn.Close)
+
+	sub, err := conn.QueueSubscribeSync(subject, group)
+	require.OK(t, err)
+	require.OK(t, conn.FlushTimeout(require.Patience))
+
+	return sub
+}
+
+func TestAKeyedNATSPresetHasOneActiveInstance(t *testing.T) {
+	t.Parallel()
+
+	all, keyed := ids("m", 60), nats.WithOrderingKey(keyOf)
+
+	t.Run("and a standby instance continues in order", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.addBilling(t, r.topic+"_billing", time.Hour)
+
+		first, second := r.startInstance(t, keyed), r.startInstance(t, keyed)
+		require.OK(t, second.Ready(t.Context()))
+
+		r.publish(all[:20]...)
+		requireInOrder(t, first.messages, all[:20])
+		require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 0 })
+		r.publish(all[20:40]...)
+		require.OK(t, first.Close())
+		r.publish(all[40:]...)
+		requireInOrder(t, second.messages, all[20:])
+		require.Equal(t, "errors", len(second.logs.Captured()[watermill.ErrorLogLevel]), 0)
+		require.Equal(t, "the description", r.consumer(t).Config.Description, "Invoices")
+	})
+
+	t.Run("that replaces a silent instance and keeps the consumer", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		created := r.addBilling(t, r.topic+"_billing.active", time.Second)
+		silent := r.listen(t, created.Config.DeliverSubject, "billing")
+		r.publish(all[:20]...)
+
+		standby := r.startInstance(t, keyed)
+		r.publish(all[20:40]...)
+		requireInOrder(t, standby.messages, all[:40])
+		require.Equal(t, "the consumer's creation", r.consumer(t).Created.Equal(created.Created), true)
+
+		require.OK(t, silent.Unsubscribe())
+		require.Eventually(t, "the consumer has moved", func() bool {
+			return r.consumer(t).Config.DeliverSubject != created.Config.DeliverSubject
+		})
+		require.Equal(t, "the description", r.consumer(t).Config.Description, "Invoices")
+	})
+
+	t.Run("beside a wildcard subscriber", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.addBilling(t, r.topic+"_billing.deliver", time.Hour)
+		r.listen(t, r.topic+"_billing.>", "")
+		r.publish(all...)
+
+		requireInOrder(t, r.startInstance(t, keyed).messages, all)
+		require.Equal(t, "signed", strings.HasPrefix(r.consumer(t).Config.Description, "Invoices active-instance="), true)
+	})
+}
+
+func TestASecondNATSInstanceWithoutAKeyGetsPartOfTheBacklog(t *testing.T) {
+	t.Parallel()
+
+	const backlog = 800
+
+	r := newRoute(t, "nats", address(t, "nats"))
+	r.addBilling(t, r.topic+"_billing", time.Hour)
+	r.publish(ids("m", backlog)...)
+
+	first := r.startInstance(t)
+	require.Eventually(t, "the first instance has all", func() bool { return r.consumer(t).NumAckPending == backlog })
+
+	second, handled := r.startInstance(t), map[string]bool{}
+
+	for len(handled) < backlog/2 {
+		msg := require.Await(t, "a message of the second instance", second.messages)
+		handled[msg.UUID] = true
+		msg.Ack()
+	}
+
+	for len(handled) < backlog {
+		var msg *message.Message
+
+		select {
+		case msg = <-first.messages:
+		case msg = <-second.messages:
+		case <-time.After(require.Patience):
+			t.Fatal("a message is missing")
+		}
+
+		handled[msg.UUID] = true
+		msg.Ack()
+	}
+}
