@@ -41,7 +41,7 @@ type dialing struct {
 }
 
 // newConnection does not connect yet.
-func newConnection(config wmamqp.ConnectionConfig, opts []ClientOption, logger watermill.LoggerAdapter) (*connection, error) {
+func newConnection(config wmamqp.ConnectionConfig, opts []clientConfig, logger watermill.LoggerAdapter) (*connection, error) {
 	config.AmqpConfig = reusable(config) // a copy, for the options to change
 
 	if err := configureClient(config.AmqpConfig, opts); err != nil {

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 // SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
@@ -19,7 +20,7 @@ type SubscriberOption interface {
 type settings struct {
 	prefetch.Settings
 	logger watermill.LoggerAdapter
-	client []ClientOption
+	client []clientConfig
 }
 
 type option func(*settings) error
@@ -47,8 +48,8 @@ func WithPrefetch(n int) SubscriberOption {
 //
 // [NewDurablePublisher] accepts the option, so that a producer's code is the same for every broker. It never calls fn,
 // because a queue keeps the order of all its messages.
-func WithOrderingKey(fn func(*message.Message) string) ClientOption {
-	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
+func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
+	return sharedOption(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
@@ -65,35 +66,45 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 	})
 }
 
-// ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
-type ClientOption struct {
-	configure func(*amqp.Config) // from WithClientConfig
-	set       option             // from any other option
+// ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
+// The publisher returns an error for the subscribers' other options.
+type ClientOption interface {
+	SubscriberOption
 }
 
-func (o ClientOption) apply(s *settings) error {
-	if o.set != nil {
-		return o.set(s)
+// sharedOption is an option that the publisher also accepts.
+type sharedOption func(*settings) error
+
+func (o sharedOption) apply(s *settings) error { return o(s) }
+
+func applyToPublisher(o ClientOption, s *settings) error {
+	if _, shared := o.(sharedOption); !shared {
+		return preset.ErrSubscriberOption
 	}
 
-	s.client = append(s.client, o)
-
-	return nil
+	return o.apply(s)
 }
+
+// clientConfig is a function from WithClientConfig.
+type clientConfig func(*amqp.Config)
 
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS certificates.
 // fn runs once, after the defaults are set. A nil fn is an error.
 func WithClientConfig(fn func(*amqp.Config)) ClientOption {
-	return ClientOption{configure: fn}
+	return sharedOption(func(s *settings) error {
+		s.client = append(s.client, fn)
+
+		return nil
+	})
 }
 
-func configureClient(config *amqp.Config, opts []ClientOption) error {
-	for _, opt := range opts {
-		if opt.configure == nil {
+func configureClient(config *amqp.Config, opts []clientConfig) error {
+	for _, configure := range opts {
+		if configure == nil {
 			return errors.New("WithClientConfig: the function is nil")
 		}
 
-		opt.configure(config)
+		configure(config)
 	}
 
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 // SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
@@ -19,7 +20,7 @@ type SubscriberOption interface {
 type settings struct {
 	prefetch.Settings
 	logger    watermill.LoggerAdapter
-	client    []ClientOption
+	client    []clientConfig
 	isolation sarama.IsolationLevel
 }
 
@@ -48,8 +49,8 @@ func WithPrefetch(n int) SubscriberOption {
 // For [NewDurablePublisher], the ordering key becomes the record's key, so that all messages of a key go to one partition.
 // The metadata [MetadataRecordKey] takes precedence. A subscription logs an error when it first receives one key from two
 // partitions; it cannot notice that if they are assigned to different instances.
-func WithOrderingKey(fn func(*message.Message) string) ClientOption {
-	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
+func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
+	return sharedOption(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
 // WithReadUncommitted also delivers records of transactions that are not committed, or were aborted. By default,
@@ -80,37 +81,47 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 	})
 }
 
-// ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
-type ClientOption struct {
-	configure func(*sarama.Config) // from WithClientConfig
-	set       option               // from any other option
+// ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
+// The publisher returns an error for the subscribers' other options.
+type ClientOption interface {
+	SubscriberOption
 }
 
-func (o ClientOption) apply(s *settings) error {
-	if o.set != nil {
-		return o.set(s)
+// sharedOption is an option that the publisher also accepts.
+type sharedOption func(*settings) error
+
+func (o sharedOption) apply(s *settings) error { return o(s) }
+
+func applyToPublisher(o ClientOption, s *settings) error {
+	if _, shared := o.(sharedOption); !shared {
+		return preset.ErrSubscriberOption
 	}
 
-	s.client = append(s.client, o)
-
-	return nil
+	return o.apply(s)
 }
+
+// clientConfig is a function from WithClientConfig.
+type clientConfig func(*sarama.Config)
 
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL.
 // fn runs once, after the defaults are set. A nil fn is an error, and so is setting Net.TLS.Config without Net.TLS.Enable.
 func WithClientConfig(fn func(*sarama.Config)) ClientOption {
-	return ClientOption{configure: fn}
+	return sharedOption(func(s *settings) error {
+		s.client = append(s.client, fn)
+
+		return nil
+	})
 }
 
-func configureClient(config *sarama.Config, opts []ClientOption) error {
+func configureClient(config *sarama.Config, opts []clientConfig) error {
 	tlsBefore := config.Net.TLS.Config
 
-	for _, opt := range opts {
-		if opt.configure == nil {
+	for _, configure := range opts {
+		if configure == nil {
 			return errors.New("WithClientConfig: the function is nil")
 		}
 
-		opt.configure(config)
+		configure(config)
 	}
 
 	if config.Net.TLS.Config != tlsBefore && config.Net.TLS.Config != nil && !config.Net.TLS.Enable {

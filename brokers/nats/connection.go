@@ -33,7 +33,7 @@ var errDisconnected = errors.New("not connected to a server")
 
 // connect returns a connection that reconnects without limit, unless an option sets MaxReconnects. It also keeps trying
 // while the server refuses its credentials, as during a rotation. The client options are applied in order, after opts.
-func connect(servers string, opts []nats.Option, client []ClientOption) (*nats.Conn, error) {
+func connect(servers string, opts []nats.Option, client []clientConfig) (*nats.Conn, error) {
 	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
 	opts = append(opts, func(o *nats.Options) error { return configureClient(o, client) })
 
@@ -95,8 +95,10 @@ func (e *clientEvents) install(o *nats.Options) {
 	}
 
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
-		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
-		if !broken && time.Since(e.logged) >= clientErrorInterval {
+		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)                                               // the subscriptions log a lost connection
+		denied := errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`) // its caller reports it
+
+		if !broken && !denied && time.Since(e.logged) >= clientErrorInterval {
 			e.logged = time.Now()
 			e.logger.Error("The NATS client reports an error; check the user's credentials, permissions and limits", err, nil)
 		}

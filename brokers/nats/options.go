@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 // SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
@@ -19,7 +20,7 @@ type SubscriberOption interface {
 type settings struct {
 	prefetch.Settings
 	logger watermill.LoggerAdapter
-	client []ClientOption
+	client []clientConfig
 }
 
 type option func(*settings) error
@@ -43,14 +44,14 @@ func WithPrefetch(n int) SubscriberOption {
 // key are handled sequentially, in the order of delivery; messages with an empty key are unordered. By default, all
 // messages are unordered. A nil fn is an error. fn is called once for each delivery, by one goroutine.
 //
-// The order holds across restarts, as the package documentation describes, but only while the consumer has one subscriber:
-// other members of a queue group may handle messages with the same key at the same time. A subscription logs an error when
-// it first notices that a message went elsewhere.
+// With [NewDurableSubscriber], the order also holds across instances: one instance is active, and the others stand by. That
+// needs the permission to update the consumer. Without it, and with [NewSubscriber], the order holds only while the consumer has
+// one subscriber, and a subscription logs an error when it first notices that a message went elsewhere.
 //
 // [NewDurablePublisher] accepts the option, so that a producer's code is the same for every broker. It never calls fn,
 // because a stream keeps the order of all its messages.
-func WithOrderingKey(fn func(*message.Message) string) ClientOption {
-	return ClientOption{set: func(s *settings) error { return s.SetOrderingKey(fn) }}
+func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
+	return sharedOption(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
@@ -67,35 +68,45 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 	})
 }
 
-// ClientOption is an option of [NewDurablePublisher]. It is also a [SubscriberOption].
-type ClientOption struct {
-	configure func(*nats.Options) // from WithClientConfig
-	set       option              // from any other option
+// ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
+// The publisher returns an error for the subscribers' other options.
+type ClientOption interface {
+	SubscriberOption
 }
 
-func (o ClientOption) apply(s *settings) error {
-	if o.set != nil {
-		return o.set(s)
+// sharedOption is an option that the publisher also accepts.
+type sharedOption func(*settings) error
+
+func (o sharedOption) apply(s *settings) error { return o(s) }
+
+func applyToPublisher(o ClientOption, s *settings) error {
+	if _, shared := o.(sharedOption); !shared {
+		return preset.ErrSubscriberOption
 	}
 
-	s.client = append(s.client, o)
-
-	return nil
+	return o.apply(s)
 }
+
+// clientConfig is a function from WithClientConfig.
+type clientConfig func(*nats.Options)
 
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS and credentials.
 // fn runs once, after the defaults are set. A nil fn is an error.
 func WithClientConfig(fn func(*nats.Options)) ClientOption {
-	return ClientOption{configure: fn}
+	return sharedOption(func(s *settings) error {
+		s.client = append(s.client, fn)
+
+		return nil
+	})
 }
 
-func configureClient(config *nats.Options, opts []ClientOption) error {
-	for _, opt := range opts {
-		if opt.configure == nil {
+func configureClient(config *nats.Options, opts []clientConfig) error {
+	for _, configure := range opts {
+		if configure == nil {
 			return errors.New("WithClientConfig: the function is nil")
 		}
 
-		opt.configure(config)
+		configure(config)
 	}
 
 	return nil

@@ -222,6 +222,18 @@ func TestPresetsNameBadInput(t *testing.T) {
 	})
 }
 
+func TestPresetPublishersRefuseTheOptionsOfSubscribers(t *testing.T) {
+	t.Parallel()
+
+	_, amqpErr := amqp.NewDurablePublisher(address(t, "rabbitmq"), amqp.WithPrefetch(1))
+	_, kafkaErr := kafka.NewDurablePublisher(address(t, "kafka"), kafka.WithReadUncommitted())
+	_, natsErr := nats.NewDurablePublisher(address(t, "nats"), nats.WithPrefetch(1))
+
+	for _, err := range []error{amqpErr, kafkaErr, natsErr} {
+		require.ErrorNames(t, err, "accepts only WithClientConfig and WithOrderingKey")
+	}
+}
+
 func TestKafkaPresetsCreateTopicsAndWaitForAllReplicas(t *testing.T) {
 	t.Parallel()
 

@@ -4,6 +4,7 @@ package compatibility_test
 
 import (
 	"maps"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -24,11 +25,10 @@ var acceptedFindings = map[string]map[string]string{
 	},
 }
 
-// orderingKeyFinding is accepted for every revision that has the function. No signature lets NewDurablePublisher take the
-// option without a finding. Only programs that rely on the exact result type notice this change, as with WithMaxAttempts.
-const orderingKeyFinding = ".WithOrderingKey: changed from " +
-	"func(func(*github.com/ThreeDotsLabs/watermill/message.Message) string) SubscriberOption to " +
-	"func(func(*github.com/ThreeDotsLabs/watermill/message.Message) string) ClientOption"
+// clientOptionFinding is accepted for every revision that has the brokers' ClientOption. The type has become an interface, so that
+// NewDurablePublisher can take the result of WithOrderingKey. The struct had no exported field or method, and every constructor
+// refused its zero value, so a working program got its values only from WithClientConfig.
+var clientOptionFinding = regexp.MustCompile(`brokers/(amqp|kafka|nats)\.ClientOption: changed from struct\{configure func\([^)]+\)\} to interface`)
 
 func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
 	t.Parallel()
@@ -42,7 +42,7 @@ func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
 
 		for _, change := range apidiff.ModuleChanges(released, current).Changes {
 			finding := strings.ReplaceAll(change.Message, root, "inbox")
-			if !change.Compatible && acceptedFindings[revision][finding] == "" && !strings.HasSuffix(finding, orderingKeyFinding) {
+			if !change.Compatible && acceptedFindings[revision][finding] == "" && !clientOptionFinding.MatchString(finding) {
 				t.Errorf("%q breaks users; keep the old API, or add a reason to acceptedFindings", finding)
 			}
 
