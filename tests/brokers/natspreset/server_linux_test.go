@@ -98,6 +98,32 @@ func TestASubscriberNeedsNoPermissionToCreate(t *testing.T) {
 	v.awaitNotReady("CONSUMER.CREATE")
 }
 
+func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	o.addConsumer(o.presetConsumer(), o.topic)
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
+
+	ids, keyed := running.Numbered("m-%d", 40), nats.WithOrderingKey(func(*message.Message) string { return "all" })
+	o.publish(ids[:20]...)
+
+	first := o.newService(o.serviceURL, keyed).subscribe(o.topic)
+	first.handle(ids[:20]...)
+	o.awaitAcks(o.presetConsumer())
+	require.OK(t, first.Ready(t.Context()))
+
+	second := o.newService(o.serviceURL, keyed).subscribe(o.topic)
+	require.OK(t, first.Close())
+	o.publish(ids[20:]...)
+	second.handle(ids[20:]...)
+
+	for _, v := range []*service{first, second} {
+		v.awaitLog(watermill.ErrorLogLevel, "allow its user to update the consumer")
+		require.Equal(t, "logged errors", len(v.lines(watermill.ErrorLogLevel)), 1)
+	}
+}
+
 func TestASubscriberWithTheCreatePermissionsCreatesAndRecreates(t *testing.T) {
 	t.Parallel()
 

@@ -103,6 +103,24 @@ func TestAKeyedNATSPresetHasOneActiveInstance(t *testing.T) {
 		require.Equal(t, "the description", r.consumer(t).Config.Description, "Invoices")
 	})
 
+	t.Run("after an instance that does not follow the rule", func(t *testing.T) {
+		t.Parallel()
+
+		r := newRoute(t, "nats", address(t, "nats"))
+		r.addBilling(t, r.topic+"_billing", time.Hour)
+
+		old := r.startInstance(t, nats.WithPrefetch(1)) // subscribes as earlier versions do with a key
+		standby := r.startInstance(t, keyed)
+
+		r.publish(all[:20]...)
+		requireInOrder(t, old.messages, all[:20])
+		require.Eventually(t, "the server has the acks", func() bool { return r.consumer(t).NumAckPending == 0 })
+		r.publish(all[20:40]...)
+		require.OK(t, old.Close())
+		r.publish(all[40:]...)
+		requireInOrder(t, standby.messages, all[20:])
+	})
+
 	t.Run("beside a wildcard subscriber", func(t *testing.T) {
 		t.Parallel()
 
