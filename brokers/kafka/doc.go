@@ -51,7 +51,7 @@
 //
 // # Nacks
 //
-// A nacked record is redelivered after NackResendSleep, and blocks only records with the same key. If the unmarshaler
+// A nacked record is redelivered after NackResendSleep, and blocks the records with the same key. If the unmarshaler
 // fails or panics, the record is retried after ReconnectRetrySleep. A record that always fails eventually pauses its
 // partition, so use PoisonQueue or the inbox's dead letters (inbox.WithMaxAttempts).
 //

@@ -30,7 +30,12 @@
 // Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
 // WithPrefetch(1) preserves the order of the consumer.
 //
-// The order also holds across a restart, a crash and a lost connection. The server sends new messages before it redelivers
+// A preset with an ordering key has one active instance. The other instances stand by, count as ready, and try twice a second to
+// move the consumer to a deliver subject of their own. The server allows that once the active instance has gone, and then
+// redelivers the unacked messages first. If the active instance is frozen, a standby takes over after about twice AckWait.
+//
+// With [NewSubscriber], or with WithPrefetch(1) and no key, the order holds only while one instance runs, but also across a
+// restart, a crash and a lost connection. The server sends new messages before it redelivers
 // unacked messages, so an ordered subscription first waits for those redeliveries. After a crash, this delays all keys by up
 // to AckWait. The wait ends 5 s after AckWait, after a minute at most, or as soon as another member of the queue group
 // receives a message. The subscriber logs a wait of over a second, and a wait that times out.
@@ -53,9 +58,10 @@
 // # Nacks
 //
 // The server redelivers a nacked message after NakDelay, which defaults to 100 ms. If the consumer has a BackOff, the
-// server adds the difference between the current and the first BackOff value. The message blocks only its ordering key,
+// server adds the difference between the current and the first BackOff value. The message blocks its ordering key,
 // or all messages with WithPrefetch(1). The key is released when the redelivery is 5 s overdue, because another member
-// of the queue group may have received it. A message that cannot be unmarshaled is nacked.
+// of the queue group may have received it. A message that cannot be unmarshaled is nacked. A preset with an ordering key
+// keeps a nacked message, and dispatches it again after 100 ms. Messages that wait for their key count towards the prefetch.
 //
 // # Shutdown
 //

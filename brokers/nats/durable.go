@@ -36,6 +36,7 @@ var (
 
 // NewDurableSubscriber connects to url, a comma-separated list of servers, and returns a subscriber that needs no further
 // configuration. Give each handler its own consumer name. Instances of a service use the same name, and share the messages.
+// With [WithOrderingKey], one instance is active and the others stand by.
 //
 // The topic is a subject. Subscribe uses the stream that stores it, or creates a stream on disk, without limits, and with
 // three replicas in a cluster. It then creates the durable consumer CONSUMER_TOPIC, which starts at the oldest message and
