@@ -16,8 +16,6 @@ require (
 	modernc.org/sqlite v1.62.0
 )
 
-require github.com/cenkalti/backoff/v5 v5.0.3 // indirect
-
 require (
 	cel.dev/expr v0.25.3 // indirect
 	cloud.google.com/go v0.123.0 // indirect

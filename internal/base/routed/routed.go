@@ -10,6 +10,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
+// PoisonReasonKey is middleware.ReasonForPoisonedKey, whose package the core does not depend on.
+const PoisonReasonKey = "reason_poisoned"
+
 // Context returns a context with the values that a router sets for its handlers, such as the subscribed topic.
 // Messages are stored before they reach a router, but functions like those of WithEventID and WithSource must find the
 // same values as in the middleware, or the event would have another identity. Only Watermill's router can set these

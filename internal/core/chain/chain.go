@@ -21,12 +21,10 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
-
-// PoisonReasonKey is middleware.ReasonForPoisonedKey, whose package the core does not depend on.
-const PoisonReasonKey = "reason_poisoned"
 
 // PoisonedError means that a PoisonQueue inside the transaction has taken the message. The transaction must be rolled
 // back, and the message acked.
@@ -76,7 +74,7 @@ func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspec
 	case o.aborted != nil:
 		return nil, found, o.aborted
 	case o.poisoned:
-		return nil, found, PoisonedError{msg.Metadata.Get(PoisonReasonKey)}
+		return nil, found, PoisonedError{msg.Metadata.Get(routed.PoisonReasonKey)}
 	default:
 		return outputs, found, nil
 	}
@@ -210,7 +208,7 @@ func (o *observer) notePoisoned() {
 
 	o.found |= PoisonQueue
 
-	if _, marked := o.msg.Metadata[PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
+	if _, marked := o.msg.Metadata[routed.PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
 		o.poisoned = true
 		o.tx.Abandon()
 	}

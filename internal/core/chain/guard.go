@@ -5,6 +5,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 )
@@ -68,7 +69,7 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 	}
 
 	const requeuer = "requeuer" // the handler of Watermill's component
-	if message.HandlerNameFromCtx(msg.Context()) == requeuer && msg.Metadata.Get(PoisonReasonKey) != "" {
+	if message.HandlerNameFromCtx(msg.Context()) == requeuer && msg.Metadata.Get(routed.PoisonReasonKey) != "" {
 		g.warn(msg, advice.Requeuer)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
 )
@@ -52,7 +51,7 @@ func (h *handover) answer() answer {
 	switch {
 	case !slices.ContainsFunc(h.returned, func(msg *message.Message) bool { return !routed.IsTaken(msg) }):
 		return published
-	case h.msg.Metadata.Get(middleware.ReasonForPoisonedKey) != "":
+	case h.msg.Metadata.Get(routed.PoisonReasonKey) != "":
 		return poisoned
 	default:
 		return unproven

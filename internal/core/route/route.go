@@ -10,8 +10,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
-	"github.com/watermill-inbox/inbox/internal/core/chain"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -140,7 +140,7 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *proc
 // warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no transaction. That is
 // correct for the middlewares in front of the handler.
 func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
-	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[chain.PoisonReasonKey] != "" {
+	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[routed.PoisonReasonKey] != "" {
 		return
 	}
 
