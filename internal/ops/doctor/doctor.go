@@ -4,6 +4,7 @@ package doctor
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,8 +35,13 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 
 	var failure error
 
+	checkUpkeep := d.checkUpkeepAsService
+	if lacksPrivileges(findings) { // the role may be an operator's, which says nothing about the service
+		checkUpkeep = d.checkUpkeep
+	}
+
 	for _, check := range []func(context.Context) ([]Finding, error){
-		d.checkDurability, d.checkDriver, d.checkUpkeep, d.checkQueues, d.CheckOutbox, d.checkShardKeys,
+		d.checkDurability, d.checkDriver, checkUpkeep, d.checkQueues, d.CheckOutbox, d.checkShardKeys,
 	} {
 		found, err := check(ctx)
 		findings = append(findings, found...)
@@ -175,6 +181,35 @@ const (
 	// covers retentions of up to three years.
 	purgeSilence = 90 * 24 * time.Hour
 )
+
+var errProbed = errors.New("the probe has succeeded")
+
+// checkUpkeepAsService names the missing grant if the upkeep has a problem, and this role, which can handle events, could not run it.
+func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
+	findings, err := d.checkUpkeep(ctx)
+	if err != nil || len(findings) == 0 || !d.isForbidden(d.probeLease(ctx)) {
+		return findings, err
+	}
+
+	table := d.DB.Tables.Side("upkeep")
+	grant := fmt.Sprintf("Inbox.Run needs a privilege that this role lacks; if the service uses this role, run as the tables' owner: "+
+		"GRANT UPDATE ON %s TO the role; otherwise ", table)
+
+	for i := range findings {
+		findings[i].Fix = grant + findings[i].Fix
+	}
+
+	return findings, nil
+}
+
+// probeLease takes a lease that nobody else uses, and rolls back.
+func (d Doctor) probeLease(ctx context.Context) error {
+	return d.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) error {
+		_, err := d.DB.Upkeep.Lead(ctx, tx, "probe", identity.Key{}, 0)
+
+		return cmp.Or(err, errProbed)
+	})
+}
 
 func (d Doctor) checkUpkeep(ctx context.Context) (findings []Finding, err error) {
 	err = d.DB.Read(ctx, func(tx *store.Tx) error {

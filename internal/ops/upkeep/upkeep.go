@@ -100,7 +100,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	failing := false                  // to reach the database, which is logged once
 
 	for ctx.Err() == nil {
-		err := u.DB.Outages.Hold(ctx, func() error { return u.take(ctx, owner, u.DB.Timing.UpkeepLease) })
+		err := u.takeOnceAvailable(ctx, owner)
 
 		switch {
 		case err == nil:
@@ -108,7 +108,13 @@ func (u *Upkeep) Run(ctx context.Context) error {
 			u.lead(ctx, owner)
 		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked: // by an older attempt of another process to take the lease
 			failing = false
-		case !failing && ctx.Err() == nil:
+		case failing || ctx.Err() != nil:
+		case u.isForbidden(err):
+			failing = true
+			u.Logger.Error("Inbox may not write to its upkeep table, so this process handles messages but does no upkeep; "+
+				"grant its role SELECT, INSERT, UPDATE and DELETE on that table",
+				err, watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
+		default:
 			failing = true
 			u.Logger.Error("Inbox could not acquire the upkeep lease and will retry; check the database", err, u.fields())
 		}
@@ -117,6 +123,27 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// takeOnceAvailable takes the lease, and waits during an outage. It does not wait for a missing privilege, because that wait would
+// be logged as if messages were held.
+func (u *Upkeep) takeOnceAvailable(ctx context.Context, owner identity.Key) error {
+	var denial error
+
+	err := u.DB.Outages.Hold(ctx, func() error {
+		err := u.take(ctx, owner, u.DB.Timing.UpkeepLease)
+		if u.isForbidden(err) {
+			denial, err = err, nil
+		}
+
+		return err
+	})
+
+	return cmp.Or(err, denial)
+}
+
+func (u *Upkeep) isForbidden(err error) bool {
+	return u.DB.Engine.ClassifyError(err) == store.Forbidden
 }
 
 // lead does the duties until ctx ends or the lease is lost.

@@ -152,6 +152,39 @@ func TestAServiceThatLosesARight(t *testing.T) {
 	})
 }
 
+func TestAServiceThatMayNotUpdateTheUpkeepTable(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ, testdb.PGX}, "is told the missing grant", func(t *testing.T, owner *testdb.DB) {
+		scripts := scriptsIn(t, securityPage)
+		service, grant := newRole(t, owner, scripts[0])
+		logger := fixture.NewLog()
+		ib := service.New(t, inbox.WithLogger(logger), inbox.WithRetention(time.Hour))
+		fixture.StartUpkeep(t, ib)
+
+		upkeepFix := func() string {
+			findings, err := ib.Check(t.Context())
+			require.OK(t, err)
+
+			for _, f := range findings {
+				if f.Name == "upkeep" {
+					return f.Fix
+				}
+			}
+
+			return ""
+		}
+
+		require.Eventually(t, "the log names a problem", func() bool { return len(logger.Errors()) > 0 })
+		logger.RequireOneWarning(t, "handles messages but does no upkeep", "UPDATE")
+		require.Equal(t, "the fix names the grant", strings.Contains(upkeepFix(), "GRANT UPDATE ON "), true)
+
+		grant(scripts[1])
+		require.Eventually(t, "the upkeep runs", func() bool { return upkeepFix() == "" })
+		require.Equal(t, "the probe's rows", owner.Int(t, "SELECT count(*) FROM "+owner.Table("inbox_upkeep")+" WHERE duty = 'probe'"), 0)
+	})
+}
+
 func TestAPublishingServiceWithTheRightsFromTheDocumentation(t *testing.T) {
 	t.Parallel()
 
