@@ -24,21 +24,26 @@ const (
 	headLines  = 20       // and lines
 )
 
-// layout says where a file has its ids. A plain list has one column, and its header is in line 0.
-type layout struct {
-	headerLine      int
-	delimiter       rune
-	column, columns int
-	header          []string // without surrounding space
+// idReader reads the ids in one plain list, CSV file or JSON file.
+type idReader struct {
+	findColumn func(header []string) (int, error) // returns -1 if no column has the ids
+	selects    func(cells []string) (bool, error) // optional
+	add        func(id string) error
+	noHeader   error // if set, it refuses a plain list
 
-	selects func(cells []string) (bool, error) // nil for all rows
+	header []string // nil for a plain list
+	column int
+	titles int // the number of lines of text above the header
 }
 
-// readIDFile calls add for each id in a CSV file or a plain list.
-func readIDFile(file io.Reader, findColumn func(lines []string) (layout, error), add func(id string) error) error {
+func (r *idReader) read(file io.Reader) error {
 	text, head, err := peekText(file)
 	if err != nil {
 		return err
+	}
+
+	if start := jsonStart.FindSubmatch(head); start != nil {
+		return r.readJSON(text, len(start[1]) > 0)
 	}
 
 	lines := strings.Split(string(head), "\n")
@@ -46,18 +51,18 @@ func readIDFile(file io.Reader, findColumn func(lines []string) (layout, error),
 		return errors.New("line 1: unknown encoding or line ends: save the file as CSV in UTF-8")
 	}
 
-	l, err := findColumn(lines[:min(len(lines), headLines)])
+	headerLine, delimiter, err := r.findHeader(lines[:min(len(lines), headLines)])
 	if err != nil {
 		return err
 	}
 
-	for range l.headerLine {
+	for range headerLine {
 		if _, err := text.ReadString('\n'); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
 
-	return l.readRows(newCSVReader(text, l.delimiter), add)
+	return r.readRows(newCSVReader(text, delimiter), headerLine)
 }
 
 // peekText decodes a file according to its byte order mark, and returns its beginning without consuming it.
@@ -91,36 +96,55 @@ func mayBeRowID(header []string, column int) bool {
 	})
 }
 
-// findLayout looks for a line that names the column.
-func findLayout(lines []string, column string) (layout, error) {
+// findIDColumn returns the index of the column with this name, or with a usual name if name is empty, or else -1.
+func findIDColumn(header []string, name string) (int, error) {
 	isID := func(cell string) bool {
-		if column != "" {
-			return bridge.FoldName(cell) == bridge.FoldName(column)
-		}
-
-		return idColumn.MatchString(bridge.FoldName(cell))
+		return name == "" && idColumn.MatchString(bridge.FoldName(cell)) || name != "" && sameName(cell, name)
 	}
 
+	i := slices.IndexFunc(header, isID)
+	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || name == "" && mayBeRowID(header, i)) {
+		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column", header)
+	}
+
+	return i, nil
+}
+
+func sameName(a, b string) bool { return bridge.FoldName(a) == bridge.FoldName(b) }
+
+// findHeader returns the number of the line that names the ids' column, or 0 for a plain list.
+func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
 
-		i := slices.IndexFunc(cells, isID)
-		if i < 0 {
+		if column, err := r.findColumn(cells); err != nil {
+			return 0, 0, fmt.Errorf("line %d: %w", n+1, err)
+		} else if column >= 0 {
+			r.header, r.column = cells, column
+
+			return n + 1, delimiter, r.skipTitles(lines[:n])
+		}
+	}
+
+	return 0, ',', r.noHeader
+}
+
+// skipTitles refuses a line above the header that has a single word where a row has its id.
+func (r *idReader) skipTitles(lines []string) error {
+	for n, line := range lines {
+		if frame.MatchString(strings.Trim(strings.TrimSpace(line), `,;"`)) {
 			continue
 		}
 
-		if slices.ContainsFunc(cells[i+1:], isID) || column == "" && mayBeRowID(cells, i) {
-			return layout{}, fmt.Errorf("line %d: it is unclear which of the columns %q has the event ids: name it with --column", n+1, cells)
+		cells, _ := splitHeader(line)
+		if len(cells) > 0 && len(strings.Fields(cells[min(r.column, len(cells)-1)])) == 1 {
+			return fmt.Errorf("line %d may have an id, but the header is in line %d: make the header the first line", n+1, len(lines)+1)
 		}
 
-		return layout{headerLine: n + 1, delimiter: delimiter, column: i, columns: len(cells), header: cells}, nil
+		r.titles++
 	}
 
-	if column != "" {
-		return layout{}, fmt.Errorf("lines 1 to %d have no header with the column %q", len(lines), column)
-	}
-
-	return layout{delimiter: ',', columns: 1}, nil
+	return nil
 }
 
 // splitHeader splits a line at the delimiter that yields the most cells.
@@ -138,7 +162,7 @@ func splitHeader(line string) (cells []string, delimiter rune) {
 	return cells, delimiter
 }
 
-func (l layout) readRows(rows *csv.Reader, add func(id string) error) error {
+func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 	for {
 		var malformed *csv.ParseError
 
@@ -148,37 +172,44 @@ func (l layout) readRows(rows *csv.Reader, add func(id string) error) error {
 		case errors.Is(err, io.EOF):
 			return nil
 		case errors.As(err, &malformed):
-			return fmt.Errorf("line %d: %w", l.headerLine+malformed.StartLine, malformed.Err)
+			return fmt.Errorf("line %d: %w", headerLine+malformed.StartLine, malformed.Err)
 		case err != nil:
 			return err
 		case frame.MatchString(strings.Join(cells, "")):
 			continue
 		}
 
-		if err := l.readRow(cells, add); err != nil {
+		if err := r.readRow(cells); err != nil {
 			line, _ := rows.FieldPos(0)
 
-			return fmt.Errorf("line %d: %w", l.headerLine+line, err)
+			return fmt.Errorf("line %d: %w", headerLine+line, err)
 		}
 	}
 }
 
-// frame matches a blank row, and the rules and row counts around the tables that database clients print.
-var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|\(\d+ rows?( affected)?\)|\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
+// frame matches a blank row, Excel's sep= line, and the rules and row counts that database clients print.
+var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
-func (l layout) readRow(cells []string, add func(id string) error) error {
-	id, err := l.idOf(cells)
-	if err != nil {
+func (r *idReader) readRow(cells []string) error {
+	for i := range cells {
+		cells[i] = strings.TrimSpace(cells[i])
+	}
+
+	if slices.Equal(cells, r.header) { // concatenated exports repeat their header
+		return nil
+	}
+
+	if err := r.checkRow(cells); err != nil {
 		return err
 	}
 
-	if l.selects != nil {
-		if selected, err := l.selects(cells); !selected {
+	if r.selects != nil {
+		if selected, err := r.selects(cells); !selected {
 			return err
 		}
 	}
 
-	return add(id)
+	return r.add(cells[r.column])
 }
 
 // isNull also knows how COPY, INTO OUTFILE and graphical clients write NULL.
@@ -194,26 +225,26 @@ var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d
 // decoration matches the label of a summary row, and a Markdown fence.
 var decoration = regexp.MustCompile("(?i)^((grand |sub)?totals?:?|sum:?|```.*)$")
 
-func (l layout) idOf(cells []string) (string, error) {
-	surplus := len(cells) > l.columns && !isBlank(strings.Join(cells[l.columns:], ""))
+func (r *idReader) checkRow(cells []string) error {
+	surplus := !isBlank(strings.Join(cells[min(len(cells), max(len(r.header), 1)):], ""))
 
 	switch {
-	case l.headerLine == 0 && (surplus || strings.ContainsAny(strings.TrimSpace(cells[0]), delimiters+" ")):
-		return "", errors.New("this is not a single id: put a header such as event_id above the ids (inbox import also takes --column)")
-	case surplus || len(cells) <= l.column:
-		return "", fmt.Errorf("the row has %d cells, but the header has %d", len(cells), l.columns)
+	case r.header == nil && (surplus || strings.ContainsAny(cells[0], delimiters+" ")):
+		return errors.New("this is not a single id: put a header such as event_id above the ids (inbox import also takes --column)")
+	case surplus || len(cells) <= r.column:
+		return fmt.Errorf("the row has %d cells, but the header has %d", len(cells), len(r.header))
 	}
 
-	id := strings.TrimSpace(cells[l.column])
-	if decoration.MatchString(id) {
-		return "", fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))
+	switch id := cells[r.column]; {
+	case id != "" && slices.Contains(r.header, id) || idColumn.MatchString(bridge.FoldName(id)):
+		return errors.New("this is a new header: split the file here")
+	case decoration.MatchString(id):
+		return fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))
+	case mangled.MatchString(id):
+		return fmt.Errorf("%q looks like an id that a spreadsheet has reformatted: export the column as text, or use --query", bridge.Printable(id))
+	default:
+		return nil
 	}
-
-	if mangled.MatchString(id) {
-		return "", fmt.Errorf("%q looks like an id that a spreadsheet has reformatted: export the column as text, or use --query", bridge.Printable(id))
-	}
-
-	return id, nil
 }
 
 // checkID refuses values that no delivery would have as its id.

@@ -25,28 +25,30 @@ import (
 type importer struct {
 	*app
 
-	consumer, source    string
-	file, column, query string
-	where               []string
-	dryRun, force       bool
+	consumer, source string
+	file, query      string
+	rows             *rowFilter
+	dryRun, force    bool
 }
 
 func (a *app) importIDs() *cobra.Command {
-	im := importer{app: a}
+	im := importer{app: a, rows: &rowFilter{}}
 
 	c := &cobra.Command{
 		Use:   "import [FILE]",
 		Short: "Mark event ids from another inbox as processed",
 		Long: `Mark event ids as processed, so that their deliveries are skipped.
 
-The ids come from --query, or from FILE ("-" is standard input), which is a CSV
-file with a header or a list with one id per line. All ids are checked before
-the first is imported. Services may keep running, and you can repeat the import.
+The ids come from --query, or from FILE ("-" is standard input): a list with one
+id per line, CSV with a header, or JSON objects. All ids are checked before the
+first is imported. Services may keep running, and you can repeat the import.
+
+Other columns may mark unfinished events or those of other consumers, so name
+each in --where or --ignore. For timestamps, --column or any --where is enough.
 
 The consumer, the source and the spelling of the ids are compared with what the
-service has recorded, and a mismatch imports nothing. So does a file with rows
-of other consumers, of several sources, or of unfinished events; choose its rows
-with --where. A service with WithEventTime must call Inbox.Import instead.`,
+service has recorded, and a mismatch imports nothing. A service with
+WithEventTime must call Inbox.Import instead.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
@@ -54,8 +56,8 @@ with --where. A service with WithEventTime must call Inbox.Import instead.`,
 				return usage("--consumer and --source are required; by default they are the handler's name and its topic")
 			case (len(args) == 0) == (im.query == ""):
 				return usage("give either a file or --query")
-			case im.query != "" && (im.column != "" || len(im.where) > 0):
-				return usage("--column and --where are for files; --query must return one column")
+			case im.query != "" && (im.rows.column != "" || len(im.rows.where)+len(im.rows.ignore) > 0):
+				return usage("--column, --where and --ignore are for files; --query must return one column")
 			case len(args) == 1:
 				im.file = args[0]
 			}
@@ -66,8 +68,9 @@ with --where. A service with WithEventTime must call Inbox.Import instead.`,
 	c.Flags().StringVar(&im.consumer, "consumer", "", "the handler's `name`")
 	c.Flags().StringVar(&im.source, "source", "", "the `name` of the events' source, usually the topic")
 	c.Flags().StringVar(&im.query, "query", "", "`SQL` that returns the ids from the same database")
-	c.Flags().StringVar(&im.column, "column", "", "the CSV column's `name`, unless it is event_id or message_id")
-	c.Flags().StringArrayVar(&im.where, "where", nil, "only rows of the file with this `COLUMN=VALUE`; may be repeated")
+	c.Flags().StringVar(&im.rows.column, "column", "", "the `name` of the file's column with the ids")
+	c.Flags().StringArrayVar(&im.rows.where, "where", nil, "only rows of the file with this `COLUMN=VALUE`; may be repeated")
+	c.Flags().StringSliceVar(&im.rows.ignore, "ignore", nil, "the file's `COLUMNS` that do not matter, separated by commas")
 	c.Flags().BoolVar(&im.dryRun, "dry-run", false, "only check the ids, and show the first ids as they would be stored")
 	c.Flags().BoolVar(&im.force, "force", false, "import although the ids do not match what the service has recorded")
 
@@ -103,11 +106,11 @@ func (im importer) run(ctx context.Context) error {
 	case err != nil:
 		return err
 	case in.Read == 0 && in.Skipped > 0:
-		return answerNo("none of the %d rows matches --where; they have values such as %q", in.Skipped, in.skipped.values)
+		return answerNo("none of the %d rows matches --where; they have values such as %q", in.Skipped, im.rows.values)
 	case in.Read == 0:
 		return answerNo("the input has no ids")
-	case in.skipped.similar != "":
-		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n", in.skipped.similar)
+	case im.rows.similar != "":
+		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n", im.rows.similar)
 	}
 
 	if in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read)); err != nil {
@@ -130,8 +133,6 @@ type importResult struct {
 	Skipped  int64    `json:"skipped,omitempty"` // by --where
 	Column   string   `json:"column,omitempty"`
 	First    []string `json:"first,omitempty"`
-
-	skipped skippedRows
 }
 
 // collect checks the ids, and writes one per line.
@@ -154,7 +155,7 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (in
 
 	if im.query != "" {
 		err = queryIDs(ctx, db, im.query, add)
-	} else if in.Column, in.skipped, err = im.readFile(add); err != nil {
+	} else if in.Column, err = im.readFile(add); err != nil {
 		err = usageError{err}
 	}
 
@@ -162,46 +163,41 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (in
 		return in, err
 	}
 
-	in.Skipped = in.skipped.count
+	in.Skipped = im.rows.skipped
 
 	return in, lines.Flush()
 }
 
 // readFile returns the name of the ids' column, which is "" for a plain list.
-func (im importer) readFile(add func(id string) error) (column string, skipped skippedRows, err error) {
+func (im importer) readFile(add func(id string) error) (column string, err error) {
 	text := im.in
 
 	if im.file != "-" {
 		file, err := os.Open(im.file)
 		if err != nil {
-			return "", skipped, err
+			return "", err
 		}
 		defer file.Close()
 
 		text = file
 	}
 
-	var filter *rowFilter
+	r := idReader{add: add, findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) }}
+	r.selects = func(cells []string) (bool, error) { return im.rows.selects(r.header, r.column, cells) }
 
-	err = readIDFile(text, func(lines []string) (l layout, err error) {
-		if l, err = findLayout(lines, im.column); err != nil {
-			return l, err
-		}
-
-		if l.header != nil {
-			column = l.header[l.column]
-		}
-
-		filter, err = newRowFilter(l, im.consumer, im.where)
-		l.selects = filter.selects
-
-		return l, err
-	}, add)
-	if err != nil {
-		return "", skipped, err
+	if im.rows.column != "" {
+		r.noHeader = fmt.Errorf("the first %d lines have no header with the column %q", headLines, im.rows.column)
 	}
 
-	return column, filter.skipped, nil
+	if err := r.read(text); err != nil || r.header == nil {
+		return "", err
+	}
+
+	if r.titles > 0 {
+		fmt.Fprintf(im.err, "warning: skipped %s of text above the header\n", plural(int64(r.titles), "line"))
+	}
+
+	return r.header[r.column], nil
 }
 
 // check refuses mismatches unless forced, warns of the rest, and returns the first ids as they will be stored.
@@ -259,12 +255,22 @@ func queryIDs(ctx context.Context, db *sql.DB, query string, add func(id string)
 	}
 	defer rows.Close()
 
-	if columns, err := rows.Columns(); err == nil && len(columns) != 1 {
+	columns, err := rows.ColumnTypes()
+	if err != nil {
+		return fmt.Errorf("--query: %w", err)
+	} else if len(columns) != 1 {
 		return usage("--query returns %d columns instead of one", len(columns))
 	}
 
+	// The spaces that fill a char(n) are not part of its value. In other types they are.
+	padded := slices.Contains([]string{"BPCHAR", "CHAR"}, columns[0].DatabaseTypeName())
+
 	for n := 1; rows.Next(); n++ {
 		id, err := scanID(rows)
+		if padded {
+			id = strings.TrimRight(id, " ")
+		}
+
 		if err == nil {
 			err = add(id)
 		}
@@ -350,7 +356,7 @@ func (im importer) report(r importResult) error {
 	}
 
 	if r.Skipped > 0 {
-		fmt.Fprintf(&text, "%d rows do not match --where; they have values such as %q\n", r.Skipped, r.skipped.values)
+		fmt.Fprintf(&text, "%d rows do not match --where; they have values such as %q\n", r.Skipped, im.rows.values)
 	}
 
 	_, err := io.WriteString(im.out, text.String())

@@ -2,11 +2,8 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -36,7 +33,7 @@ func (a *app) readNames(args []string) (names []string, err error) {
 	for _, arg := range args {
 		if arg != "-" {
 			names = append(names, splitNames(arg)...)
-		} else if err := readKeyFile(a.in, add); err != nil {
+		} else if err := (&idReader{findColumn: findKeyColumn, add: add}).read(a.in); err != nil {
 			return nil, usage("standard input: %w", err)
 		}
 	}
@@ -46,37 +43,6 @@ func (a *app) readNames(args []string) (names []string, err error) {
 	}
 
 	return names, nil
-}
-
-var jsonObjectStart = regexp.MustCompile(`^\s*\{\s*"`) // a brace alone may begin a GUID
-
-// readKeyFile calls add for each name in a list or a CSV file, or for each key in the output of --json.
-func readKeyFile(file io.Reader, add func(name string) error) error {
-	text, head, err := peekText(file)
-	if err != nil {
-		return err
-	}
-
-	if !jsonObjectStart.Match(head) {
-		return readIDFile(text, findKeyLayout, add)
-	}
-
-	for n, objects := 1, json.NewDecoder(text); ; n++ {
-		var e entry
-
-		err := objects.Decode(&e)
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-
-		if err == nil {
-			err = add(e.Key)
-		}
-
-		if err != nil {
-			return fmt.Errorf("object %d: %w", n, err)
-		}
-	}
 }
 
 // splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part of an id.
@@ -93,18 +59,18 @@ func splitNames(arg string) (names []string) {
 	return names
 }
 
-// findKeyLayout prefers a column of keys to a column of event ids.
-func findKeyLayout(lines []string) (layout, error) {
-	if l, err := findLayout(lines, "key"); err == nil {
-		return l, nil
+// findKeyColumn prefers a column of keys to a column of event ids.
+func findKeyColumn(header []string) (int, error) {
+	i, err := findIDColumn(header, "key")
+	if i < 0 {
+		i, err = findIDColumn(header, "")
 	}
 
-	l, err := findLayout(lines, "")
 	if err != nil {
-		return l, errors.New("it is unclear which column names the events: give it the header key")
+		return i, errors.New("it is unclear which column names the events: give it the header key")
 	}
 
-	return l, nil
+	return i, nil
 }
 
 // scope limits the events that a key or an event id may refer to.

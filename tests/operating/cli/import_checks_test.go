@@ -125,7 +125,7 @@ func TestImport_compares_with_the_service(t *testing.T) {
 
 	testdb.ForEach(t, engines, "WithKnownProducers and CloudEvents", func(t *testing.T, db *testdb.DB) {
 		s := startImportTarget(t, db, message.Metadata{"ce_source": "/shop", "ce_specversion": "1.0"}, inbox.WithKnownProducers())
-		file := writeFile(t, "created,Message ID\ntoday,"+upper)
+		file := writeFile(t, "Message ID\n"+upper)
 
 		s.refuses(t, negative, importing(file), "CloudEvents", `"/shop"`)
 
@@ -159,18 +159,40 @@ func TestImport_compares_with_the_service(t *testing.T) {
 		shared := writeFile(t, "consumer,message_id\nbilling,"+importedUUID+"\nmailer,"+mailed)
 
 		for text, words := range map[string][]string{
-			"uuid,msg_id\na,b":                       {"line 1", "msg_id", "--column"},
-			"uuid,external_id\na,b":                  {"line 1", "--column"},
-			"Handler Name;event_id\nmailer;a":        {"line 2", "mailer", "--where"},
-			"topic,event_id\norders,1\nrefunds,2":    {"line 3", "refunds", "--where"},
-			"event_id,status\n1,done\n2,failed":      {"line 3", "failed", "--where"},
-			"event_id\tprocessed_at\n1\tMay\n2\t\\N": {"line 3", "processed_at"},
-			"event_id\n\\N":                          {"line 2", "not an id"},
+			"uuid,msg_id\na,b":                     {"line 1", "msg_id", "--column"},
+			"uuid,external_id\na,b":                {"line 1", "--column"},
+			"event_id,failed_at\na,2025-05-01":     {"line 2", "failed_at", `--column "event_id"`},
+			`[{"event_id":"a","state":"pending"}]`: {"object 1", "state", "--where"},
+			"event_id\n\\N":                        {"line 2", "not an id"},
 		} {
 			s.refuses(t, usage, importing(writeFile(t, text)), words...)
 		}
 
-		s.refuses(t, usage, importing(shared), "line 3", "mailer", "--where")
+		// Flags that do not name the doubtful column must not settle it.
+		for text, words := range map[string][]string{
+			"Handler Name;event_id\nmailer;a":                {"line 2", "Handler Name"},
+			"topic,event_id\norders,1\nrefunds,2":            {"line 2", "topic"},
+			"event_id,status\n1,0\n2,1":                      {"line 2", "status"},
+			"event_id,StatusName\n1,Failed":                  {"line 2", "StatusName"},
+			"event_id,status\n1,pending\n2,pending":          {"line 2", "status"},
+			"event_id,\n1,failed":                            {"line 2", `"2"`},
+			"event_id\tprocessed_at\n1\t2025-05-01\n2\t\\N":  {"line 3", "processed_at"},
+			"event_id,processed_at\n1,2025-05-01\n2":         {"line 3", "processed_at"},
+			"event_id,processed\n1,2025-05-01\n2,0001-01-01": {"line 3", "processed"},
+		} {
+			s.refuses(t, usage, importing(writeFile(t, text), "--column=event_id", "--force"), append(words, "--where", "--ignore")...)
+		}
+
+		wide := writeFile(t, "id,event_id,consumer,status,payload,at\n1,a,billing,done,secret,2025-05-01 12:00:00+00\n2,b,billing,new,secret,")
+		billing := importing(wide, "--column=event_id", "--where=consumer=billing", "--dry-run")
+
+		s.refuses(t, usage, billing, `["status" "payload"]`)
+		s.refuses(t, usage, importing(wide, "--column=event_id", "--ignore=payload"), `["consumer" "status"]`)
+
+		out, _ := s.run(t, done, append(billing, "--where=status=done", "--ignore=payload")...)
+		requireHas(t, out, "stored:\n  a\n1 ids are valid")
+
+		s.refuses(t, usage, importing(shared), "line 2", "consumer", "--where")
 		s.refuses(t, usage, importing(shared, "--where=handler=billing"), "no header")
 		s.refuses(t, negative, importing(shared, "--where=consumer=Billing"), "none of the 2 rows")
 		require.Equal(t, "output", s.imports(t, importing(shared, "--where=consumer=billing")...),
@@ -183,7 +205,7 @@ func TestImport_compares_with_the_service(t *testing.T) {
 			" consumer | msg_id\n----------+--------\n billing  | " + importedUUID + "\n(1 row)\n\n",
 			"+----+\n| event_id |\n+----+\n| " + importedUUID + " |\n+----+\n1 row in set (0.00 sec)\n",
 		} {
-			requireLine(t, s.imports(t, importing(writeFile(t, table))...), "0 ids imported, 1 already")
+			requireLine(t, s.imports(t, importing(writeFile(t, table), "--ignore=consumer")...), "0 ids imported, 1 already")
 		}
 
 		require.Equal(t, "skips its own event", s.skips(t, importedUUID), true)

@@ -31,20 +31,48 @@ func TestImport(t *testing.T) {
 		require.Equal(t, "records", db.Count(t, "inbox"), 2)
 	})
 
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "removes only padding", func(t *testing.T, db *testdb.DB) {
+		s, old := newStation(t, db), db.Table("old_inbox")
+		db.Exec(t, "CREATE TABLE "+old+" (padded char(40), exact varchar(40))")
+		db.Exec(t, "INSERT INTO "+old+" VALUES ('a', 'b ')")
+
+		s.run(t, done, importing("--query=SELECT padded FROM "+old)...)
+		s.run(t, done, importing("--query=SELECT exact FROM "+old)...)
+
+		s.broken = false
+		s.deliver(t, "a")
+		s.deliver(t, "b ")
+		require.Equal(t, "records", db.Count(t, "inbox"), 2)
+	})
+
 	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "reads files as people save them", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
 
 		for text, words := range map[string][]string{
-			"id\na\n\n1.2E+17\n":          {"line 4", "spreadsheet"},
-			"event_id;n\na;1\n1,2E+17;2":  {"line 3", "spreadsheet"},
-			"event_id,n\na,1\n,2\n":       {"line 3", "not an id"},
-			"Title\nevent_id\na\n\"b\nc":  {"line 4", "quote"},
-			"event_id,n\na,1\nTotal,1\n":  {"line 3", "Total"},
-			"id,event\n1,a\n":             {"line 1", "--column"},
-			"Processed events\na\n007\n":  {"line 1", "header"},
-			"event_id\na\nM\xfcller-17\n": {"line 3", "UTF-8"},
+			"id\na\n\n1.2E+17\n":           {"line 4", "spreadsheet"},
+			"event_id;n\na;1\n1,2E+17;2":   {"line 3", "spreadsheet"},
+			"event_id,n\na,1\n,2\n":        {"line 3", "not an id"},
+			"A title\nevent_id\na\n\"b\nc": {"line 4", "quote"},
+			"event_id,n\na,1\nTotal,1\n":   {"line 3", "Total"},
+			"id,event\n1,a\n":              {"line 1", "--column"},
+			"Processed events\na\n007\n":   {"line 1", "header"},
+			"event_id\na\nM\xfcller-17\n":  {"line 3", "UTF-8"},
+
+			"a\nb\nevent_id\nc":                      {"line 1", "header is in line 3"},
+			"1,a\nn,event_id\n2,b":                   {"line 1", "header is in line 2"},
+			"event_id,n\na,1\nn,event_id\n2,b":       {"line 3", "new header"},
+			strings.Repeat("a\n", 30) + "event_id\n": {"line 31", "new header"},
+
+			`[{"event_id":"a"}`:                     {"incomplete"},
+			`[{"event_id":"a"}][{"event_id":"b"}]`:  {"continues"},
+			`[{"event_id":"a"},{"event_id":null}]`:  {"object 2", "not an id"},
+			`[{"event_id":"a","n":1},{"msg_id":2}]`: {"object 2", "fields"},
+			`[{"event_id":{"$oid":"a"}}]`:           {"object 1", "neither"},
+			`[{"event_id":1,"event_id":2}]`:         {"object 1", "unclear"},
+			`[{"name":"a"}]`:                        {"object 1", "--column"},
+			`["a"]`:                                 {"object 1", "JSON object"},
 		} {
-			_, complaint := s.run(t, usage, importing(writeFile(t, text))...)
+			_, complaint := s.run(t, usage, importing(writeFile(t, text), "--ignore=n")...)
 			requireLine(t, complaint, words...)
 		}
 
@@ -57,9 +85,21 @@ func TestImport(t *testing.T) {
 			"a\n\n 007 ",
 			"\ufeffExport of \"May\";\r\n\r\nAmount;Event ID\r\n1,5;\"a\"\r\n;\r\n2;007\r\n",
 			"\xff\xfea\x00\n\x000\x000\x007\x00", // UTF-16
+			"event_id\na\nevent_id\n007\n",
+			"[{\"event_id\":\"a\"},\n{\"event_id\":\"007\"}]\n", // sqlite3 -json
+			`{"id":"a"} {"id":"007"}`,
 		} {
-			out, _ := s.run(t, done, importing(writeFile(t, text))...)
+			out, _ := s.run(t, done, importing(writeFile(t, text), "--ignore=amount")...)
 			requireLine(t, out, "0 ids imported, 2 already")
 		}
+
+		out, _ = s.run(t, done, importing(writeFile(t, `[{"id":123456789012345678}]`), "--dry-run")...)
+		requireHas(t, out, "  123456789012345678\n")
+
+		_, warning := s.run(t, done, importing(writeFile(t, "order 1\nevent_id\na"))...)
+		requireHas(t, warning, "warning: skipped 1 line of text above the header")
+
+		_, complaint := s.run(t, usage, importing(writeFile(t, "n,event\n1,a"), "--column=name")...)
+		requireLine(t, complaint, "no header", "name")
 	})
 }

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+)
+
+// jsonStart captures the bracket of an array. A brace alone may begin a GUID.
+var jsonStart = regexp.MustCompile(`^\s*(?:(\[)\s*[\[\]{"]|\{\s*")`)
+
+// readJSON reads an array or a stream of objects as rows.
+func (r *idReader) readJSON(text io.Reader, array bool) error {
+	objects := json.NewDecoder(text)
+	if array {
+		_, _ = objects.Token() // jsonStart has matched the bracket
+	}
+
+	for n := 1; objects.More(); n++ {
+		if err := r.readObject(objects); err != nil {
+			return fmt.Errorf("object %d: %w", n, err)
+		}
+	}
+
+	if array && !nextIs(objects, ']') {
+		return errors.New("the JSON array is incomplete")
+	}
+
+	if _, err := objects.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("the file continues after the JSON: split it there")
+	}
+
+	return nil
+}
+
+func nextIs(objects *json.Decoder, want json.Delim) bool {
+	token, err := objects.Token()
+
+	return err == nil && token == want
+}
+
+func (r *idReader) readObject(objects *json.Decoder) error {
+	names, cells, ok := decodeFields(objects)
+	if !ok {
+		return errors.New(`want a JSON object such as {"event_id": "a"}`)
+	}
+
+	if r.header == nil || !slices.Equal(names, r.header) {
+		column, err := r.findColumn(names)
+
+		switch {
+		case err != nil:
+			return err
+		case column < 0:
+			return fmt.Errorf("the id is empty or not among the fields %q (inbox import takes --column)", names)
+		case r.header != nil && r.selects != nil: // an omitted field may mean that the event is unfinished
+			return fmt.Errorf("it has the fields %q, but the first object has %q", names, r.header)
+		}
+
+		r.header, r.column = names, column
+	}
+
+	if jsonStart.MatchString(cells[r.column]) {
+		return errors.New("the id is neither a string nor a number")
+	}
+
+	return r.readRow(cells)
+}
+
+// decodeFields keeps repeated names, which a map would drop, and all digits of numbers. A null is an empty cell.
+func decodeFields(objects *json.Decoder) (names, cells []string, ok bool) {
+	if !nextIs(objects, '{') {
+		return nil, nil, false
+	}
+
+	for objects.More() {
+		var value json.RawMessage
+
+		name, err := objects.Token()
+		if err != nil || objects.Decode(&value) != nil {
+			return nil, nil, false
+		}
+
+		var cell string
+		if json.Unmarshal(value, &cell) != nil {
+			cell = string(value)
+		}
+
+		names, cells = append(names, fmt.Sprint(name)), append(cells, cell)
+	}
+
+	return names, cells, nextIs(objects, '}')
+}
