@@ -224,6 +224,23 @@ type Process struct {
 	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone, with its first
 	// message. All consumers after the first 256 are counted under the name "(other consumers)".
 	Consumers []ProcessConsumer
+	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are still not on
+	// record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the longest-failing event.
+	Failing []FailingEvent
+}
+
+// FailingEvent is an event whose attempts have failed in one [Process].
+type FailingEvent struct {
+	// EventID is the UUID of the message if its event could not be identified.
+	Consumer, Source, EventID string
+	// Failures counts the failed attempts, and FailingFor is the time from the first failure to LastFailure.
+	Failures    int64
+	FailingFor  time.Duration
+	LastFailure time.Time
+	LastError   string
+	// Expected reports that the process is alive and expects another delivery. It waits three times as long as between the last two
+	// failures, but between one and ten minutes. After that, a poison queue or another process has probably taken the message.
+	Expected bool
 }
 
 // ProcessState says whether a process writes heartbeats.
@@ -268,14 +285,49 @@ func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error)
 		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
 	}
 
-	for _, p := range snapshot.Processes() {
-		processes = append(processes, processOf(p))
+	found := snapshot.Processes()
+
+	recorded, err := ib.findRecorded(ctx, found)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: looking up failing events: %w", err)
+	}
+
+	for _, p := range found {
+		processes = append(processes, processOf(p, recorded))
 	}
 
 	return processes, nil
 }
 
-func processOf(p heartbeat.Process) Process {
+// findRecorded returns the keys of the failing events that any process has since handled or stored.
+func (ib *Inbox) findRecorded(ctx context.Context, processes []heartbeat.Process) (map[identity.Key]bool, error) {
+	const perLookup = 500
+
+	var keys []identity.Key
+
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			keys = append(keys, e.Key)
+		}
+	}
+
+	recorded := make(map[identity.Key]bool)
+
+	for chunk := range slices.Chunk(keys, perLookup) {
+		entries, err := operator.For(ib.db).Find(ctx, chunk, true)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range entries {
+			recorded[e.Key] = true
+		}
+	}
+
+	return recorded, nil
+}
+
+func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
 	process := Process{
 		ID: p.ID, Host: p.Host, PID: p.PID, Program: p.Program, Version: p.Version, LibraryVersion: p.Library,
 		State: ProcessAlive, Replaced: p.Replaced, StartedAt: p.Started.Time(), LastHeartbeat: p.At.Time(), Silence: p.Silence,
@@ -298,14 +350,24 @@ func processOf(p heartbeat.Process) Process {
 		})
 	}
 
+	for _, e := range p.Failing {
+		if !recorded[e.Key] {
+			process.Failing = append(process.Failing, FailingEvent{
+				Consumer: e.Consumer, Source: e.Source, EventID: e.EventID, Failures: e.Failures, FailingFor: e.FailingFor,
+				LastFailure: p.At.Time().Add(-e.Quiet), LastError: e.LastError, Expected: e.Expected && p.IsAlive(),
+			})
+		}
+	}
+
 	return process
 }
 
 // Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than tolerance: it
-// is silent and not replaced, an attempt is still running, all attempts of a consumer fail, or a message is stuck. If tolerance
-// is 0, silence and stuck messages count at once, and the other causes after a minute. The sentences are for people, and may change.
+// is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event keeps failing,
+// or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other causes after a minute. The
+// sentences are for people, and may change.
 func (p Process) Stalls(tolerance time.Duration) (stalls []string) {
-	name := fmt.Sprintf("process %d on %s", p.PID, cmp.Or(p.Host, "an unknown host"))
+	name := p.name()
 
 	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
 		return []string{fmt.Sprintf("%s%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
@@ -328,9 +390,20 @@ func (p Process) Stalls(tolerance time.Duration) (stalls []string) {
 		} else if c.FailingFor > limit {
 			stalls = append(stalls, fmt.Sprintf("%q has failed every attempt for %s in %s", c.Consumer, c.FailingFor.Round(time.Second), name))
 		}
+
+		isStall := func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected && e.FailingFor > limit }
+		if i := slices.IndexFunc(p.Failing, isStall); i >= 0 {
+			e := p.Failing[i]
+			stalls = append(stalls, fmt.Sprintf("%q keeps failing on event %q, %d times in %s, in %s: %s",
+				c.Consumer, e.EventID, e.Failures, e.FailingFor.Round(time.Second), name, e.LastError))
+		}
 	}
 
 	return stalls
+}
+
+func (p Process) name() string {
+	return fmt.Sprintf("process %d on %s", p.PID, cmp.Or(p.Host, "an unknown host"))
 }
 
 func (p Process) describeConsumers() string {

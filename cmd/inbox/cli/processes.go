@@ -116,6 +116,10 @@ func (a *app) printLiveness(l liveness) error {
 		fmt.Fprintln(a.out, "\nNo process is alive.")
 	}
 
+	for _, p := range l.processes {
+		a.printFailing(p)
+	}
+
 	for _, stall := range l.stalls(0) {
 		fmt.Fprintf(a.out, "\nwarning:\n%s\n", a.indent(bridge.Escape(stall)))
 	}
@@ -123,6 +127,16 @@ func (a *app) printLiveness(l liveness) error {
 	_, err := fmt.Fprintln(a.out)
 
 	return err
+}
+
+// printFailing lists the events that a process expects to be delivered again.
+func (a *app) printFailing(p inbox.Process) {
+	for _, e := range p.Failing {
+		if e.Expected {
+			fmt.Fprintf(a.out, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
+				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, cut(p.Host, 32), a.indent(bridge.Escape(e.LastError)))
+		}
+	}
 }
 
 func timeOrDash(t time.Time) string {
@@ -154,6 +168,18 @@ type processStatus struct {
 	StartedAt      time.Time               `json:"started_at"`
 	LastHeartbeat  time.Time               `json:"last_heartbeat"`
 	Consumers      []processConsumerStatus `json:"consumers"`
+	Failing        []failingEventStatus    `json:"failing"`
+}
+
+type failingEventStatus struct {
+	Consumer       string    `json:"consumer"`
+	Source         string    `json:"source"`
+	EventID        string    `json:"event_id"`
+	Failures       int64     `json:"failures"`
+	FailingSeconds float64   `json:"failing_seconds"`
+	LastFailure    time.Time `json:"last_failure"`
+	LastError      string    `json:"last_error"`
+	Expected       bool      `json:"expected"`
 }
 
 type processConsumerStatus struct {
@@ -186,7 +212,13 @@ type activityStatus struct {
 func processStatusOf(p inbox.Process) processStatus {
 	s := processStatus{
 		p.ID, p.Host, p.PID, p.Program, p.Version, p.LibraryVersion, string(p.State), p.Replaced, p.StartedAt, p.LastHeartbeat,
-		[]processConsumerStatus{},
+		[]processConsumerStatus{}, []failingEventStatus{},
+	}
+
+	for _, e := range p.Failing {
+		s.Failing = append(s.Failing, failingEventStatus{
+			e.Consumer, e.Source, e.EventID, e.Failures, e.FailingFor.Seconds(), e.LastFailure, e.LastError, e.Expected,
+		})
 	}
 
 	for _, c := range p.Consumers {

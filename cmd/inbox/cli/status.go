@@ -65,7 +65,7 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 5 or more dead letters. --fail-if-stale 10m does so if, for longer than that,
   - an event has been unprocessed, or an attempt has been running,
   - messages have waited to be published,
-  - all attempts of a consumer have failed, or
+  - an event, or every attempt of a consumer, has kept failing, or
   - a process has been silent, and no other process has taken over.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {

@@ -53,7 +53,9 @@ type Processor struct {
 // failure, and the panic or exit continues.
 func (p *Processor) Process(c *Call) (result attempt.Result) {
 	if !c.IsDispatched() { // otherwise the subscriber tracks the whole attempt
-		defer p.Reporter.Activity.Of(c.Event.Consumer).Begin(c.Event.ID).End()
+		activity := p.Reporter.Activity.Of(c.Event.Consumer)
+		defer activity.Begin(c.Event.ID).End()
+		defer trackFailure(&activity.Failures, c, &result)
 	}
 
 	returned := false

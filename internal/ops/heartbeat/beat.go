@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf16"
 
+	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -33,6 +34,21 @@ type Beat struct {
 
 	Consumers map[string]ConsumerState `json:"consumers,omitempty"` // by printable name
 	Recent    map[string]Series        `json:"recent,omitempty"`    // counts that the consumers' documents do not have yet
+	Failing   []FailingEvent           `json:"failing,omitempty"`
+}
+
+// FailingEvent is an event whose attempts have failed in one process. inbox.FailingEvent documents its fields.
+type FailingEvent struct {
+	Key      identity.Key `json:"key"`
+	Consumer string       `json:"consumer"`
+	Source   string       `json:"source"`
+	EventID  string       `json:"event_id"`
+
+	Failures   int64         `json:"failures"`
+	FailingFor time.Duration `json:"failing_for"`
+	Quiet      time.Duration `json:"quiet"` // from the last failure to the heartbeat
+	LastError  string        `json:"last_error"`
+	Expected   bool          `json:"expected,omitempty"`
 }
 
 // ConsumerState is the state of a consumer in one process. inbox.ProcessConsumer documents its fields.

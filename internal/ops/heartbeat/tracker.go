@@ -5,7 +5,8 @@
 // that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of it.
 //
 // Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents are changed
-// under the lock of one row. In memory, Tracker.mu guards additions to the tracker, and Consumer.mu a consumer's running attempts.
+// under the lock of one row. In memory, Tracker.mu guards additions to the tracker, Consumer.mu a consumer's running attempts,
+// and Failures.mu its failing events.
 package heartbeat
 
 import (
@@ -77,6 +78,7 @@ func (t *Tracker) add(consumer string) *Consumer {
 // Consumer has the counters of one consumer. It is safe for concurrent use.
 type Consumer struct {
 	Succeeded, Failed, Duplicates atomic.Int64
+	Failures                      Failures
 
 	mu             sync.Mutex
 	oldest, newest *Attempt // the running attempts

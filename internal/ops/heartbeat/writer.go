@@ -124,7 +124,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 
 	next := w.last
 	next.At, next.Interval, next.Stopped = now, w.db.Timing.Silence/missedBeats, stopped
-	next.Consumers, next.Recent = make(map[string]ConsumerState), make(map[string]Series)
+	next.Consumers, next.Recent, next.Failing = make(map[string]ConsumerState), make(map[string]Series), nil
 
 	for consumer, counters := range w.tracker.all() {
 		name := identity.Printable(consumer)
@@ -138,6 +138,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 		}
 
 		next.Consumers[name] = state
+		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
 
 		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {
 			next.Recent[name] = recent

@@ -252,8 +252,8 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 	fail := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) { return nil, errors.New("declined") })
 
 	require.Eventually(t, "the failures are a stall", func() bool {
-		for _, id := range []string{"e1", ""} { // as a broker redelivers them
-			_, err := fail(message.NewMessage(id, nil))
+		for _, id := range []string{"e1", ""} { // e1 is redelivered, and each message without an id is new
+			_, err := fail(message.NewMessage(id, []byte(watermill.NewUUID())))
 			require.Equal(t, "it fails", err != nil, true)
 		}
 

@@ -1,0 +1,92 @@
+package cli_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// startMiddlewareAlone returns a service that writes heartbeats and has no subscriber of the inbox.
+func startMiddlewareAlone(t *testing.T, db *testdb.DB) (s *station, stop func()) {
+	t.Helper()
+	db.SetTiming(t, func(d *timing.Durations) { d.Heartbeat, d.Silence = 50*time.Millisecond, time.Minute })
+
+	s = newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
+	s.broken = false
+
+	return s, fixture.StartUpkeep(t, s.ib)
+}
+
+func decline(*message.Message) ([]*message.Message, error) { return nil, errors.New("card <declined>") }
+
+// failUntilStalled redelivers a failing event between successes, until the heartbeat has it failing for 10 ms.
+func (s *station) failUntilStalled(t *testing.T, id string, h message.HandlerFunc) {
+	t.Helper()
+
+	require.Eventually(t, "the event is reported", func() bool {
+		_, err := middleware.Recoverer(s.ib.Middleware(h))(message.NewMessage(id, nil))
+		require.Equal(t, "it fails", err != nil, true)
+		s.deliver(t, watermill.NewUUID())
+
+		processes, err := s.ib.Processes(t.Context())
+		require.OK(t, err)
+
+		return len(processes) == 1 && slices.ContainsFunc(processes[0].Failing, func(e inbox.FailingEvent) bool {
+			return e.EventID == id && e.Failures > 1 && e.FailingFor > 10*time.Millisecond
+		})
+	})
+	s.deliver(t, watermill.NewUUID()) // so the consumer does not fail every attempt
+}
+
+func TestAnEventThatKeepsFailing(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "is a stall until another process handles it", func(t *testing.T, db *testdb.DB) {
+		s, _ := startMiddlewareAlone(t, db)
+		s.failUntilStalled(t, "e1", decline)
+
+		s.awaitStatus(t, "10ms", negative, `"billing" keeps failing on event "e1"`, "card <declined>")
+		s.awaitStatus(t, "1h", done, `failing: event "e1" of "billing"`, "card <declined>")
+		requireHas(t, s.page(t, "processes"), ">e1</a>", "card &lt;declined&gt;")
+
+		out, _ := s.run(t, done, "status", "--json")
+		requireHas(t, out, `"failing":[{"consumer":"billing","source":"orders","event_id":"e1","failures":`, `"expected":true`)
+
+		other := newStation(t, db)
+		other.broken = false
+		other.deliver(t, "e1")
+		requireLacks(t, s.awaitStatus(t, "10ms", done), "declined")
+	})
+
+	t.Run("is a stall if its handler panics, until it is skipped", func(t *testing.T) {
+		t.Parallel()
+
+		s, _ := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
+		s.failUntilStalled(t, "e1", func(*message.Message) ([]*message.Message, error) { panic("no card") })
+		s.awaitStatus(t, "10ms", negative, `keeps failing on event "e1"`)
+
+		skip := func(*message.Message) ([]*message.Message, error) { return nil, inbox.ErrSkip }
+		_, err := s.ib.Middleware(skip)(message.NewMessage("e1", nil))
+		require.OK(t, err)
+		s.awaitStatus(t, "10ms", done)
+	})
+
+	t.Run("is a stall if it has no id", func(t *testing.T) {
+		t.Parallel()
+
+		s, _ := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
+		s.failUntilStalled(t, "", decline)
+		s.awaitStatus(t, "10ms", negative, `keeps failing on event ""`, "no event id")
+	})
+}
