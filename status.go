@@ -12,6 +12,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
 	"github.com/watermill-inbox/inbox/internal/ops/doctor"
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -400,6 +401,46 @@ func (p Process) Stalls(tolerance time.Duration) (stalls []string) {
 	}
 
 	return stalls
+}
+
+// DescribeEvent says what the heartbeat knows of an event that may not be on record, in one sentence for each consumer's name:
+// the event is the longest running attempt, is stuck, or has failed. An empty Consumer or Source of ev matches any value. The
+// sentences are for people, and may change.
+func (p Process) DescribeEvent(ev Event) map[string]string {
+	ids := producer.Spellings(identity.Printable(ev.ID))
+	matches := func(consumer, id string) bool {
+		return id != "" && slices.Contains(ids[:], id) && (ev.Consumer == "" || identity.Printable(ev.Consumer) == consumer)
+	}
+
+	sentences := make(map[string]string)
+
+	for _, e := range p.Failing {
+		if !matches(e.Consumer, e.EventID) || ev.Source != "" && identity.Printable(ev.Source) != e.Source {
+			continue
+		}
+
+		outlook := "it is being retried, or is in a poison queue"
+		if !e.Expected {
+			outlook = "it has not come back to that process, so look in the poison queue and the broker"
+		}
+
+		sentences[e.Consumer] = fmt.Sprintf("%q has failed on it in %s (failures: %d, the last at %s); %s. Last error: %s",
+			e.Consumer, p.name(), e.Failures, e.LastFailure.UTC().Format(time.RFC3339), outlook, e.LastError)
+	}
+
+	for _, c := range p.Consumers {
+		switch running := matches(c.Consumer, c.LongestEventID); {
+		case sentences[c.Consumer] != "": // the failures say more than the attempt that repeats them
+		case running && p.State == ProcessAlive:
+			sentences[c.Consumer] = fmt.Sprintf("%q has been handling it for %s in %s", c.Consumer, c.LongestAttempt.Round(time.Second), p.name())
+		case running:
+			sentences[c.Consumer] = fmt.Sprintf("%q was handling it at the last heartbeat of %s, which is %s", c.Consumer, p.name(), p.State)
+		case matches(c.Consumer, c.StuckEventID):
+			sentences[c.Consumer] = fmt.Sprintf("%q could neither handle nor store it in %s: %s", c.Consumer, p.name(), c.StuckError)
+		}
+	}
+
+	return sentences
 }
 
 func (p Process) name() string {

@@ -82,12 +82,21 @@ three seconds, or completely with --scan.`,
 				entries, err = find(c.Context(), ib, ev, scan)
 			}
 
-			if err != nil {
+			if err != nil && !errors.As(err, new(no)) {
 				return err
 			}
 
-			if len(entries) == 0 {
-				return answerNo("%s", notFound(args[0], w, scan))
+			reports := describeUnrecorded(c.Context(), ib, ev, entries)
+			if err == nil && len(entries) == 0 {
+				return answerNo("%s", notFound(args[0], w, scan, reports))
+			}
+
+			for _, report := range reports {
+				fmt.Fprintln(a.err, "note:", bridge.Escape(report))
+			}
+
+			if err != nil { // the search has timed out
+				return err
 			}
 
 			if raw {
@@ -173,8 +182,29 @@ func keyOf(text string) (inbox.Key, bool) {
 	return inbox.Key(id), err == nil
 }
 
-func notFound(id string, w eventFlags, scan bool) string {
-	const causes = "it never arrived, is still in the broker, or was deleted after the retention period"
+// describeUnrecorded returns what the heartbeats know of an event, for the consumers that have no entry.
+func describeUnrecorded(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry) (reports []string) {
+	processes, _ := ib.Processes(ctx) // a role that cannot read heartbeats may still look up events
+
+	for _, p := range processes {
+		sentences := p.DescribeEvent(ev)
+		for _, e := range entries {
+			delete(sentences, e.Event.Consumer)
+		}
+
+		reports = append(reports, slices.Sorted(maps.Values(sentences))...)
+	}
+
+	return reports
+}
+
+func notFound(id string, w eventFlags, scan bool, reports []string) string {
+	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, was skipped, " +
+		"or was deleted after the retention period"
+
+	if len(reports) > 0 {
+		return fmt.Sprintf("%q is not on record: %s", id, strings.Join(reports, "; "))
+	}
 
 	if scan || w.consumer == "" && w.source == "" {
 		return fmt.Sprintf("%q is not on record: %s", id, causes)

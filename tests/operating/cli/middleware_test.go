@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
@@ -88,5 +90,69 @@ func TestAnEventThatKeepsFailing(t *testing.T) {
 		s, _ := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
 		s.failUntilStalled(t, "", decline)
 		s.awaitStatus(t, "10ms", negative, `keeps failing on event ""`, "no event id")
+	})
+}
+
+func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
+	t.Parallel()
+
+	t.Run("names the failure of a poisoned event, which is no stall", func(t *testing.T) {
+		t.Parallel()
+
+		s, _ := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
+
+		poison, err := middleware.PoisonQueue(gochannel.NewGoChannel(gochannel.Config{}, nil), "poison")
+		require.OK(t, err)
+
+		_, err = poison(s.ib.Middleware(decline))(message.NewMessage("e1", nil))
+		require.OK(t, err)
+		s.awaitStatus(t, "1ms", done, `failing: event "e1"`)
+
+		_, complaint := s.run(t, negative, "show", "e1")
+		requireLine(t, complaint, `"billing" has failed on it`, "failures: 1,", "poison queue", "card <declined>")
+		requireHas(t, s.page(t, "event?id=e1"), "has failed on it", "card &lt;declined&gt;", "The event has arrived")
+
+		_, complaint = s.run(t, negative, "show", "e1", "--consumer", "mailer")
+		requireLine(t, complaint, "has not arrived, is being handled", "poison queue")
+		requireHas(t, s.page(t, "event?id=e2"), "has not arrived, is being handled")
+
+		mailer := newStation(t, s.DB, fixture.Consumer("mailer"))
+		mailer.broken = false
+		mailer.deliver(t, "e1")
+
+		out, complaint := s.run(t, done, "show", "e1")
+		requireHas(t, out, "mailer", "processed")
+		requireLine(t, complaint, `note: "billing" has failed on it`)
+	})
+
+	// On SQLite, a running handler blocks the heartbeat.
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX}, "names the process that is handling it", func(t *testing.T, db *testdb.DB) {
+		s, _ := startMiddlewareAlone(t, db)
+
+		hanging, release := context.WithCancel(t.Context())
+		defer release()
+
+		handled := make(chan error, 1)
+
+		go func() {
+			_, err := s.ib.Middleware(func(*message.Message) ([]*message.Message, error) {
+				<-hanging.Done()
+
+				return nil, nil
+			})(message.NewMessage("e1", nil))
+			handled <- err
+		}()
+
+		s.awaitStatus(t, "1ms", negative, `has been handling event "e1"`)
+
+		_, complaint := s.run(t, negative, "show", "e1")
+		requireLine(t, complaint, `"billing" has been handling it for`)
+		requireHas(t, s.page(t, "event?id=e1"), "has been handling it for")
+
+		release()
+		require.OK(t, require.Await(t, "the commit", handled))
+
+		_, complaint = s.run(t, done, "show", "e1")
+		require.Equal(t, "notes", complaint, "")
 	})
 }
