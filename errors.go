@@ -43,6 +43,9 @@ var (
 	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.
 	ErrChanged = operator.ErrChanged
 
+	// ErrNotPausable is returned by [Inbox.Pause] for a consumer that runs under [Inbox.Middleware] alone. Nothing is paused.
+	ErrNotPausable = errors.New("consumer cannot be paused")
+
 	// ErrNotMigrated is returned when the inbox's tables are missing or outdated, see [Inbox.Migrate].
 	ErrNotMigrated = store.ErrNotMigrated
 

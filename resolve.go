@@ -154,7 +154,8 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 // Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
 // calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
 // messages are still stored and acked; later messages overtake them only if they have no ordering key. Pause has no effect on
-// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber].
+// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber]. If the heartbeats show that all live processes of the
+// consumer do so, Pause returns [ErrNotPausable].
 //
 // The consumer need not exist yet. Pause is idempotent.
 func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
@@ -169,6 +170,12 @@ func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
 func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error {
 	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
+	}
+
+	if paused {
+		if err := ib.checkPausable(ctx, consumer); err != nil {
+			return err
+		}
 	}
 
 	if err := operator.For(ib.db).SetPaused(ctx, consumer, paused); err != nil {

@@ -58,7 +58,7 @@ type Stats struct {
 	// Upkeep holds the status of each maintenance task of [Inbox.Run] across all processes, ordered by name. A task
 	// appears after its first run.
 	Upkeep []UpkeepStats
-	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name.
+	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name. See also [Process.IgnoresPause].
 	Paused []string
 	// Retention is the value of [WithRetention], or 0 if events are kept forever.
 	Retention time.Duration
@@ -441,6 +441,30 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 	}
 
 	return sentences
+}
+
+// IgnoresPause reports whether the process is alive and runs a consumer under [Inbox.Middleware] alone, where [Inbox.Pause] has no effect.
+func (p Process) IgnoresPause(consumer string) bool {
+	return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool {
+		return c.Consumer == consumer && !c.Subscribed && !c.Unsubscribed
+	})
+}
+
+// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
+func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
+	processes, _ := ib.Processes(ctx) // heartbeats that cannot be read are no evidence
+
+	obeys := func(p Process) bool {
+		return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer && c.Subscribed })
+	}
+
+	i := slices.IndexFunc(processes, func(p Process) bool { return p.IgnoresPause(consumer) })
+	if i < 0 || slices.ContainsFunc(processes, obeys) {
+		return nil
+	}
+
+	return fmt.Errorf("inbox: %w: %q runs under the middleware alone in %s; stop the service instead, "+
+		"or use Inbox.AddHandler (step 2 of docs/getting-started.md)", ErrNotPausable, consumer, processes[i].name())
 }
 
 func (p Process) name() string {

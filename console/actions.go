@@ -59,6 +59,11 @@ func pauseOrResume(do func(ib *inbox.Inbox, ctx context.Context, consumer string
 		err := do(c.ib, r.Context(), r.PostFormValue("consumer"))
 		if errors.Is(err, inbox.ErrNoConsumer) {
 			err = problem{http.StatusBadRequest, "Nothing was changed", "The form names no consumer."}
+		} else if errors.Is(err, inbox.ErrNotPausable) {
+			err = problem{
+				http.StatusConflict, "Nothing was paused",
+				"The consumer runs under the middleware alone. Stop the service instead, or use Inbox.AddHandler (step 2 of the guide).",
+			}
 		}
 
 		return "./", err

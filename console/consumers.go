@@ -38,7 +38,12 @@ type consumer struct {
 	Reported       bool           // by a process, alive or not
 	Alive          int            // processes
 	LongestAttempt time.Duration
+
+	IgnoresPause, ObeysPause bool // in some live process
 }
+
+// CanPause reports whether Inbox.Pause accepts the consumer.
+func (c consumer) CanPause() bool { return c.ObeysPause || !c.IgnoresPause }
 
 // Busy reports whether any of its events is neither processed nor dead.
 func (c consumer) Busy() bool { return c.Received+c.Leased+c.Waiting > 0 }
@@ -116,6 +121,7 @@ func (p *consumersPage) addProcesses(processes []inbox.Process) {
 			c := p.consumer(reported.Consumer)
 			if c.Reported = true; alive && !reported.Unsubscribed {
 				c.Alive, c.LongestAttempt = c.Alive+1, max(c.LongestAttempt, reported.LongestAttempt)
+				c.IgnoresPause, c.ObeysPause = c.IgnoresPause || process.IgnoresPause(c.Consumer), c.ObeysPause || reported.Subscribed
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -14,7 +15,8 @@ import (
 func (a *app) pause() *cobra.Command {
 	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).Pause, "Stop dispatching a consumer's stored messages", `
 The pause reaches all processes within seconds, and lasts until inbox resume.
-Running handlers finish, and new messages are still stored.`)
+Running handlers finish, and new messages are still stored.
+A consumer that runs under the middleware alone cannot be paused.`)
 }
 
 func (a *app) resume() *cobra.Command {
@@ -53,8 +55,14 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 				}
 			}
 
-			if err := do(ib, c.Context(), consumer); err != nil {
+			if err := do(ib, c.Context(), consumer); errors.Is(err, inbox.ErrNotPausable) {
+				return no{err}
+			} else if err != nil {
 				return err
+			}
+
+			if verb == "pause" {
+				a.warnIfPauseIsIgnored(c.Context(), ib, consumer)
 			}
 
 			if a.flags.json {
@@ -109,11 +117,22 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 		if slices.ContainsFunc(p.Consumers, func(c inbox.ProcessConsumer) bool { return c.Consumer == consumer && (c.Subscribed || c.Unsubscribed) }) {
 			return nil
 		}
+
+		if p.IgnoresPause(consumer) { // a refusal or another warning follows
+			return nil
+		}
 	}
 
 	fmt.Fprintf(a.err, "warning: %q has no stored messages, and no process reports a subscriber for it; a pause does not stop the middleware alone\n", consumer)
 
 	return nil
+}
+
+// warnIfPauseIsIgnored covers a consumer that only some processes run with a subscriber, as during a rollout.
+func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consumer string) {
+	if processes, err := ib.Processes(ctx); err == nil && (liveness{processes: processes}).ignoresPause(consumer) {
+		fmt.Fprintf(a.err, "warning: %q keeps running: %s\n", consumer, pauseIsIgnored)
+	}
 }
 
 // suggest returns a question that offers the most similar known name, or "" if no name is similar.

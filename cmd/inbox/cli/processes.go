@@ -27,6 +27,13 @@ func (l liveness) stalls(tolerance time.Duration) []string {
 	return stalls
 }
 
+// ignoresPause reports whether a live process keeps handling a consumer's events during a pause.
+func (l liveness) ignoresPause(consumer string) bool {
+	return slices.ContainsFunc(l.processes, func(p inbox.Process) bool { return p.IgnoresPause(consumer) })
+}
+
+const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler (step 2)"
+
 // consumerWork sums up a consumer over all processes. Its counts cover the last hour.
 type consumerWork struct {
 	alive                         int
@@ -212,7 +219,8 @@ type activityStatus struct {
 func processStatusOf(p inbox.Process) processStatus {
 	s := processStatus{
 		p.ID, p.Host, p.PID, p.Program, p.Version, p.LibraryVersion, string(p.State), p.Replaced, p.StartedAt, p.LastHeartbeat,
-		[]processConsumerStatus{}, []failingEventStatus{},
+		[]processConsumerStatus{},
+		[]failingEventStatus{},
 	}
 
 	for _, e := range p.Failing {

@@ -26,6 +26,8 @@ type status struct {
 	Stalls          []string         `json:"stalls"` // sentences for people
 
 	Unpublished []unpublishedStatus `json:"unpublished"`
+	// PauseIgnored has the consumers of Paused that keep running under the middleware alone.
+	PauseIgnored []string `json:"pause_ignored,omitempty"`
 }
 
 type consumerStatus struct {
@@ -200,6 +202,12 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 	}
 
 	for _, consumer := range stats.Paused {
+		if live.ignoresPause(consumer) {
+			fmt.Fprintf(a.out, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n", bridge.Escape(consumer), pauseIsIgnored)
+
+			continue
+		}
+
 		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
 	}
 
@@ -234,6 +242,12 @@ func statusOf(stats inbox.Stats, live liveness) status {
 	}
 	for _, p := range live.processes {
 		s.Processes = append(s.Processes, processStatusOf(p))
+	}
+
+	for _, consumer := range stats.Paused {
+		if live.ignoresPause(consumer) {
+			s.PauseIgnored = append(s.PauseIgnored, consumer)
+		}
 	}
 
 	for _, a := range live.activity {

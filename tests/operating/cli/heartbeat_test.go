@@ -270,8 +270,8 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 	s.deliver(t, "e1")
 	s.awaitStatus(t, "10ms", done, "billing 1 1")
 
-	_, complaint := s.run(t, done, "pause", "billing")
-	requireLine(t, complaint, "does not stop the middleware alone")
+	_, complaint := s.run(t, negative, "pause", "billing")
+	requireLine(t, complaint, "runs under the middleware alone")
 }
 
 func TestAHeartbeatWithManyConsumers(t *testing.T) {

@@ -3,7 +3,10 @@ package cli_test
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
@@ -22,7 +26,9 @@ import (
 // startMiddlewareAlone returns a service that writes heartbeats and has no subscriber of the inbox.
 func startMiddlewareAlone(t *testing.T, db *testdb.DB) (s *station, stop func()) {
 	t.Helper()
-	db.SetTiming(t, func(d *timing.Durations) { d.Heartbeat, d.Silence = 50*time.Millisecond, time.Minute })
+	db.SetTiming(t, func(d *timing.Durations) {
+		d.Heartbeat, d.Silence, d.Resign = 50*time.Millisecond, time.Minute, time.Minute
+	})
 
 	s = newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
 	s.broken = false
@@ -155,4 +161,61 @@ func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
 		_, complaint = s.run(t, done, "show", "e1")
 		require.Equal(t, "notes", complaint, "")
 	})
+}
+
+func TestPausingTheMiddlewareAlone(t *testing.T) {
+	t.Parallel()
+
+	s, stop := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
+
+	pages, err := console.New(s.ib, console.WithAuthorize(func(*http.Request) bool { return true }))
+	require.OK(t, err)
+
+	request := func(method, path string, wantStatus int) string {
+		r := httptest.NewRequest(method, path, strings.NewReader("consumer=billing"))
+		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+
+		response := httptest.NewRecorder()
+		pages.ServeHTTP(response, r)
+		require.Equal(t, "status of "+path, response.Code, wantStatus)
+
+		return response.Body.String()
+	}
+
+	s.run(t, done, "pause", "billing") // no process has reported the consumer yet
+	s.deliver(t, "e1")
+	requireLacks(t, s.awaitStatus(t, "1h", done, "billing keeps running", "step 2"), "is paused")
+	requireHas(t, request(http.MethodGet, "/", http.StatusOK), ">pause ignored<", "Resume billing")
+
+	out, _ := s.run(t, done, "status", "--json")
+	requireHas(t, out, `"pause_ignored":["billing"]`)
+	s.run(t, done, "resume", "billing")
+
+	require.ErrorIs(t, s.ib.Pause(t.Context(), "billing"), inbox.ErrNotPausable)
+
+	_, complaint := s.run(t, negative, "pause", "billing")
+	requireLine(t, complaint, "cannot be paused", "step 2")
+	requireHas(t, request(http.MethodPost, "/pause", http.StatusConflict), "step 2")
+	requireLacks(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing", "Resume billing")
+
+	// During a rollout of step 2, the pause stops the new processes.
+	upgraded := newStation(t, s.DB)
+	fixture.StartUpkeep(t, upgraded.ib)
+
+	sub, err := upgraded.ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil))
+	require.OK(t, err)
+
+	_, err = sub.Subscribe(t.Context(), "orders")
+	require.OK(t, err)
+	s.awaitStatus(t, "1h", done, "billing 2 ")
+	requireHas(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing")
+
+	_, complaint = s.run(t, done, "pause", "billing")
+	requireLine(t, complaint, "warning", "ignore the pause")
+	require.OK(t, sub.Close())
+
+	stop()
+	s.awaitStatus(t, "1h", done, "billing 0 ")
+	require.OK(t, s.ib.Pause(t.Context(), "billing"))
+	s.awaitStatus(t, "1h", done, "billing is paused")
 }
