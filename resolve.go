@@ -91,9 +91,13 @@ func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Dec
 // The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, a 32-bit checksum
 // of the payload, and [Entry].Resolution and Erasure. Archives and backups are not changed.
 //
-// A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. A dead letter of
-// [WithCollisionDeadLetters] may be another person's event, so only its own key erases it. With [WithFormerIdentity], the current key
-// also erases the copy of the outputs under the former key, but an event that an old process has handled has only its former key.
+// A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. With
+// [WithFormerIdentity], the current key also erases the copy of the outputs under the former key, but an event that an old process
+// has handled has only its former key.
+//
+// Erasing an event also erases its dead letters of [WithCollisionDeadLetters], without counting them. If such a letter is
+// another event that reused the id, requeue it and wait for its handler first. Letters that an earlier version has stored, or whose
+// event has been purged or forgotten, are erased only by their own keys.
 //
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.

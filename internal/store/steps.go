@@ -137,8 +137,9 @@ func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, er
 	return kept, err
 }
 
-// A link is a step whose result is another key of the same event. Erasing a key follows its links. The step's name has the prefix,
-// the other key and the relation. These names are stored data, and earlier versions recognise a link by the prefix alone.
+// A link is a step whose result is another key under which data of the event is stored. Erasing a key follows its links. The
+// step's name has the prefix, the other key and the relation. These names are stored data, and earlier versions recognise a link
+// by the prefix alone.
 //
 // The tab keeps the names apart from the printable names of handlers' steps.
 const linkPrefix = "\tsame event as "
@@ -154,6 +155,8 @@ const (
 	CurrentIdentity Relation = " (current identity)"
 	// FormerIdentity leads to such a record, which may have a copy of the event's outputs.
 	FormerIdentity Relation = " (former identity)"
+	// Collision leads to the dead letter of a duplicate with another payload, see inbox.WithCollisionDeadLetters.
+	Collision Relation = " (collision)"
 )
 
 // Link is a link from the key under which it was read.

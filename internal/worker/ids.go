@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/brokerdata"
 	"github.com/watermill-inbox/inbox/internal/core/report"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -60,15 +61,40 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 	}
 
 	hash := sha256.Sum256(msg.Payload)
-	ev.ID += "#" + hex.EncodeToString(hash[:8])
-	a := queue.Arrival{Event: store.Event{Event: ev.Event, Key: identity.KeyOf(ev.Event), ShardKey: ev.ShardKey}, Message: msg, Refused: report.ErrCollision}
+	letter := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
+	letter.ID += "#" + hex.EncodeToString(hash[:8])
+	letter.Key = identity.KeyOf(letter.Event)
+	a := queue.Arrival{Event: letter, Message: msg, Refused: report.ErrCollision}
 
 	isNew, err := s.storeDead(a)
+	if err != nil {
+		return err
+	}
+
 	if isNew {
 		s.tellDead(a)
 	}
 
-	return err
+	return s.linkCollision(ev, letter.Key)
+}
+
+// linkCollision lets an erasure of the event find its dead letter. The link is written second, because a concurrent erasure
+// would delete a link that leads nowhere yet. After a crash in between, the redelivery writes the link.
+func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error {
+	db := s.host.DB
+
+	return hold(s.life.receiving, s.life.messages, db, []store.ShardKey{ev.ShardKey}, func(ctx context.Context, _ *store.DB) error {
+		err := db.Within(ctx, store.Limits{ShardKey: ev.ShardKey}, func(tx *store.Tx) error {
+			return tx.KeepLink(ctx, ev.Key, store.Link{To: letter, Relation: store.Collision})
+		})
+		if db.Engine.ClassifyError(err) == store.Forbidden { // a redelivery would fail in the same way
+			s.host.Advice.WarnAlways(advice.UnlinkedCollision, err, ev.LogFields())
+
+			return nil
+		}
+
+		return err
+	})
 }
 
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.

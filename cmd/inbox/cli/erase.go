@@ -21,7 +21,8 @@ func (a *app) erase() *cobra.Command {
 		Long: `Erase the payloads, outputs, step results and history of events, for example
 after an erasure request. The events stay on record as erased, with your login
 and the reason. Unprocessed events are never handled, and redeliveries are
-skipped. Archives and backups are not changed.
+skipped. The dead letters of duplicates with the same id and another payload are
+erased too. Archives and backups are not changed.
 
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),

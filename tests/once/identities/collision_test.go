@@ -124,3 +124,35 @@ func TestCollisions(t *testing.T) {
 		require.Equal(t, "handled, collisions", []int64{s.handled.Load(), s.collisions.Load()}, []int64{1, 0})
 	})
 }
+
+func TestErasingAnEventWithCollisions(t *testing.T) {
+	t.Parallel()
+
+	keyOf := func(id string) inbox.Key { return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id}) }
+
+	for _, mode := range []string{"store on failure", "store first"} {
+		testdb.ForEachDialect(t, mode+": erases its dead letters, but not the reverse", func(t *testing.T, db *testdb.DB) {
+			s := startColliding(t, db, mode, inbox.WithCollisionDeadLetters())
+			s.broker.Deliver(t, sameIDs(2, "placed")...)
+			require.Eventually(t, "the events are processed", func() bool {
+				return len(testdb.Entries(t, s.Inbox, inbox.Filter{State: inbox.StateProcessed})) == 2
+			})
+			s.broker.Deliver(t, sameIDs(2, "paid", "shipped")...)
+
+			erased, err := s.Erase(t.Context(), keyOf("e0"))
+			require.OK(t, err)
+			require.Equal(t, "erased keys", erased, 1)
+
+			s.broker.Deliver(t, sameIDs(1, "paid")...) // a redelivery does not restore the payload
+
+			dead := testdb.Dead(t, s)
+			require.Equal(t, "dead letters", len(dead), 2)
+			require.Equal(t, "their messages", []string{dead[0].Message.UUID, dead[1].Message.UUID}, []string{"e1", "e1"})
+
+			_, err = s.Erase(t.Context(), dead[0].Key)
+			require.OK(t, err)
+			require.Equal(t, "dead letters after erasing one", len(testdb.Dead(t, s)), 1)
+			require.Equal(t, "the event's erasure", testdb.Entries(t, s.Inbox, inbox.Filter{EventID: "e1"})[0].Erasure, nil)
+		})
+	}
+}
