@@ -72,6 +72,9 @@ type Entry struct {
 	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
 	Revision string
 	Original *message.Message
+	// Edits records each edit of the payload, oldest first, for as long as Original is kept. It needs [Filter].Keys. An edit by an
+	// earlier version of the library leaves only Original.
+	Edits []Attribution
 	// Resolution is set if a processed event was given up while it was unfinished: discarded, cancelled, expired or
 	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions of
 	// the library record no resolution.
@@ -92,7 +95,8 @@ const MaxBehind = operator.MaxBehind
 
 // HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
 type HistoryRecord struct {
-	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it.
+	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it. An edit has the
+	// time of its record in [Entry].Edits.
 	At   time.Time
 	Kind HistoryKind
 	// Attempt is the number of the attempt, and Duration its time from dispatch to nack. Each is 0 where it does not apply.
@@ -137,7 +141,7 @@ type Filter struct {
 	// excludes Newest.
 	Blocking bool
 	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and the event's
-	// outputs, steps and original. It is for lists, requires Keys, and takes precedence over Brief.
+	// outputs, steps, edits and original. It is for lists, requires Keys, and takes precedence over Brief.
 	WithoutPayloads bool
 	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It excludes Newest.
 	Unpublished bool
@@ -305,6 +309,10 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 
 	if err != nil {
 		return e, fmt.Errorf("inbox: reading the outputs and steps of event %s: %w", e.Event, err)
+	}
+
+	for _, edit := range f.Edits(steps) {
+		e.Edits = append(e.Edits, Attribution{At: edit.At, By: edit.By, Reason: edit.Reason})
 	}
 
 	for _, s := range steps {

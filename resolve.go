@@ -37,13 +37,22 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 // revision is the [Entry].Revision on which the edit is based. If the event is no longer that dead letter, nothing changes and
 // the error is [ErrChanged]. A dead letter whose outputs the broker has refused cannot be edited, because its handler has succeeded.
 func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, payload []byte) (err error) {
+	return ib.RequeueEditedAs(ctx, Attribution{}, key, revision, payload)
+}
+
+// RequeueEditedAs is [Inbox.RequeueEdited], and also records in [Entry].Edits who made the edit and why.
+func (ib *Inbox) RequeueEditedAs(ctx context.Context, a Attribution, key Key, revision string, payload []byte) error {
+	decision, err := decisionOf("Attribution", a.By, a.Reason)
+
 	switch {
+	case err != nil:
+		return err
 	case revision == "":
 		err = errors.New("the revision is empty: read the dead letter with Filter.Keys, without Filter.Brief")
 	case len(payload) > worker.MaxStoredBytes:
 		err = fmt.Errorf("the payload has %d bytes, more than the %d that can be stored", len(payload), worker.MaxStoredBytes)
 	default:
-		err = operator.For(ib.db).RequeueEdited(ctx, identity.Key(key), revision, payload)
+		err = operator.For(ib.db).RequeueEdited(ctx, identity.Key(key), revision, payload, decision)
 	}
 
 	if err != nil {
@@ -84,8 +93,8 @@ func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Dec
 	return operator.For(ib.db).CancelAll(ctx, keys, d)
 }
 
-// Erase deletes the stored message, history, original, outputs and step results of events, for erasure requests, and
-// returns how many of the events had a record. An unfinished event is abandoned, and unpublished outputs are never
+// Erase deletes the stored message, history, original, edits, outputs and step results of events, for erasure requests,
+// and returns how many of the events had a record. An unfinished event is abandoned, and unpublished outputs are never
 // published.
 //
 // The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, a 32-bit checksum
@@ -212,8 +221,27 @@ const (
 	ResolutionExpired   = ResolutionKind(wire.Expired)   // by [WithDeadLetterRetention]
 )
 
-// MaxReason is the length in bytes of the longest [Resolution].Reason.
+// Attribution records who took an action that does not give an event up, such as an edit.
+type Attribution struct {
+	// At is when the action was taken, on the database's clock. Methods that take an Attribution ignore it.
+	At time.Time
+	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a printable
+	// form. A reason longer than [MaxReason] is an error.
+	By, Reason string
+}
+
+// MaxReason is the length in bytes of the longest reason of a [Resolution] or an [Attribution].
 const MaxReason = 1000
+
+// decisionOf returns the stored form of a name and a reason. Its error names the public type that they come from.
+func decisionOf(typeName, by, reason string) (operator.Decision, error) {
+	if len(reason) > MaxReason {
+		return operator.Decision{}, fmt.Errorf("inbox: %s.Reason has %d bytes, more than the %d that can be stored",
+			typeName, len(reason), MaxReason)
+	}
+
+	return operator.Decision{By: identity.Printable(by), Reason: identity.LastError(errors.New(reason))}, nil
+}
 
 // Resolve is [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took the action and why:
 //
@@ -223,18 +251,17 @@ const MaxReason = 1000
 // the action takes effect without a resolution, and an error is logged.
 func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64, error) {
 	action, ok := resolvingActions[r.Kind]
+	decision, err := decisionOf("Resolution", r.By, r.Reason)
 
 	switch {
 	case !ok:
 		return 0, fmt.Errorf("inbox: Resolution.Kind %q must be %q, %q or %q",
 			identity.Printable(string(r.Kind)), ResolutionDiscarded, ResolutionCancelled, ResolutionErased)
-	case len(r.Reason) > MaxReason:
-		return 0, fmt.Errorf("inbox: Resolution.Reason has %d bytes, more than the %d that can be stored", len(r.Reason), MaxReason)
+	case err != nil:
+		return 0, err
 	}
 
 	defer ib.workers.Wake()
-
-	decision := operator.Decision{By: identity.Printable(r.By), Reason: identity.LastError(errors.New(r.Reason))}
 
 	n, err := action.run(ib, ctx, identityKeys(keys), decision)
 	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions

@@ -88,17 +88,27 @@ func requeue(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
 // resolveAs returns a decision that is recorded with the request's user and the reason in its form.
 func resolveAs(kind inbox.ResolutionKind) decision {
 	return func(c *console, r *http.Request, keys ...inbox.Key) (int64, error) {
-		resolution := inbox.Resolution{Kind: kind, Reason: strings.TrimSpace(r.PostFormValue("reason"))}
-		if len(resolution.Reason) > inbox.MaxReason {
-			return 0, problem{http.StatusBadRequest, "Nothing was changed", fmt.Sprintf("The reason is longer than %d bytes.", inbox.MaxReason)}
+		a, err := c.attribution(r)
+		if err != nil {
+			return 0, err
 		}
 
-		if c.user != nil {
-			resolution.By = c.user(r)
-		}
-
-		return c.ib.Resolve(r.Context(), resolution, keys...)
+		return c.ib.Resolve(r.Context(), inbox.Resolution{Kind: kind, By: a.By, Reason: a.Reason}, keys...)
 	}
+}
+
+// attribution returns the request's user and the reason in its form.
+func (c *console) attribution(r *http.Request) (inbox.Attribution, error) {
+	a := inbox.Attribution{Reason: strings.TrimSpace(r.PostFormValue("reason"))}
+	if len(a.Reason) > inbox.MaxReason {
+		return a, problem{http.StatusBadRequest, "Nothing was changed", fmt.Sprintf("The reason is longer than %d bytes.", inbox.MaxReason)}
+	}
+
+	if c.user != nil {
+		a.By = c.user(r)
+	}
+
+	return a, nil
 }
 
 // requeueOrDiscard returns an action on the event, the group of dead letters, or the matches that the form names.

@@ -16,6 +16,7 @@ import (
 type editPage struct {
 	inbox.Entry
 	Text     string
+	Reason   string // as submitted with a Text that was refused
 	Indented bool   // Text is compact JSON that was indented
 	Obstacle string // why a browser cannot edit the payload
 
@@ -121,6 +122,11 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", err
 	}
 
+	a, err := c.attribution(r)
+	if err != nil {
+		return "", err
+	}
+
 	text := r.PostFormValue("payload")
 	outdated := &refusedEdit{http.StatusConflict, editPage{
 		Entry: e, Text: text, Outdated: true, Refusal: "the event has changed since you opened this form",
@@ -131,7 +137,7 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 	}
 
 	payload := restoreFormat(text, e.Message.Payload)
-	p := editPage{Entry: e, Text: text, Obstacle: editObstacle(e.Message.Payload)}
+	p := editPage{Entry: e, Text: text, Reason: a.Reason, Obstacle: editObstacle(e.Message.Payload)}
 
 	switch mistake := bridge.CheckEdit(e.Message.Payload, payload); {
 	case p.Obstacle != "":
@@ -148,7 +154,7 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", &refusedEdit{http.StatusUnprocessableEntity, p}
 	}
 
-	if err = c.ib.RequeueEdited(r.Context(), e.Key, e.Revision, payload); errors.Is(err, inbox.ErrChanged) {
+	if err = c.ib.RequeueEditedAs(r.Context(), a, e.Key, e.Revision, payload); errors.Is(err, inbox.ErrChanged) {
 		return "", outdated
 	}
 

@@ -12,6 +12,8 @@ import (
 type historyItem struct {
 	inbox.HistoryRecord
 	Repeated bool // the previous record has the same error
+
+	By, Reason string // of an edit
 }
 
 // Title names the attempt or the operator's action.
@@ -60,7 +62,20 @@ func (h historyItem) Took() string {
 // Timeline returns the event's history, oldest first.
 func (e eventDetails) Timeline() (items []historyItem) {
 	for i, r := range e.History {
-		items = append(items, historyItem{r, i > 0 && r.Error != "" && r.Error == e.History[i-1].Error})
+		items = append(items, historyItem{HistoryRecord: r, Repeated: i > 0 && r.Error != "" && r.Error == e.History[i-1].Error})
+	}
+
+	// Edits outlive the history, and name their authors. An edit by an earlier version is only in the history.
+	for _, edit := range e.Edits {
+		item := historyItem{HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited}, By: edit.By, Reason: edit.Reason}
+
+		if i := slices.IndexFunc(items, func(h historyItem) bool { return h.Kind == item.Kind && h.At.Equal(edit.At) }); i >= 0 {
+			items[i] = item
+		} else if i := slices.IndexFunc(items, func(h historyItem) bool { return h.At.After(edit.At) }); i >= 0 {
+			items = slices.Insert(items, i, item)
+		} else {
+			items = append(items, item)
+		}
 	}
 
 	return items

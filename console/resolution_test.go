@@ -49,3 +49,17 @@ func TestFormsBehindAProxyThatReplacesTheHost(t *testing.T) {
 		t.Errorf("an origin without a scheme: got %v", err)
 	}
 }
+
+func TestAnEditNamesItsUser(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithAuthorizeEdit(everybody), console.WithUser(func(*http.Request) string { return "<ann>" }))
+	key := s.bury(t, "e1", "4900")
+
+	form := s.editForm(t, key, "4900")
+	form.Set("reason", "<b>typo")
+	requireHas(t, s.expect(t, http.StatusUnprocessableEntity, "requeue-edited", form), `value="&lt;b&gt;typo"`)
+
+	form.Set("payload", "49")
+	requireHas(t, s.expect(t, http.StatusOK, "requeue-edited", form), "by &lt;ann&gt;", "&lt;b&gt;typo")
+}

@@ -27,6 +27,7 @@ type editor struct {
 	old, replacement string
 	file, revision   string
 	force            bool
+	reason           reasonFlag
 }
 
 func (a *app) edit() *cobra.Command {
@@ -36,8 +37,8 @@ func (a *app) edit() *cobra.Command {
 		Use:   "edit KEY|EVENT-ID",
 		Short: "Edit a dead letter's payload and requeue it",
 		Long: `Edit a dead letter's payload and requeue it. The event keeps its identity, and
-the original payload is kept. The edit is refused if the dead letter has changed
-since it was read.
+the original payload is kept, with your login and the reason. The edit is
+refused if the dead letter has changed since it was read.
 
 Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 		Example: `  inbox edit KEY --replace exmaple.com --with example.com
@@ -67,6 +68,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 		},
 	}
 	ed.addTo(c)
+	ed.reason.addTo(c)
 	c.Flags().StringVar(&ed.old, "replace", "", "replace every occurrence of this `text`")
 	c.Flags().StringVar(&ed.replacement, "with", "", "the replacement `text`")
 	c.Flags().StringVar(&ed.file, "file", "", "read the new payload from this `file`; \"-\" is standard input")
@@ -127,7 +129,7 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 		return answerNo("%w: correct it, or add --force", err)
 	}
 
-	err := ib.RequeueEdited(ctx, e.Key, cmp.Or(trimPasted(ed.revision), e.Revision), payload)
+	err := ib.RequeueEditedAs(ctx, ed.attribution(ed.reason), e.Key, cmp.Or(trimPasted(ed.revision), e.Revision), payload)
 
 	switch {
 	case errors.Is(err, inbox.ErrChanged):

@@ -223,6 +223,7 @@ type entry struct {
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Payload     []byte            `json:"payload,omitempty"`          // in base64
 	Original    []byte            `json:"original_payload,omitempty"` // before the first edit
+	Edits       []attribution     `json:"edits,omitempty"`
 	Revision    string            `json:"revision,omitempty"`
 	Blocking    bool              `json:"blocking,omitempty"`
 	OrderingKey string            `json:"ordering_key,omitempty"` // that a dead letter blocks
@@ -241,7 +242,7 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
 		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
 		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure), OrderingKey: e.OrderingKey, Behind: e.Behind,
-		Unpublished: orNull(e.UnpublishedSince),
+		Unpublished: orNull(e.UnpublishedSince), Edits: editsOf(e),
 	}
 
 	if payload && e.Original != nil {

@@ -45,6 +45,10 @@ func (a *app) login() string {
 	return ""
 }
 
+func (a *app) attribution(reason reasonFlag) inbox.Attribution {
+	return inbox.Attribution{By: a.login(), Reason: string(reason)}
+}
+
 // recordedAs returns the decision of a person. Only decisions that give events up are recorded.
 func (d decision) recordedAs(login string, reason reasonFlag) decision {
 	if d.kind != "" {
@@ -70,6 +74,8 @@ func describeState(e inbox.Entry) string {
 	switch {
 	case !e.UnpublishedSince.IsZero():
 		return shortState(e) + ", its messages wait to be published"
+	case e.Resolution == nil && e.Original != nil:
+		return shortState(e) + ", with an edited payload"
 	case e.Resolution == nil:
 		return shortState(e)
 	case e.Resolution.Handled:
@@ -107,4 +113,19 @@ func resolutionOf(r *inbox.Resolution) *resolution {
 	}
 
 	return &resolution{string(r.Kind), r.At, r.By, r.Reason, r.Handled}
+}
+
+// attribution is the JSON form of an attribution. Fields are never removed or renamed.
+type attribution struct {
+	At     time.Time `json:"at"`
+	By     string    `json:"by,omitempty"`
+	Reason string    `json:"reason,omitempty"`
+}
+
+func editsOf(e inbox.Entry) (edits []attribution) {
+	for _, edit := range e.Edits {
+		edits = append(edits, attribution(edit))
+	}
+
+	return edits
 }

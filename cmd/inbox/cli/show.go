@@ -279,6 +279,12 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 	when("created", e.Key.Time())
 	when("received", e.ReceivedAt)
 
+	for _, edit := range e.Edits {
+		when("edited", edit.At)
+		field("  by", edit.By)
+		field("  reason", edit.Reason)
+	}
+
 	if e.Resolution == nil || e.Resolution.Handled {
 		when("processed", e.ProcessedAt)
 	}

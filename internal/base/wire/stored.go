@@ -187,8 +187,8 @@ func Trim(history []Record) []Record {
 	return history
 }
 
-// Resolution records that an event was given up or erased. inbox.Resolution documents its fields. It is stored as JSON that other
-// versions read, so fields may only be added.
+// Resolution records that an event was given up, erased or edited. inbox.Resolution documents its fields. It is stored as JSON
+// that other versions read, so fields may only be added.
 type Resolution struct {
 	Kind   ResolutionKind `json:"kind"`
 	At     time.Time      `json:"at"`
@@ -197,7 +197,8 @@ type Resolution struct {
 
 	Handled bool `json:"handled,omitempty"`
 
-	// Finished is set if an event was already processed or given up when it was erased.
+	// Finished is set if the action did not give the event up: it was an edit, or the erasure of an event that was already
+	// processed or given up. Earlier versions therefore ignore edits.
 	Finished bool `json:"finished,omitempty"`
 
 	// These fields come from the deleted message.
@@ -214,4 +215,6 @@ const (
 	Cancelled ResolutionKind = "cancelled"
 	Erased    ResolutionKind = "erased"
 	Expired   ResolutionKind = "expired"
+
+	PayloadEdited ResolutionKind = "edited"
 )

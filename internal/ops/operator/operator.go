@@ -62,7 +62,7 @@ type Statements interface {
 // wait, but not before one that is leased.
 func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
 	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
-		return c.Requeue(ctx, wire.Requeued)
+		return c.Requeue(ctx, wire.NewRecord(wire.Requeued))
 	})
 }
 

@@ -40,7 +40,7 @@ func ScanEventStep(rows *sql.Rows, s *EventStep) error { return rows.Scan(&s.Key
 // IsInternal reports whether the inbox, and not a handler, has stored a step.
 func IsInternal(s store.Step) bool { return strings.HasPrefix(s.Name, "\t") }
 
-// Decision says who gives events up, and why. Both texts are printable.
+// Decision says who takes an action, and why. Both texts are printable.
 type Decision struct {
 	By, Reason string
 	Unrecorded bool // the role may not store resolutions
@@ -64,12 +64,35 @@ func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
-// addResolution ignores the resolution of an earlier record of the event: steps outlive a dropped partition for a while.
-func (e *Entry) addResolution(encoded []byte) {
+// decodeResolution refuses the resolution of an earlier record of the event: steps outlive a dropped partition for a while.
+func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
 	const rounding = time.Millisecond // of times that were copied to SQLite
 
-	r := new(wire.Resolution)
-	if json.Unmarshal(encoded, r) != nil || r.At.Add(rounding).Before(e.ReceivedAt) {
+	r = new(wire.Resolution)
+
+	return r, json.Unmarshal(encoded, r) == nil && !r.At.Add(rounding).Before(e.ReceivedAt)
+}
+
+// Edits returns the records of edits among the event's steps, oldest first.
+func (e Entry) Edits(steps []store.Step) (edits []wire.Resolution) {
+	for _, s := range steps {
+		if !strings.HasPrefix(s.Name, resolutionPrefix) {
+			continue
+		}
+
+		if r, ok := e.decodeResolution(s.Result); ok && r.Kind == wire.PayloadEdited {
+			edits = append(edits, *r)
+		}
+	}
+
+	slices.SortFunc(edits, func(a, b wire.Resolution) int { return a.At.Compare(b.At) })
+
+	return edits
+}
+
+func (e *Entry) addResolution(encoded []byte) {
+	r, ok := e.decodeResolution(encoded)
+	if !ok {
 		return
 	}
 
@@ -124,6 +147,25 @@ func encodeResolution(r wire.Resolution) []byte {
 	return encoded.Bytes()
 }
 
+func stepOf(r wire.Resolution) store.Step {
+	return store.Step{Name: fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)), Result: encodeResolution(r)}
+}
+
+// recordEdit records an edit of an event's payload, and returns its time.
+func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Decision) (time.Time, error) {
+	now, err := o.db.Upkeep.Clock(ctx, tx)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	r := wire.Resolution{Kind: wire.PayloadEdited, At: now.Time(), By: d.By, Reason: d.Reason, Finished: true}
+	if r.At.Before(e.ReceivedAt) { // after a failover, for example
+		r.At = e.ReceivedAt
+	}
+
+	return r.At, o.KeepSteps(ctx, tx, []EventStep{{e.Key, stepOf(r)}})
+}
+
 // stepsPerStatement keeps a statement within the packet size of old MySQL servers.
 const stepsPerStatement = 50
 
@@ -142,8 +184,7 @@ func (o *Operator) recordResolutions(ctx context.Context, tx *store.Tx, entries 
 
 	for _, e := range entries {
 		for _, r := range d.resolutionsOf(e, kind, now.Time()) {
-			name := fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano))
-			steps = append(steps, EventStep{e.Key, store.Step{Name: name, Result: encodeResolution(r)}})
+			steps = append(steps, EventStep{e.Key, stepOf(r)})
 		}
 	}
 

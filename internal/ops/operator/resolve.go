@@ -67,8 +67,8 @@ func (e Entry) Revision() string {
 	return hex.EncodeToString(hash[:16])
 }
 
-// RequeueEdited replaces the payload of a dead letter that still has this revision, and requeues it.
-func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte) error {
+// RequeueEdited replaces the payload of a dead letter that still has this revision, records the edit, and requeues it.
+func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte, d Decision) error {
 	keys := []identity.Key{key}
 
 	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
@@ -86,12 +86,17 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 			return 0, err
 		}
 
+		at, err := o.recordEdit(ctx, c.Tx, entries[0], d)
+		if err != nil {
+			return 0, err
+		}
+
 		content.Message.Payload = payload
 		if err := c.ReplaceMessage(ctx, key, wire.AppendStored(nil, content)); err != nil {
 			return 0, err
 		}
 
-		return c.Requeue(ctx, wire.Edited)
+		return c.Requeue(ctx, wire.Record{At: at.UTC(), Kind: wire.Edited}) // the time pairs it with the edit's record
 	})
 	if err == nil && n == 0 {
 		return ErrChanged

@@ -92,7 +92,7 @@ func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 }
 
 // Requeue makes the messages due, adds the action to their histories, and returns their number.
-func (c *Change) Requeue(ctx context.Context, action wire.Kind) (int, error) {
+func (c *Change) Requeue(ctx context.Context, action wire.Record) (int, error) {
 	requeued, err := c.statements().Requeue(ctx, c.Tx, c.keys)
 	if err == nil {
 		err = c.queue.recordAction(ctx, c.Tx, requeued, action)

@@ -246,10 +246,10 @@ func (q *Queue) writeHistories(ctx context.Context, tx *store.Tx, writes []Histo
 }
 
 // recordAction adds an operator's action to the history of messages that the transaction has locked.
-func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys, action wire.Kind) error {
+func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys, action wire.Record) error {
 	var writes []HistoryWrite
 	for key := range keys {
-		writes = append(writes, NewHistoryWrite(key, wire.Stored{}, wire.NewRecord(action)))
+		writes = append(writes, NewHistoryWrite(key, wire.Stored{}, action))
 	}
 
 	return q.writeHistories(ctx, tx, writes)

@@ -152,3 +152,40 @@ func TestAHugeErrorIsLoggedShortAndPrintable(t *testing.T) {
 	require.Equal(t, "the cause can be recognised", errors.Is(logged[0].Err, cause), true)
 	requireHas(t, text, `\x1b[2J`, "NXDOMAIN")
 }
+
+func TestAnEditedEvent(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "names the authors of its edits, also after it was processed", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		testdb.Bury(t, s.ib, "billing", "orders", errors.New("too much"), message.NewMessage("e1", []byte("4900 cents")))
+
+		letter := s.entry(t, "e1")
+		tooLong := inbox.Attribution{Reason: strings.Repeat("x", inbox.MaxReason+1)}
+		require.ErrorNames(t, s.ib.RequeueEditedAs(t.Context(), tooLong, letter.Key, letter.Revision, nil), "Attribution.Reason")
+
+		s.runAs(t, "ann", "edit", "e1", "--replace=4900", "--with=49", "--reason=<typo> \x1b[2J")
+
+		page := s.page(t, "event?id="+letter.Key.String())
+		require.Equal(t, "edits in the timeline", strings.Count(page, "Edited and requeued"), 1)
+		requireHas(t, page, "by ann")
+
+		s.broken = false
+		s.work(t)
+		require.Eventually(t, "the event is processed", func() bool { return s.entry(t, "e1").Message == nil })
+
+		out, _ := s.run(t, done, "show", "e1")
+		requireHas(t, strings.Join(strings.Fields(out), " "), "state processed, with an edited payload", "edited 2", "by ann", `reason <typo> \x1b[2J`)
+		requireLacks(t, out, "4900", "steps")
+
+		out, _ = s.run(t, done, "show", "e1", "--json")
+		requireHas(t, out, `"edits":[{"at":"2`, `"by":"ann"`)
+		requireLacks(t, out, "resolution")
+		requireHas(t, s.page(t, "event?id="+letter.Key.String()), "Edited and requeued", "by ann", "&lt;typo&gt;")
+
+		s.run(t, negative, "search", "ann") // a search feeds inbox erase, so it must not match operators' names
+
+		s.run(t, done, "erase", "e1", "--yes")
+		require.Equal(t, "edits after an erasure", len(s.entry(t, "e1").Edits), 0)
+	})
+}
