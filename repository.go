@@ -28,6 +28,7 @@ const (
 	StateProcessed State = "processed" // handled, or given up: see Entry.Resolution
 
 	StateUnprocessed State = "unprocessed" // only in a [Filter]: received, leased or waiting
+	StateGivenUp     State = "given-up"    // only in a [Filter] or a [MessageQuery]: processed, with an [Entry].Resolution
 )
 
 // Entry describes a recorded event.
@@ -164,7 +165,7 @@ func (f Filter) check() error {
 	}
 
 	switch f.State {
-	case "", StateReceived, StateLeased, StateWaiting, StateDead, StateProcessed, StateUnprocessed:
+	case "", StateReceived, StateLeased, StateWaiting, StateDead, StateProcessed, StateUnprocessed, StateGivenUp:
 		return nil
 	default:
 		return fmt.Errorf("Filter.State %q is unknown", f.State)
@@ -359,13 +360,15 @@ func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) map[i
 
 // MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.
 type MessageQuery struct {
-	// State limits the search. With StateProcessed it covers only the data that processed events keep, and with another state only
-	// stored messages.
+	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep, and with
+	// another state only stored messages. StateGivenUp needs no Payload, and then lists the events by descending key without
+	// reading the records of handled events.
 	State    State
 	Consumer string
 	// Error is a case-insensitive substring of the last error.
 	Error string
-	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched.
+	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched, except
+	// with StateGivenUp.
 	Payload string
 	// Limit is the largest number of matches that one call returns. The default is 100.
 	Limit int

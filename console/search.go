@@ -44,8 +44,8 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 		return nil, errForbidden
 	}
 
-	if !slices.Contains([]inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed}, q.State) {
-		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed or processed."}
+	if !slices.Contains([]inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed, inbox.StateGivenUp}, q.State) {
+		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed, processed or given up."}
 	}
 
 	p := searchPage{MessageQuery: q}

@@ -49,6 +49,19 @@ func (a *app) attribution(reason reasonFlag) inbox.Attribution {
 	return inbox.Attribution{By: a.login(), Reason: string(reason)}
 }
 
+// describeAuthor returns the continuation of a sentence about an action, or "" if nothing was recorded.
+func describeAuthor(by, reason string) (text string) {
+	if by != "" {
+		text = ", by " + by
+	}
+
+	if reason != "" {
+		text += ", reason: " + reason
+	}
+
+	return text
+}
+
 // recordedAs returns the decision of a person. Only decisions that give events up are recorded.
 func (d decision) recordedAs(login string, reason reasonFlag) decision {
 	if d.kind != "" {

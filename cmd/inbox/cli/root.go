@@ -57,7 +57,7 @@ Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 	flags.BoolVar(&a.flags.json, "json", false, "print JSON, one object per line")
 
 	root.AddCommand(
-		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.unpublished(), a.search(), a.show(),
+		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.givenUp(), a.unpublished(), a.search(), a.show(),
 		a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(),
 		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
 	)

@@ -26,12 +26,24 @@ type Filter struct {
 // The values of inbox.State that decide which listing is read.
 const (
 	stateDead        = "dead"
+	stateGivenUp     = "given-up"
 	stateProcessed   = "processed"
 	stateUnprocessed = "unprocessed"
 )
 
 func isUnprocessed(state string) bool {
-	return state != "" && state != stateDead && state != stateProcessed
+	return state != "" && state != stateDead && state != stateProcessed && state != stateGivenUp
+}
+
+func (e Entry) hasState(state string) bool {
+	switch state {
+	case stateUnprocessed:
+		return isUnprocessed(e.State)
+	case stateGivenUp:
+		return e.Resolution != nil
+	default:
+		return state == "" || state == e.State
+	}
 }
 
 func (f Filter) matches(e Entry) bool {
@@ -42,7 +54,7 @@ func (f Filter) matches(e Entry) bool {
 		since = e.DeadAt
 	}
 
-	return (f.State == "" || f.State == e.State || f.State == stateUnprocessed && isUnprocessed(e.State)) &&
+	return e.hasState(f.State) &&
 		(!f.Blocking || e.Blocking) &&
 		(!f.Unpublished || !e.UnpublishedSince.IsZero()) &&
 		(f.Consumer == "" || identity.Printable(e.Event.Consumer) == identity.Printable(f.Consumer)) &&

@@ -128,8 +128,17 @@ func (s Search) covers(place Place) bool {
 	case InDeadLetters:
 		return s.State == "" || s.State == stateDead
 	default:
-		return len(s.Payload) > 0 && (s.State == "" || s.State == stateProcessed)
+		return len(s.scannedText(place)) > 0 && (s.State == "" || s.State == stateProcessed || s.State == stateGivenUp)
 	}
+}
+
+// scannedText returns the text that makes a row a candidate. Events that were given up are found by their resolutions.
+func (s Search) scannedText(place Place) []byte {
+	if len(s.Payload) == 0 && s.State == stateGivenUp && place == InSteps {
+		return []byte(resolutionStart)
+	}
+
+	return s.Payload
 }
 
 // scanner returns the next page of a place, with scanPage candidates unless it is the last.
@@ -203,6 +212,10 @@ func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e En
 
 		return "", err
 	case InSteps:
+		if len(text) == 0 { // the event was found by its resolution
+			return PartLastError, nil
+		}
+
 		steps, err := o.db.Ledger.Steps(ctx, tx, e.Key)
 		for _, s := range steps {
 			if part := findInStep(s, text); part != "" {

@@ -20,6 +20,9 @@ import (
 // copies, forgets and erases it with the event. The tab keeps its name apart from the printable names of handlers' steps.
 const resolutionPrefix = "\tresolved: "
 
+// resolutionStart begins every encoded resolution.
+const resolutionStart = `{"kind":"`
+
 // ResolutionStatements read and write the steps of many events at once.
 type ResolutionStatements interface {
 	// KeepSteps keeps steps of events that are on record, except for the steps that exist.

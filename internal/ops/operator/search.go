@@ -104,7 +104,7 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
 		found, next, left = nil, from.Position, initial
 
-		for scan := o.scannerOf(ctx, tx, from.Place, s.Payload); left.remains(); {
+		for scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place)); left.remains(); {
 			page, err := scan(next)
 			if err != nil {
 				return err

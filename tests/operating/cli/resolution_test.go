@@ -189,3 +189,41 @@ func TestAnEditedEvent(t *testing.T) {
 		require.Equal(t, "edits after an erasure", len(s.entry(t, "e1").Edits), 0)
 	})
 }
+
+func TestListingEventsThatWereGivenUp(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "leaves out dead letters and handled events", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		s.run(t, negative, "given-up")
+
+		s.deliver(t, "edited")
+		s.run(t, done, "edit", "edited", "--replace=secret", "--with=public")
+		s.work(t)
+
+		for _, id := range []string{"first", "second", "still-dead"} {
+			s.deliver(t, id)
+		}
+
+		s.broken = false
+		s.deliver(t, "paid")
+		s.run(t, done, "erase", "paid", "--yes")
+		s.runAs(t, "ann", "discard", "first", "--reason=<b>by hand\x1b[2J")
+		s.runAs(t, "bob", "erase", "second", "--yes")
+
+		out, _ := s.run(t, done, "given-up")
+		requireHas(t, out, "discarded", `event first of billing, by ann, reason: <b>by hand\x1b[2J`, "event second of billing, by bob")
+		requireLacks(t, out, "edited", "still-dead", "paid")
+
+		out, more := s.run(t, done, "given-up", "--limit=1", "--json")
+		requireHas(t, out+more, `"event_id":"second"`, `"resolution":{"kind":"erased"`, "there are more")
+		requireLacks(t, out, "first")
+		s.run(t, negative, "given-up", "--consumer=mailer")
+
+		page := s.page(t, "search?state=given-up")
+		requireHas(t, page, "2 matches", "by ann: &lt;b&gt;by hand", "by bob")
+
+		require.Equal(t, "pages of one match", len(s.searchOneByOne(t, inbox.MessageQuery{State: inbox.StateGivenUp})), 2)
+		require.Equal(t, "entries", len(testdb.Entries(t, s.ib, inbox.Filter{State: inbox.StateGivenUp})), 2)
+	})
+}

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) givenUp() *cobra.Command {
+	var (
+		q     = inbox.MessageQuery{State: inbox.StateGivenUp, Limit: 1000}
+		limit int
+	)
+
+	c := &cobra.Command{
+		Use:   "given-up",
+		Short: "List the events that were given up, latest first",
+		Long: `List the events that were discarded, cancelled, erased or expired before they
+were finished, latest first, with who gave them up and why. It reads all
+resolutions and step results, so it may take long.`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if limit < 0 {
+				return usage("--limit %d must not be negative", limit)
+			}
+
+			if err := refuseEmpty(c); err != nil {
+				return err
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			entries, more, err := latestGivenUp(c.Context(), ib, q, limit)
+
+			switch {
+			case err != nil:
+				return err
+			case len(entries) == 0:
+				return answerNo("no matching event was given up")
+			case more:
+				fmt.Fprintf(a.err, "there are more: --limit 0 lists all\n")
+			}
+
+			return a.printGivenUp(entries)
+		},
+	}
+	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
+	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")
+
+	return c
+}
+
+// latestGivenUp reads all matches, because no index orders them by the time of their resolutions. A limit of 0 keeps all.
+func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, limit int) (latest []inbox.Entry, more bool, err error) {
+	trim := func() {
+		slices.SortStableFunc(latest, func(a, b inbox.Entry) int { return b.Resolution.At.Compare(a.Resolution.At) })
+
+		if limit > 0 && len(latest) > limit {
+			latest, more = latest[:limit], true
+		}
+	}
+
+	for m, err := range searchAll(ctx, ib, q) {
+		if err != nil {
+			return nil, false, err
+		}
+
+		if latest = append(latest, m.Entry); limit > 0 && len(latest)/2 > limit {
+			trim()
+		}
+	}
+
+	trim()
+
+	return latest, more, nil
+}
+
+func (a *app) printGivenUp(entries []inbox.Entry) error {
+	var rows [][]string
+
+	for _, e := range entries {
+		if a.flags.json {
+			if err := a.printJSON(entryOf(e, false)); err != nil {
+				return err
+			}
+
+			continue
+		}
+
+		r := e.Resolution
+		event := fmt.Sprintf("event %s of %s", e.Event.ID, e.Event.Consumer)
+		rows = append(rows, []string{e.Key.String(), string(r.Kind), short(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)})
+	}
+
+	return a.printTable("KEY RESOLUTION AGO", rows)
+}
