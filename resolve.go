@@ -172,15 +172,26 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 //
 // The consumer need not exist yet. Pause is idempotent.
 func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
-	return ib.pause(ctx, consumer, true)
+	return ib.PauseAs(ctx, Attribution{}, consumer)
+}
+
+// PauseAs is [Inbox.Pause], and also records in [Stats].Pauses who paused the consumer and why. Pausing again replaces the
+// record, and [Inbox.Resume] deletes it.
+func (ib *Inbox) PauseAs(ctx context.Context, a Attribution, consumer string) error {
+	decision, err := decisionOf("Attribution", a.By, a.Reason)
+	if err != nil {
+		return err
+	}
+
+	return ib.pause(ctx, consumer, true, decision)
 }
 
 // Resume undoes [Inbox.Pause]. Messages that were stored during the pause are dispatched, oldest first.
 func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
-	return ib.pause(ctx, consumer, false)
+	return ib.pause(ctx, consumer, false, operator.Decision{})
 }
 
-func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error {
+func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
 	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
 	}
@@ -191,7 +202,7 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool) error 
 		}
 	}
 
-	if err := operator.For(ib.db).SetPaused(ctx, consumer, paused); err != nil {
+	if err := operator.For(ib.db).SetPaused(ctx, consumer, paused, d); err != nil {
 		return fmt.Errorf("inbox: pausing or resuming consumer %q: %w", consumer, err)
 	}
 
@@ -221,7 +232,7 @@ const (
 	ResolutionExpired   = ResolutionKind(wire.Expired)   // by [WithDeadLetterRetention]
 )
 
-// Attribution records who took an action that does not give an event up, such as an edit.
+// Attribution records who took an action that does not give an event up: an edit or a pause.
 type Attribution struct {
 	// At is when the action was taken, on the database's clock. Methods that take an Attribution ignore it.
 	At time.Time

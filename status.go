@@ -60,6 +60,8 @@ type Stats struct {
 	Upkeep []UpkeepStats
 	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name. See also [Process.IgnoresPause].
 	Paused []string
+	// Pauses says who paused each of these consumers, when and why. It lacks the pauses of earlier versions of the library.
+	Pauses map[string]Attribution
 	// Retention is the value of [WithRetention], or 0 if events are kept forever.
 	Retention time.Duration
 	// Partitions is the number of partitions of the ledger, 0 without [WithPartitioning]. OldestPartition is the end of
@@ -99,6 +101,13 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
 	if r.Size.OldestEnds != (identity.Key{}) {
 		stats.OldestPartition = r.Size.OldestEnds.Time()
+	}
+
+	if len(r.Pauses) > 0 {
+		stats.Pauses = make(map[string]Attribution, len(r.Pauses))
+		for consumer, p := range r.Pauses {
+			stats.Pauses[consumer] = Attribution(p)
+		}
 	}
 
 	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {

@@ -26,8 +26,8 @@ type guardedAction struct {
 var actions = map[string]guardedAction{
 	"requeue":        {mayChange, requeueOrDiscard(requeued, requeue)},
 	"discard":        {mayChange, requeueOrDiscard(discarded, resolveAs(inbox.ResolutionDiscarded))},
-	"pause":          {mayChange, pauseOrResume((*inbox.Inbox).Pause)},
-	"resume":         {mayChange, pauseOrResume((*inbox.Inbox).Resume)},
+	"pause":          {mayChange, pauseOrResume((*console).pause)},
+	"resume":         {mayChange, pauseOrResume((*console).resume)},
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
 	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
 	"erase":          {mayErase, cancelOrErase(erased, resolveAs(inbox.ResolutionErased))},
@@ -54,9 +54,9 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 }
 
 // pauseOrResume returns the action that pauses or resumes the consumer in the form.
-func pauseOrResume(do func(ib *inbox.Inbox, ctx context.Context, consumer string) error) action {
+func pauseOrResume(do func(c *console, r *http.Request, consumer string) error) action {
 	return func(c *console, r *http.Request) (string, error) {
-		err := do(c.ib, r.Context(), r.PostFormValue("consumer"))
+		err := do(c, r, r.PostFormValue("consumer"))
 		if errors.Is(err, inbox.ErrNoConsumer) {
 			err = problem{http.StatusBadRequest, "Nothing was changed", "The form names no consumer."}
 		} else if errors.Is(err, inbox.ErrNotPausable) {
@@ -68,6 +68,19 @@ func pauseOrResume(do func(ib *inbox.Inbox, ctx context.Context, consumer string
 
 		return "./", err
 	}
+}
+
+func (c *console) pause(r *http.Request, consumer string) error {
+	a, err := c.attribution(r)
+	if err != nil {
+		return err
+	}
+
+	return c.ib.PauseAs(r.Context(), a, consumer)
+}
+
+func (c *console) resume(r *http.Request, consumer string) error {
+	return c.ib.Resume(r.Context(), consumer)
 }
 
 // What decisions have done, which is in the address of the next page with the number of events.

@@ -68,8 +68,8 @@ func WithName(name string) Option {
 }
 
 // WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is recorded
-// with the events that the user edits, discards, cancels or erases, see [inbox.Attribution] and [inbox.Resolution]. By default no
-// name is recorded. fn must be safe for concurrent use.
+// with pauses and with the events that the user edits, discards, cancels or erases, see [inbox.Attribution] and
+// [inbox.Resolution]. By default no name is recorded. fn must be safe for concurrent use.
 func WithUser(fn func(r *http.Request) string) Option {
 	return optionFunc(func(c *console) error {
 		if fn == nil {

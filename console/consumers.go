@@ -33,6 +33,7 @@ type consumer struct {
 	inbox.ConsumerStats
 	Rate   chart
 	Paused bool
+	Pause  inbox.Attribution // zero if an earlier version has paused the consumer
 
 	Activity       *activityChart // nil unless heartbeats have counted something
 	Reported       bool           // by a process, alive or not
@@ -93,6 +94,7 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 
 	for _, name := range stats.Paused {
 		p.consumer(name).Paused = true
+		p.consumer(name).Pause = stats.Pauses[name]
 	}
 
 	slices.SortFunc(p.Consumers, func(a, b consumer) int { return strings.Compare(a.Consumer, b.Consumer) })

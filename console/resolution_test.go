@@ -63,3 +63,11 @@ func TestAnEditNamesItsUser(t *testing.T) {
 	form.Set("payload", "49")
 	requireHas(t, s.expect(t, http.StatusOK, "requeue-edited", form), "by &lt;ann&gt;", "&lt;b&gt;typo")
 }
+
+func TestAPauseNamesItsUser(t *testing.T) {
+	t.Parallel()
+
+	s := open(t, console.WithUser(func(*http.Request) string { return "<ann>" }))
+	s.bury(t, "e1", "")
+	requireHas(t, s.expect(t, http.StatusOK, "pause", url.Values{"consumer": {"billing"}}), "by &lt;ann&gt;")
+}

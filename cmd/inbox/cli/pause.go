@@ -13,19 +13,29 @@ import (
 )
 
 func (a *app) pause() *cobra.Command {
-	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).Pause, "Stop dispatching a consumer's stored messages", `
+	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).PauseAs, "Stop dispatching a consumer's stored messages", `
 The pause reaches all processes within seconds, and lasts until inbox resume.
-Running handlers finish, and new messages are still stored.
+Running handlers finish, and new messages are still stored. inbox status shows
+your login and the reason.
 A consumer that runs under the middleware alone cannot be paused.`)
 }
 
 func (a *app) resume() *cobra.Command {
-	return a.pauseOrResume("resume", "resumed", (*inbox.Inbox).Resume, "Resume a paused consumer", `
+	resume := func(ib *inbox.Inbox, ctx context.Context, _ inbox.Attribution, consumer string) error {
+		return ib.Resume(ctx, consumer)
+	}
+
+	return a.pauseOrResume("resume", "resumed", resume, "Resume a paused consumer", `
 The consumer then handles the messages that were stored during the pause.`)
 }
 
-func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx context.Context, consumer string) error, short, long string) *cobra.Command {
-	var force bool
+func (a *app) pauseOrResume(
+	verb, done string, do func(ib *inbox.Inbox, ctx context.Context, by inbox.Attribution, consumer string) error, short, long string,
+) *cobra.Command {
+	var (
+		force  bool
+		reason reasonFlag
+	)
 
 	c := &cobra.Command{
 		Use:   verb + " CONSUMER",
@@ -55,7 +65,7 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 				}
 			}
 
-			if err := do(ib, c.Context(), consumer); errors.Is(err, inbox.ErrNotPausable) {
+			if err := do(ib, c.Context(), a.attribution(reason), consumer); errors.Is(err, inbox.ErrNotPausable) {
 				return no{err}
 			} else if err != nil {
 				return err
@@ -77,6 +87,7 @@ func (a *app) pauseOrResume(verb, done string, do func(ib *inbox.Inbox, ctx cont
 
 	if verb == "pause" {
 		c.Flags().BoolVar(&force, "force", false, "pause an unknown consumer whose name resembles a known name")
+		c.Flags().Var(&reason, "reason", "a `text` that inbox status shows during the pause")
 	}
 
 	return c

@@ -28,6 +28,8 @@ type status struct {
 	Unpublished []unpublishedStatus `json:"unpublished"`
 	// PauseIgnored has the consumers of Paused that keep running under the middleware alone.
 	PauseIgnored []string `json:"pause_ignored,omitempty"`
+
+	Pauses map[string]attribution `json:"pauses"` // by consumer
 }
 
 type consumerStatus struct {
@@ -209,6 +211,10 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 		}
 
 		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
+
+		if p, ok := stats.Pauses[consumer]; ok {
+			fmt.Fprintf(a.out, "  paused %s%s\n", ago(p.At), bridge.Escape(describeAuthor(p.By, p.Reason)))
+		}
 	}
 
 	if err := a.printUnpublished(stats.Unpublished); err != nil {
@@ -239,7 +245,12 @@ func statusOf(stats inbox.Stats, live liveness) status {
 		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
 		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
 		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: live.stalls(0), Unpublished: []unpublishedStatus{},
+		Pauses: map[string]attribution{},
 	}
+	for consumer, p := range stats.Pauses {
+		s.Pauses[consumer] = attribution(p)
+	}
+
 	for _, p := range live.processes {
 		s.Processes = append(s.Processes, processStatusOf(p))
 	}

@@ -50,13 +50,14 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. REPLACE needs the
 // privilege to delete, without which a user could not resume the consumer.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
-	statement := `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
+	statement, args := `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`, []any{consumer}
 	if paused {
-		statement = `REPLACE INTO {upkeep} (duty, owner) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16))`
+		statement = `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`
+		args = append(args, record)
 	}
 
-	_, err := tx.Exec(ctx, statement, consumer)
+	_, err := tx.Exec(ctx, statement, args...)
 
 	return err
 }

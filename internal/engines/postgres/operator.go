@@ -62,11 +62,11 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. It always deletes
 // the row first: a role without that privilege could not resume the consumer.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
 	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
 	if err == nil && paused {
-		_, err = tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000')
-			ON CONFLICT (duty) DO NOTHING`, consumer)
+		_, err = tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+			VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`, consumer, record)
 	}
 
 	return err

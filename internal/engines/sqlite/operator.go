@@ -49,13 +49,14 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error {
-	statement := `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
+	statement, args := `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`, []any{consumer}
 	if paused {
-		statement = `INSERT INTO {upkeep} (duty, owner) VALUES ('pause ' || ?1, zeroblob(16)) ON CONFLICT (duty) DO NOTHING`
+		statement = `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`
+		args = append(args, record)
 	}
 
-	_, err := tx.Exec(ctx, statement, consumer)
+	_, err := tx.Exec(ctx, statement, args...)
 
 	return err
 }

@@ -211,7 +211,12 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 		}
 
 		for _, consumer := range report.Paused {
-			if err := For(to).Pause(ctx, tx, consumer, true); err != nil {
+			var record string
+			if p, ok := report.Pauses[consumer]; ok {
+				record = p.encode()
+			}
+
+			if err := For(to).Pause(ctx, tx, consumer, true, record); err != nil {
 				return err
 			}
 		}

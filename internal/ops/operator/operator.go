@@ -32,8 +32,8 @@ type Statements interface {
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
 	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
-	// ordered by name. It is in the table of the upkeep.
-	Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool) error
+	// ordered by name. A pause is a note in the table of the upkeep, with the text record.
+	Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error
 	Paused(ctx context.Context, tx *store.Tx) ([]string, error)
 
 	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.
@@ -77,17 +77,6 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decisi
 		dead, err := o.DiscardOlder(ctx, c.Tx, keys, store.Never, wire.Discarded, d)
 
 		return dead + handled, err
-	})
-}
-
-// SetPaused pauses or resumes a consumer.
-func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool) error {
-	return o.db.Write(ctx, func(tx *store.Tx) error {
-		if err := schema.For(o.db).CheckPolicies(ctx, tx, pausing); err != nil {
-			return err
-		}
-
-		return o.Pause(ctx, tx, consumer, paused)
 	})
 }
 

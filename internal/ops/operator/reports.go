@@ -194,6 +194,7 @@ type Report struct {
 	Duties    []store.Duty
 	Size      Size
 	Paused    []string // consumers
+	Pauses    map[string]PauseRecord
 }
 
 // Size is the size of the tables on disk.
@@ -223,6 +224,10 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 func (r *Report) add(part Report) {
 	r.Duties, r.Paused = append(r.Duties, part.Duties...), append(r.Paused, part.Paused...)
 	r.Size.Bytes += part.Size.Bytes
+
+	if len(part.Pauses) > 0 {
+		r.Pauses = part.Pauses
+	}
 
 	for _, c := range part.Consumers {
 		i, found := slices.BinarySearchFunc(r.Consumers, c, func(a, b ConsumerStats) int { return cmp.Compare(a.Consumer, b.Consumer) })
@@ -257,6 +262,12 @@ func (o *Operator) reportShard(ctx context.Context) (r Report, err error) {
 
 		if r.Paused, err = o.Paused(ctx, tx); err != nil {
 			return err
+		}
+
+		if len(r.Paused) > 0 {
+			if r.Pauses, err = o.readPauses(ctx, tx); err != nil {
+				return err
+			}
 		}
 
 		r.Size, err = o.Size(ctx, tx)

@@ -227,3 +227,33 @@ func TestListingEventsThatWereGivenUp(t *testing.T) {
 		require.Equal(t, "entries", len(testdb.Entries(t, s.ib, inbox.Filter{State: inbox.StateGivenUp})), 2)
 	})
 }
+
+func TestAPause(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "names its author until it ends", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+		s.deliver(t, "e1")
+		s.runAs(t, "ann", "pause", "billing", "--reason=<b>bank is down\x1b[2J")
+
+		out, _ := s.run(t, done, "status")
+		requireHas(t, out, "billing is paused", `by ann, reason: <b>bank is down\x1b[2J`)
+		requireHas(t, s.page(t, ""), "by ann: &lt;b&gt;bank is down")
+
+		longest := inbox.Attribution{By: strings.Repeat("<", 300), Reason: strings.Repeat("<", inbox.MaxReason)}
+		require.OK(t, s.ib.PauseAs(t.Context(), longest, "billing"))
+		s.runAs(t, "bob", "pause", "billing")
+
+		out, _ = s.run(t, done, "status", "--json")
+		requireHas(t, out, `"paused":["billing"]`, `"pauses":{"billing":{"at":"2`, `"by":"bob"}`)
+
+		db.Exec(t, "UPDATE "+db.Table("inbox_upkeep")+" SET last_error = NULL WHERE duty = 'pause billing'") // as an earlier version does
+		out, _ = s.run(t, done, "status", "--json")
+		requireHas(t, out, `"paused":["billing"]`, `"pauses":{}`)
+
+		s.runAs(t, "cat", "pause", "billing")
+		s.run(t, done, "resume", "billing")
+		out, _ = s.run(t, done, "status", "--json")
+		requireHas(t, out, `"paused":[]`, `"pauses":{}`)
+	})
+}
