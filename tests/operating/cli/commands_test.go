@@ -133,7 +133,7 @@ func TestStatus(t *testing.T) {
 		out, _ = s.run(t, done, "status", "--json")
 		got := object(t, out)
 		require.Equal(t, "fields", slices.Sorted(maps.Keys(got)), []string{
-			"activity", "bytes", "consumers", "partitions", "paused", "processes", "stalls", "unpublished", "upkeep",
+			"activity", "bytes", "consumers", "partitions", "paused", "pauses", "processes", "stalls", "unpublished", "upkeep",
 		})
 		require.Equal(t, "fields of a consumer", slices.Sorted(maps.Keys(got["consumers"].([]any)[0].(map[string]any))), []string{
 			"at_least", "blocked_keys", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",

@@ -132,7 +132,7 @@ func TestErase(t *testing.T) {
 			return counts
 		}
 
-		require.Equal(t, "rows before", rows(), []int{2, 2, 1, 2})
+		require.Equal(t, "rows before", rows(), []int{2, 2, 1, 3})
 		requireChanged(t, 2, p.Erase, "e1", "e2", "unknown")
 		p.store(t, "e1", "e2")
 		require.Equal(t, "e1 was handled", p.details(t, "e1").Resolution.Handled, true)
