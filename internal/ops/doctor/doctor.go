@@ -192,8 +192,7 @@ func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 	}
 
 	table := d.DB.Tables.Side("upkeep")
-	grant := fmt.Sprintf("Inbox.Run needs a privilege that this role lacks; if the service uses this role, run as the tables' owner: "+
-		"GRANT UPDATE ON %s TO the role; otherwise ", table)
+	grant := fmt.Sprintf("if the service uses this role, grant it the privilege to update %s, which Inbox.Run needs; otherwise ", table)
 
 	for i := range findings {
 		findings[i].Fix = grant + findings[i].Fix

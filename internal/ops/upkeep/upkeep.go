@@ -112,7 +112,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 		case u.isForbidden(err):
 			failing = true
 			u.Logger.Error("Inbox may not write to its upkeep table, so this process handles messages but does no upkeep; "+
-				"grant its role SELECT, INSERT, UPDATE and DELETE on that table",
+				"grant its role the privileges to insert into and update that table",
 				err, watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
 		default:
 			failing = true

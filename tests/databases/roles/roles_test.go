@@ -176,8 +176,8 @@ func TestAServiceThatMayNotUpdateTheUpkeepTable(t *testing.T) {
 		}
 
 		require.Eventually(t, "the log names a problem", func() bool { return len(logger.Errors()) > 0 })
-		logger.RequireOneWarning(t, "handles messages but does no upkeep", "UPDATE")
-		require.Equal(t, "the fix names the grant", strings.Contains(upkeepFix(), "GRANT UPDATE ON "), true)
+		logger.RequireOneWarning(t, "handles messages but does no upkeep", "update that table")
+		require.Equal(t, "the fix names the grant", strings.Contains(upkeepFix(), "the privilege to update "), true)
 
 		grant(scripts[1])
 		require.Eventually(t, "the upkeep runs", func() bool { return upkeepFix() == "" })
