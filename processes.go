@@ -1,0 +1,302 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/identity/producer"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
+)
+
+// Process is the latest heartbeat of a process that calls [Inbox.Run]. Its strings are printable, and its times are on the
+// database's clock.
+type Process struct {
+	// ID tells processes apart. A process with several inboxes has an ID for each.
+	ID   string
+	Host string
+	PID  int
+	// Program is the import path of the main package, Version the version of its module, and LibraryVersion the version of this
+	// library, all from the build information.
+	Program, Version, LibraryVersion string
+
+	State ProcessState
+	// Replaced reports that a process which is not alive has a successor, or that live processes have all of its consumers.
+	Replaced bool
+
+	StartedAt, LastHeartbeat time.Time
+	// Silence is the time since LastHeartbeat.
+	Silence time.Duration
+	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone, with its first
+	// message. All consumers after the first 256 are counted under the name "(other consumers)".
+	Consumers []ProcessConsumer
+	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are still not on
+	// record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the longest-failing event.
+	Failing []FailingEvent
+}
+
+// FailingEvent is an event whose attempts have failed in one [Process].
+type FailingEvent struct {
+	// EventID is the UUID of the message if its event could not be identified.
+	Consumer, Source, EventID string
+	// Failures counts the failed attempts, and FailingFor is the time from the first failure to LastFailure.
+	Failures    int64
+	FailingFor  time.Duration
+	LastFailure time.Time
+	LastError   string
+	// Expected reports that the process is alive and expects another delivery. It waits three times as long as between the last two
+	// failures, but between one and ten minutes. After that, a poison queue or another process has probably taken the message.
+	Expected bool
+}
+
+// ProcessState says whether a process writes heartbeats.
+type ProcessState string
+
+// The states of a process.
+const (
+	ProcessAlive   ProcessState = "alive"
+	ProcessSilent  ProcessState = "silent"  // no heartbeat for 12 s: it was killed, is frozen, or cannot write to the database
+	ProcessStopped ProcessState = "stopped" // Inbox.Run has returned
+)
+
+// ProcessConsumer is the state of a consumer at the latest heartbeat of a process.
+type ProcessConsumer struct {
+	Consumer string
+	// Subscribed reports that the consumer has a subscription of [Inbox.Subscriber] or [Inbox.AddHandler], and Unsubscribed that
+	// all of them have ended. Under [Inbox.Middleware] alone, both are false.
+	Subscribed, Unsubscribed bool
+	// Succeeded, Failed and Duplicates count since the process started, as the [Hooks] Processed, Failed and Duplicate do.
+	// Failed includes messages that could not be identified.
+	Succeeded, Failed, Duplicates int64
+	// LastSuccess and LastFailure are the times of the heartbeats that counted them, or zero.
+	LastSuccess, LastFailure time.Time
+	// FailingFor is how long all attempts have been failing, with at least one failure a minute.
+	FailingFor time.Duration
+	// Running is the number of attempts in progress. LongestAttempt is the age of the oldest, and LongestEventID its event's id.
+	Running        int
+	LongestAttempt time.Duration
+	LongestEventID string
+	// StuckError is set while a message goes back to the broker again and again, because it fails and cannot be stored.
+	// StuckEventID is its event's id, and StuckFor the time since its first delivery.
+	StuckError, StuckEventID string
+	StuckFor                 time.Duration
+}
+
+// Processes returns the live processes, followed by up to 50 that have ended. A process that has ended is listed for a day. Once
+// it is replaced, a silent process is listed for an hour, and a stopped process not at all. Processes of earlier versions of the
+// library, and processes that do not call [Inbox.Run], are never listed.
+func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error) {
+	snapshot, err := heartbeat.Read(ctx, ib.db)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
+	}
+
+	found := snapshot.Processes()
+
+	recorded, err := ib.findRecorded(ctx, found)
+	if err != nil {
+		return nil, fmt.Errorf("inbox: looking up failing events: %w", err)
+	}
+
+	for _, p := range found {
+		processes = append(processes, processOf(p, recorded))
+	}
+
+	return processes, nil
+}
+
+// findRecorded returns the keys of the failing events that any process has since handled or stored.
+func (ib *Inbox) findRecorded(ctx context.Context, processes []heartbeat.Process) (map[identity.Key]bool, error) {
+	const perLookup = 500
+
+	var keys []identity.Key
+
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			keys = append(keys, e.Key)
+		}
+	}
+
+	recorded := make(map[identity.Key]bool)
+
+	for chunk := range slices.Chunk(keys, perLookup) {
+		entries, err := operator.For(ib.db).Find(ctx, chunk, true)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, e := range entries {
+			recorded[e.Key] = true
+		}
+	}
+
+	return recorded, nil
+}
+
+func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
+	process := Process{
+		ID: p.ID, Host: p.Host, PID: p.PID, Program: p.Program, Version: p.Version, LibraryVersion: p.Library,
+		State: ProcessAlive, Replaced: p.Replaced, StartedAt: p.Started.Time(), LastHeartbeat: p.At.Time(), Silence: p.Silence,
+	}
+
+	if p.Stopped {
+		process.State = ProcessStopped
+	} else if p.Silent {
+		process.State = ProcessSilent
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(p.Consumers)) {
+		c := p.Consumers[name]
+		process.Consumers = append(process.Consumers, ProcessConsumer{
+			Consumer: name, Subscribed: c.Subscribed, Unsubscribed: c.Unsubscribed,
+			Succeeded: c.Succeeded, Failed: c.Failed, Duplicates: c.Duplicates,
+			LastSuccess: c.LastSuccess.Time(), LastFailure: c.LastFailure.Time(), FailingFor: c.FailingFor(),
+			Running: c.Running, LongestAttempt: c.LongestAttempt, LongestEventID: c.LongestEventID,
+			StuckError: c.StuckError, StuckEventID: c.StuckEventID, StuckFor: c.StuckFor,
+		})
+	}
+
+	for _, e := range p.Failing {
+		if !recorded[e.Key] {
+			process.Failing = append(process.Failing, FailingEvent{
+				Consumer: e.Consumer, Source: e.Source, EventID: e.EventID, Failures: e.Failures, FailingFor: e.FailingFor,
+				LastFailure: p.At.Time().Add(-e.Quiet), LastError: e.LastError, Expected: e.Expected && p.IsAlive(),
+			})
+		}
+	}
+
+	return process
+}
+
+// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than tolerance: it
+// is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event keeps failing,
+// or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other causes after a minute. The
+// sentences are for people, and may change.
+func (p Process) Stalls(tolerance time.Duration) (stalls []string) {
+	name := p.name()
+
+	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
+		return []string{fmt.Sprintf("%s%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
+			name, p.describeConsumers(), p.Silence.Round(time.Second))}
+	}
+
+	if p.State != ProcessAlive {
+		return nil
+	}
+
+	limit := cmp.Or(tolerance, time.Minute)
+
+	for _, c := range p.Consumers {
+		if c.LongestAttempt > limit {
+			stalls = append(stalls, fmt.Sprintf("%q has been handling event %q for %s in %s", c.Consumer, c.LongestEventID, c.LongestAttempt.Round(time.Second), name))
+		}
+
+		if c.StuckError != "" && c.StuckFor >= tolerance {
+			stalls = append(stalls, fmt.Sprintf("%q is stuck on event %q in %s: %s", c.Consumer, c.StuckEventID, name, c.StuckError))
+		} else if c.FailingFor > limit {
+			stalls = append(stalls, fmt.Sprintf("%q has failed every attempt for %s in %s", c.Consumer, c.FailingFor.Round(time.Second), name))
+		}
+
+		isStall := func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected && e.FailingFor > limit }
+		if i := slices.IndexFunc(p.Failing, isStall); i >= 0 {
+			e := p.Failing[i]
+			stalls = append(stalls, fmt.Sprintf("%q keeps failing on event %q, %d times in %s, in %s: %s",
+				c.Consumer, e.EventID, e.Failures, e.FailingFor.Round(time.Second), name, e.LastError))
+		}
+	}
+
+	return stalls
+}
+
+// DescribeEvent says what the heartbeat knows of an event that may not be on record, in one sentence for each consumer's name:
+// the event is the longest running attempt, is stuck, or has failed. An empty Consumer or Source of ev matches any value. The
+// sentences are for people, and may change.
+func (p Process) DescribeEvent(ev Event) map[string]string {
+	ids := producer.Spellings(identity.Printable(ev.ID))
+	matches := func(consumer, id string) bool {
+		return id != "" && slices.Contains(ids[:], id) && (ev.Consumer == "" || identity.Printable(ev.Consumer) == consumer)
+	}
+
+	sentences := make(map[string]string)
+
+	for _, e := range p.Failing {
+		if !matches(e.Consumer, e.EventID) || ev.Source != "" && identity.Printable(ev.Source) != e.Source {
+			continue
+		}
+
+		outlook := "it is being retried, or is in a poison queue"
+		if !e.Expected {
+			outlook = "it has not come back to that process, so look in the poison queue and the broker"
+		}
+
+		sentences[e.Consumer] = fmt.Sprintf("%q has failed on it in %s (failures: %d, the last at %s); %s. Last error: %s",
+			e.Consumer, p.name(), e.Failures, e.LastFailure.UTC().Format(time.RFC3339), outlook, e.LastError)
+	}
+
+	for _, c := range p.Consumers {
+		switch running := matches(c.Consumer, c.LongestEventID); {
+		case sentences[c.Consumer] != "": // the failures say more than the attempt that repeats them
+		case running && p.State == ProcessAlive:
+			sentences[c.Consumer] = fmt.Sprintf("%q has been handling it for %s in %s", c.Consumer, c.LongestAttempt.Round(time.Second), p.name())
+		case running:
+			sentences[c.Consumer] = fmt.Sprintf("%q was handling it at the last heartbeat of %s, which is %s", c.Consumer, p.name(), p.State)
+		case matches(c.Consumer, c.StuckEventID):
+			sentences[c.Consumer] = fmt.Sprintf("%q could neither handle nor store it in %s: %s", c.Consumer, p.name(), c.StuckError)
+		}
+	}
+
+	return sentences
+}
+
+// IgnoresPause reports whether the process is alive and runs a consumer under [Inbox.Middleware] alone, where [Inbox.Pause] has no effect.
+func (p Process) IgnoresPause(consumer string) bool {
+	return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool {
+		return c.Consumer == consumer && !c.Subscribed && !c.Unsubscribed
+	})
+}
+
+// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
+func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
+	processes, _ := ib.Processes(ctx) // heartbeats that cannot be read are no evidence
+
+	obeys := func(p Process) bool {
+		return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer && c.Subscribed })
+	}
+
+	i := slices.IndexFunc(processes, func(p Process) bool { return p.IgnoresPause(consumer) })
+	if i < 0 || slices.ContainsFunc(processes, obeys) {
+		return nil
+	}
+
+	return fmt.Errorf("inbox: %w: %q runs under the middleware alone in %s; stop the service instead, "+
+		"or use Inbox.AddHandler (step 2 of docs/getting-started.md)", ErrNotPausable, consumer, processes[i].name())
+}
+
+func (p Process) name() string {
+	return fmt.Sprintf("process %d on %s", p.PID, cmp.Or(p.Host, "an unknown host"))
+}
+
+func (p Process) describeConsumers() string {
+	const most = 3
+
+	var names []string
+	for _, c := range p.Consumers[:min(len(p.Consumers), most)] {
+		names = append(names, c.Consumer)
+	}
+
+	if len(p.Consumers) > most {
+		names = append(names, "…")
+	}
+
+	if len(names) == 0 {
+		return ""
+	}
+
+	return " (" + strings.Join(names, ", ") + ")"
+}
