@@ -128,7 +128,9 @@ func TestCollisions(t *testing.T) {
 func TestErasingAnEventWithCollisions(t *testing.T) {
 	t.Parallel()
 
-	keyOf := func(id string) inbox.Key { return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id}) }
+	keyOf := func(id string) inbox.Key {
+		return inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: id})
+	}
 
 	for _, mode := range []string{"store on failure", "store first"} {
 		testdb.ForEachDialect(t, mode+": erases its dead letters, but not the reverse", func(t *testing.T, db *testdb.DB) {
