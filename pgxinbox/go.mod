@@ -5,7 +5,7 @@ go 1.25.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/watermill-inbox/inbox v0.0.0-20261227091923-678390217eec
+	github.com/watermill-inbox/inbox v0.0.0-20261227093449-89aaea7325d3
 )
 
 require (
