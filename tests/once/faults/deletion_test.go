@@ -1,6 +1,7 @@
 package faults_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 
@@ -78,7 +79,27 @@ func (s *stage) publish(p process, event string) []*message.Message {
 
 	out, err := p.inbox.Middleware(s.handle)(msg)
 	require.OK(s.t, err)
+
+	for _, output := range out {
+		output.SetContext(withRouterValues{output.Context(), s.values})
+	}
+
 	msg.Ack()
 
 	return out
+}
+
+// withRouterValues is the context of a returned message that a router is about to publish.
+type withRouterValues struct {
+	context.Context
+
+	router context.Context
+}
+
+func (c withRouterValues) Value(key any) any {
+	if value := c.router.Value(key); value != nil {
+		return value
+	}
+
+	return c.Context.Value(key)
 }
