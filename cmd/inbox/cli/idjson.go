@@ -45,7 +45,7 @@ func nextIs(objects *json.Decoder, want json.Delim) bool {
 func (r *idReader) readObject(objects *json.Decoder) error {
 	names, cells, ok := decodeFields(objects)
 	if !ok {
-		return errors.New(`want a JSON object such as {"event_id": "a"}`)
+		return errors.New(`want a JSON object such as {"event_id": "a"}; the file may be incomplete`)
 	}
 
 	if r.header == nil || !slices.Equal(names, r.header) {
