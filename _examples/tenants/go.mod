@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261227093449-89aaea7325d3
+	github.com/watermill-inbox/inbox v0.0.0-20261227095613-6e729efe411a
 	modernc.org/sqlite v1.62.0
 )
 
