@@ -106,7 +106,7 @@ func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Dec
 //
 // Erasing an event also erases its dead letters of [WithCollisionDeadLetters], without counting them. If such a letter is
 // another event that reused the id, requeue it and wait for its handler first. Letters that an earlier version has stored, or whose
-// event has been purged or forgotten, are erased only by their own keys.
+// event has been purged, forgotten or recorded only under its former identity, are erased only by their own keys.
 //
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.

@@ -22,6 +22,43 @@ type event struct {
 	hasFailed    bool
 	requeued     bool // it was a dead letter, and goes first
 	stepKept     bool
+
+	original, altered letter // of the collisions with each payload
+}
+
+// letter is the state of a collision's dead letter.
+type letter int
+
+const (
+	noLetter letter = iota
+	linkedLetter
+	unlinkedLetter // its event was forgotten
+	erasedLetter
+)
+
+// changeLetters replaces one state of the event's letters with another.
+func (e *event) changeLetters(from, to letter) {
+	e.want.KeptCollision = false
+
+	for _, l := range []*letter{&e.original, &e.altered} {
+		if *l == from {
+			*l = to
+		}
+
+		e.want.KeptCollision = e.want.KeptCollision || *l == linkedLetter || *l == unlinkedLetter
+	}
+}
+
+// keepCollision stores a letter, or links it again. An erased letter stays erased.
+func (e *event) keepCollision(altered bool) {
+	l := &e.original
+	if altered {
+		l = &e.altered
+	}
+
+	if *l != erasedLetter {
+		*l, e.want.KeptCollision = linkedLetter, true
+	}
 }
 
 // model predicts the state of each event once the service is idle.
@@ -53,7 +90,10 @@ func (m *model) deliver(e *event, d delivery) {
 
 		if d.altered || e.predecessor != nil && e.predecessor != e {
 			e.want.Collisions += d.copies
-			e.want.KeptCollision = m.has(keptCollisions)
+
+			if m.has(keptCollisions) {
+				e.keepCollision(d.altered)
+			}
 		}
 
 		return
@@ -103,6 +143,10 @@ func (e *event) cancel() bool { return e.finishIf(e.queued, inbox.ResolutionCanc
 func (e *event) erase() bool {
 	e.stepKept = false
 
+	if e.want.State != "" { // an event that is recorded only under its former identity does not lead to its letters
+		e.changeLetters(linkedLetter, erasedLetter)
+	}
+
 	return e.finishIf(e.want.State != "", inbox.ResolutionErased)
 }
 
@@ -110,6 +154,10 @@ func (e *event) forget() bool {
 	found := e.want.State != ""
 	e.finish("")
 	e.stepKept = false
+
+	if found {
+		e.changeLetters(linkedLetter, unlinkedLetter)
+	}
 
 	return found
 }

@@ -39,7 +39,7 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 		entries[entry.Event.ID] = entry
 
 		if id, _, found := strings.Cut(entry.Event.ID, "#"); found {
-			collisions[id] = entry.State == inbox.StateDead
+			collisions[id] = collisions[id] || entry.State == inbox.StateDead
 		}
 	}
 
