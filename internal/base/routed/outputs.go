@@ -32,23 +32,4 @@ func (o offered) Value(key any) any {
 	}
 }
 
-// publishTopicKey is the router's unexported context key.
-var publishTopicKey = func() any {
-	spy := &keySpy{Context: context.Background()}
-	message.PublishTopicFromCtx(spy)
-
-	return spy.key
-}()
-
-// keySpy is a context that remembers the key of the last lookup.
-type keySpy struct {
-	context.Context
-
-	key any
-}
-
-func (s *keySpy) Value(key any) any {
-	s.key = key
-
-	return nil
-}
+var publishTopicKey = KeyOf(message.PublishTopicFromCtx)

@@ -60,6 +60,27 @@ var absentPublisher = sync.OnceValue(func() string {
 	return message.PublisherNameFromCtx(ctx)
 })
 
+// KeyOf returns the unexported context key that one of Watermill's functions reads, such as message.PublishTopicFromCtx.
+func KeyOf(read func(context.Context) string) any {
+	probe := &keyProbe{Context: context.Background()}
+	read(probe)
+
+	return probe.key
+}
+
+// keyProbe is a context that remembers the key of the last lookup.
+type keyProbe struct {
+	context.Context
+
+	key any
+}
+
+func (p *keyProbe) Value(key any) any {
+	p.key = key
+
+	return nil
+}
+
 // oneMessage is a subscriber that delivers a single, empty message.
 type oneMessage struct{}
 

@@ -215,20 +215,4 @@ func (o *observer) notePoisoned() {
 }
 
 // subscriberNameKey is Watermill's unexported context key for the subscriber's name.
-var subscriberNameKey = func() any {
-	probe := &keyProbe{Context: context.Background()}
-	message.SubscriberNameFromCtx(probe)
-
-	return probe.key
-}()
-
-type keyProbe struct {
-	context.Context
-	key any
-}
-
-func (p *keyProbe) Value(key any) any {
-	p.key = key
-
-	return nil
-}
+var subscriberNameKey = routed.KeyOf(message.SubscriberNameFromCtx)
