@@ -84,21 +84,10 @@ func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, l
 }
 
 func (a *app) printGivenUp(entries []inbox.Entry) error {
-	var rows [][]string
-
-	for _, e := range entries {
-		if a.flags.json {
-			if err := a.printJSON(entryOf(e, false)); err != nil {
-				return err
-			}
-
-			continue
-		}
-
+	return a.printEntryTable("KEY RESOLUTION AGO", entries, func(e inbox.Entry) []string {
 		r := e.Resolution
 		event := fmt.Sprintf("event %s of %s", e.Event.ID, e.Event.Consumer)
-		rows = append(rows, []string{e.Key.String(), string(r.Kind), short(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)})
-	}
 
-	return a.printTable("KEY RESOLUTION AGO", rows)
+		return []string{e.Key.String(), string(r.Kind), short(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)}
+	})
 }

@@ -50,8 +50,15 @@ At most the oldest 1,000 events are listed.`,
 	return c
 }
 
-// printList prints entries as a table or as JSON.
+// printList prints entries with their states.
 func (a *app) printList(entries []inbox.Entry) error {
+	return a.printEntryTable("KEY CONSUMER RECEIVED STATE", entries, func(e inbox.Entry) []string {
+		return []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), shortState(e), e.LastError}
+	})
+}
+
+// printEntryTable prints entries as a table or as JSON.
+func (a *app) printEntryTable(header string, entries []inbox.Entry, rowOf func(inbox.Entry) []string) error {
 	var rows [][]string
 
 	for _, e := range entries {
@@ -63,8 +70,8 @@ func (a *app) printList(entries []inbox.Entry) error {
 			continue
 		}
 
-		rows = append(rows, []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), shortState(e), e.LastError})
+		rows = append(rows, rowOf(e))
 	}
 
-	return a.printTable("KEY CONSUMER RECEIVED STATE", rows)
+	return a.printTable(header, rows)
 }
