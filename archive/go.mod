@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/google/uuid v1.6.0
-	github.com/watermill-inbox/inbox v0.0.0-20261227100731-69b9ff11183f
+	github.com/watermill-inbox/inbox v0.0.0-20261227103238-b0e48b7c5aff
 	go.uber.org/goleak v1.3.0
 	gocloud.dev v0.49.0
 )

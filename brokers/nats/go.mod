@@ -6,7 +6,7 @@ require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
 	github.com/ThreeDotsLabs/watermill-nats/v2 v2.2.0
 	github.com/nats-io/nats.go v1.52.0
-	github.com/watermill-inbox/inbox v0.0.0-20261227100731-69b9ff11183f
+	github.com/watermill-inbox/inbox v0.0.0-20261227103238-b0e48b7c5aff
 )
 
 require (
