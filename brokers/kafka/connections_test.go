@@ -11,10 +11,15 @@ import (
 func newMockedClient(t *testing.T) sarama.Client {
 	t.Helper()
 
+	const metadataAPIKey = 3
+
+	// Newer versions of sarama send only requests that the broker has advertised.
+	apis := []sarama.ApiVersionsResponseKey{{ApiKey: metadataAPIKey, MaxVersion: 9}}
+
 	server := sarama.NewMockBroker(t, 1)
 	t.Cleanup(server.Close)
 	server.SetHandlerByMap(map[string]sarama.MockResponse{
-		"ApiVersionsRequest": sarama.NewMockApiVersionsResponse(t),
+		"ApiVersionsRequest": sarama.NewMockApiVersionsResponse(t).SetApiKeys(apis),
 		"MetadataRequest":    sarama.NewMockMetadataResponse(t).SetBroker(server.Addr(), 1).SetLeader("orders", 0, 1),
 	})
 
@@ -26,11 +31,22 @@ func newMockedClient(t *testing.T) sarama.Client {
 	return client
 }
 
+// isConnected accepts nil, which newer versions of sarama return as the broker of a closed client.
+func isConnected(broker *sarama.Broker) bool {
+	if broker == nil {
+		return false
+	}
+
+	connected, _ := broker.Connected()
+
+	return connected
+}
+
 func awaitConnected(t *testing.T, broker *sarama.Broker, want bool) {
 	t.Helper()
 
 	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Millisecond) {
-		if connected, _ := broker.Connected(); connected == want {
+		if isConnected(broker) == want {
 			return
 		}
 	}
@@ -80,7 +96,7 @@ func TestARetryAfterCloseDoesNotConnect(t *testing.T) {
 	seed := client.LeastLoadedBroker() // as each attempt to read metadata does
 	awaitConnected(t, seed, false)
 
-	if connected, _ := client.LeastLoadedBroker().Connected(); connected {
+	if isConnected(client.LeastLoadedBroker()) {
 		t.Error("the closed client has connected again")
 	}
 }
