@@ -33,8 +33,14 @@ type progress struct {
 // errNotReturned is all that the inbox knows about a router's publisher that is not its own.
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
 
+func newProgress(outputs wire.Outputs) *progress {
+	outputs.Returned = withoutCancel(publish.Copy(outputs.Returned))
+
+	return &progress{left: outputs}
+}
+
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of them. isFirst
-// reports that left is d.Outputs. If the other delivery takes too long, both publish.
+// reports that left consists of the messages of d.Outputs. If the other delivery takes too long, both publish.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
 	var patience <-chan time.Time
 
@@ -61,10 +67,14 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		}
 	}
 
-	// Another process may have published more than this process knows.
-	if isFirst = p == nil || p.left.Stamp != d.Outputs.Stamp || isAhead(d.Outputs, p.left); isFirst {
-		p = &progress{left: d.Outputs}
-		p.left.Returned = withoutCancel(publish.Copy(d.Outputs.Returned))
+	switch {
+	case p == nil || p.left.Stamp != d.Outputs.Stamp:
+		p, isFirst = newProgress(d.Outputs), true
+	case isAhead(d.Outputs, p.left): // another process has published more than this process knows
+		known := p.left
+
+		p, isFirst = newProgress(d.Outputs), true
+		p.dropPublished(known)
 	}
 
 	p.event, p.shard, p.turn, p.withheld = d.Event, d.shard, make(chan struct{}), false
@@ -204,6 +214,27 @@ func (p *progress) readAnswer() {
 func (p *progress) dropReturned() {
 	p.left.Returned = nil
 	p.changes++
+}
+
+// dropPublished removes the messages that known lacks, because those are out. It compares only UUIDs, since returned messages may
+// have become a publication. Calls with equal UUIDs therefore all stay.
+func (p *progress) dropPublished(known wire.Outputs) {
+	isOut := func(messages []*message.Message) bool {
+		uuids := uuidsOf(messages)
+
+		return !slices.Equal(uuids, uuidsOf(known.Returned)) &&
+			!slices.ContainsFunc(known.Kept, func(k wire.Publication) bool { return slices.Equal(uuids, uuidsOf(k.Messages)) })
+	}
+
+	if len(p.left.Returned) > 0 && isOut(p.left.Returned) {
+		p.dropReturned()
+	}
+
+	kept := slices.DeleteFunc(slices.Clone(p.left.Kept), func(k wire.Publication) bool { return isOut(k.Messages) })
+	if len(kept) < len(p.left.Kept) {
+		p.left.Kept = kept
+		p.changes++
+	}
 }
 
 // isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer saved may

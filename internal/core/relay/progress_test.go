@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"bytes"
 	"context"
 	"testing"
 	"testing/synctest"
@@ -57,6 +58,56 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 					t.Errorf("the duplicate has %d messages to return, want %d", got, c.left)
 				}
 			})
+		})
+	}
+}
+
+// Two processes may each have published a part of the outputs.
+func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
+	t.Parallel()
+
+	call := func(id string) wire.Publication {
+		return wire.Publication{Publisher: "events", Topic: id, Messages: []*message.Message{message.NewMessage(id, nil)}}
+	}
+	outputs := func(returned string, kept ...string) wire.Outputs {
+		o := wire.Outputs{Stamp: 1}
+		for _, id := range kept {
+			o.Kept = append(o.Kept, call(id))
+		}
+
+		if returned != "" {
+			o.Returned = call(returned).Messages
+		}
+
+		return o
+	}
+
+	for name, c := range map[string]struct {
+		known, saved, left wire.Outputs
+		mustSave           bool
+	}{
+		"nothing new is known":            {outputs("r", "a"), outputs("", "a"), outputs("", "a"), false},
+		"each has published the rest":     {outputs("r"), outputs("", "a"), outputs(""), true},
+		"each has published other topics": {outputs("", "b", "c", "d"), outputs("", "a", "d"), outputs("", "d"), true},
+		"the returned messages are out":   {outputs("", "a", "b", "c"), outputs("r", "c"), outputs("", "c"), true},
+		"they have become a publication":  {outputs("r"), outputs("", "a", "r"), outputs("", "r"), true},
+		"they are a known publication":    {outputs("", "a", "r"), outputs("r"), outputs("r"), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			r := &Relay{DB: &store.DB{Timing: timing.Durations{Forget: time.Hour}}}
+			first, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: c.known})
+			r.endTurn(first)
+
+			second, left, _ := r.takeTurn(t.Context(), Delivery{Outputs: c.saved})
+			if got, want := wire.AppendOutputs(nil, left), wire.AppendOutputs(nil, c.left); !bytes.Equal(got, want) {
+				t.Errorf("left is %q, want %q", got, want)
+			}
+
+			if mustSave := second.changes != second.saved; mustSave != c.mustSave {
+				t.Errorf("the progress must be saved: %t, want %t", mustSave, c.mustSave)
+			}
 		})
 	}
 }
