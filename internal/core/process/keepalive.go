@@ -58,7 +58,7 @@ func pingInterval(idleLimit time.Duration) time.Duration {
 // ping restarts the server's idle limit, and warns of a handler that outlasts the limit.
 func (t *Transaction) ping(began time.Time) {
 	limit, warning := t.p.DB.Settings.Idle, advice.SlowHandler
-	if prevented := t.Session.KeepAlive(limit); prevented {
+	if prevented := t.Session.KeepAlive(limit); prevented || t.missedPing {
 		warning, t.missedPing = advice.UnpingedHandler, true
 	}
 

@@ -18,14 +18,15 @@ type readAheader interface {
 }
 
 // KeepAlive restarts the server's idle limit, which then only ends the transactions of vanished hosts. It reports whether
-// that was impossible because user code has the transaction itself.
+// that was impossible because user code has the transaction itself. A running statement needs no ping.
 func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
 	limiter, ok := s.dialect.(store.IdleLimiter)
-	if !ok {
+	if !ok || !s.mu.TryLock() {
 		return false
 	}
+	defer s.mu.Unlock()
 
-	pinged := s.ifIdle(func(conn store.IdleConn) {
+	pinged := s.ifIdleLocked(func(conn store.IdleConn) {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
 
@@ -52,6 +53,11 @@ func (s *Session) ifIdle(fn func(conn store.IdleConn)) (called bool) {
 	}
 	defer s.mu.Unlock()
 
+	return s.ifIdleLocked(fn)
+}
+
+// ifIdleLocked is [Session.ifIdle] for a caller that holds s.mu.
+func (s *Session) ifIdleLocked(fn func(conn store.IdleConn)) (called bool) {
 	s.readAhead()
 
 	return s.cursor == nil && s.tx.IfIdle(s.exposed.Load, fn)

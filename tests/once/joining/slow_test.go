@@ -71,6 +71,18 @@ func TestSlowHandler(t *testing.T) {
 		})
 	}
 
+	testdb.ForEach(t, postgres, "gets no second warning for a ping during a statement", func(t *testing.T, db *testdb.DB) {
+		s := newImpatientService(t, db)
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			tx, _ := inbox.TxFromContext(ctx)
+
+			return cmp.Or(s.writeWith(ctx, tx, "before"), callSlowService(),
+				errorOf(s.joined.ExecContext(ctx, "SELECT pg_sleep($1)", (idleLimit/2).Seconds())))
+		}))
+		s.requireWarnings(t, "store-then-process", 1)
+	})
+
 	testdb.ForEach(t, postgres, "may wait between two rows", func(t *testing.T, db *testdb.DB) {
 		s := newImpatientService(t, db)
 
