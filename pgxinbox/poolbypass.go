@@ -39,7 +39,7 @@ func borrowTx(tx pgx.Tx) borrower {
 }
 
 func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (conn *pgxpool.Conn, release func(), err error) {
-	giveBack, err := bypass.Borrow(ctx, int(pool.Stat().MaxConns()), func(ctx context.Context) (err error) {
+	giveBack, err := bypass.BorrowFrom(ctx, int(pool.Stat().MaxConns()), watchExhaustion(pool), func(ctx context.Context) (err error) {
 		conn, err = pool.Acquire(ctx)
 
 		return err
@@ -52,6 +52,19 @@ func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (co
 		conn.Release()
 		giveBack()
 	}), nil
+}
+
+// watchExhaustion returns a function that reports whether all connections of a pool are in use, and none has been handed
+// out since the previous call. A connection that the pool is still opening is not in use.
+func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
+	handedOut := pool.Stat().AcquireCount()
+
+	return func() bool {
+		stat, before := pool.Stat(), handedOut
+		handedOut = stat.AcquireCount()
+
+		return stat.AcquiredConns() >= stat.MaxConns() && handedOut == before
+	}
 }
 
 // watched is the querier for a handler's goroutine. Its statements fail instead of waiting for that handler.

@@ -70,10 +70,18 @@ func bypassOf(route join.Route) *Bypass {
 	return &Bypass{route.Bypass}
 }
 
-// Borrow calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding the
-// whole pool. The caller calls giveBack when it has returned the connection.
+// Borrow is [Bypass.BorrowFrom] for modules that do not observe their pool.
 func (b *Bypass) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
-	return b.statement.Borrow(ctx, size, connect)
+	return b.BorrowFrom(ctx, size, nil, connect)
+}
+
+// BorrowFrom calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding the
+// whole pool. isExhausted reports whether all connections have stayed in use since its previous call. The caller calls
+// giveBack when it has returned the connection.
+func (b *Bypass) BorrowFrom(
+	ctx context.Context, size int, isExhausted func() bool, connect func(ctx context.Context) error,
+) (giveBack func(), err error) {
+	return b.statement.Borrow(ctx, bypass.Pool{Size: size, Connect: connect, IsExhausted: isExhausted})
 }
 
 // Watch calls send, which runs the statement in a server process, and cancels it if it waits for the handler's locks.

@@ -55,12 +55,21 @@ var (
 // starvedChecks is how many checks in a row must find that no connection is coming.
 const starvedChecks = 3
 
-// Borrow calls connect, which takes a connection from a pool of the given size. The caller calls giveBack when it has
-// returned the connection.
+// Pool is the pool that a statement takes its connection from.
+type Pool struct {
+	Size    int // 0 means no limit
+	Connect func(ctx context.Context) error
+
+	// IsExhausted reports whether all connections have stayed in use since its previous call. A pool needs it if it may not
+	// be the source of the handlers' transactions, because the number of handlers then proves nothing. It may be nil.
+	IsExhausted func() bool
+}
+
+// Borrow takes a connection from a pool. The caller calls giveBack when it has returned the connection.
 //
 // Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
 // waiting for the handlers, as a subscriber of watermill-sql does. The handler then gives way, unless it is the only handler.
-func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
+func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -68,7 +77,8 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 
 	held, stuck, isStuck := 0, 0, s.DB.WatchPool()
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
-		held, stuck = countIf(held, size > 0 && s.heldByHandlers() >= size), countIf(stuck, isStuck() && !s.isLentToOthers())
+		noneComing := !s.isLentToOthers()
+		held, stuck = countIf(held, s.handlersHoldAll(pool) && noneComing), countIf(stuck, isStuck() && noneComing)
 
 		switch {
 		case held >= starvedChecks:
@@ -80,7 +90,7 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 		return ctx.Err() == nil
 	})
 
-	err = connect(ctx)
+	err = pool.Connect(ctx)
 
 	stop()
 	s.waiting.Store(false)
@@ -91,10 +101,10 @@ func (s *Statement) Borrow(ctx context.Context, size int, connect func(ctx conte
 
 		return func() { s.borrowed.Add(-1) }, nil
 	case errors.Is(cause, errHeldByHandlers):
-		return nil, s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", size),
-			fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", max(size+1, store.SmallestSharedPool)))
+		return nil, s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size),
+			fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", max(pool.Size+1, store.SmallestSharedPool)))
 	case errors.Is(cause, errGivingWay):
-		return nil, s.giveWay(size)
+		return nil, s.giveWay(pool.Size)
 	default:
 		return nil, err
 	}
@@ -120,6 +130,13 @@ func countIf(series int, found bool) int {
 	}
 
 	return series + 1
+}
+
+// handlersHoldAll reports whether handlers account for all connections of a pool.
+func (h *Handler) handlersHoldAll(pool Pool) bool {
+	exhausted := pool.IsExhausted == nil || pool.IsExhausted()
+
+	return exhausted && pool.Size > 0 && h.heldByHandlers() >= pool.Size
 }
 
 // heldByHandlers counts the pool's connections that no handler can give back before it gets another connection: the

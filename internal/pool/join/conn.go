@@ -118,7 +118,8 @@ func (c *conn) takeReal(ctx context.Context, borrower *bypass.Statement) (err er
 		return connect(ctx)
 	}
 
-	if c.giveBack, err = borrower.Borrow(ctx, c.driver.pool.Stats().MaxOpenConnections, connect); err == nil {
+	pool := bypass.Pool{Size: c.driver.pool.Stats().MaxOpenConnections, Connect: connect}
+	if c.giveBack, err = borrower.Borrow(ctx, pool); err == nil {
 		c.backend, err = borrower.BackendID(ctx, c.real)
 	}
 
