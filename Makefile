@@ -65,7 +65,7 @@ test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, 
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
 		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(QUICK)
 
-# The workspace and the newest NATS server need Go 1.26, so on Go 1.25 `make test` uses older dependencies.
+# The workspace and the newest NATS server need Go 1.26. On Go 1.25, `make test` uses the oldest dependencies that the libraries allow.
 ifneq ($(filter go1.25%,$(shell GOWORK=off go env GOVERSION)),)
 test: WORKSPACE    = $(CURDIR)/bin/oldest-go/go.work
 test: OVERLAY      = '-overlay=$(CURDIR)/bin/oldest-go/overlay.json'

@@ -6,6 +6,21 @@ GOVULNCHECK_VERSION = v1.11.0
 test_short: ## Run the unit tests of all modules with -race; needs no servers
 	@$(TEST) $(SHORT:%=./%/...)
 
+# PostgreSQL and the metrics are optional for `make test`, but their clients have minimum versions too.
+.PHONY: test_oldest
+test_oldest: $(SERVERS) ## Run make test on the oldest Go, with the minimum versions in the libraries' go.mod files; installs PostgreSQL
+	@$(SERVERS) -with postgres -install
+	@GOTOOLCHAIN=go1.25.12 $(MAKE) --no-print-directory test QUICK='$(QUICK) ./metrics'
+
+# The other suites use a newer sarama, because this version can panic in the tests that cut connections; see docs/kafka.md.
+.PHONY: test_oldest_sarama
+test_oldest_sarama: RUN = OnKafka|Cooperative|InARebalance|Revoke|FullWindow
+test_oldest_sarama: $(SERVERS) ## Run Kafka's delivery and rebalance tests with the sarama version in brokers/kafka/go.mod
+	@rm -rf bin/oldest-sarama && mkdir bin/oldest-sarama && export GOWORK=$(CURDIR)/bin/oldest-sarama/go.work && \
+		go work init $(TOGETHER:%=$(CURDIR)/%) && \
+		go work edit -replace github.com/IBM/sarama=$$(awk '/IBM\/sarama/ {print $$1 "@" $$2}' brokers/kafka/go.mod)
+	@$(SERVERS) -with postgres,kafka -- env $(subst /go.work,/bin/oldest-sarama/go.work,$(TEST)) ./tests/brokers/prefetch
+
 .PHONY: test_release
 test_release: $(SERVERS) ## Install every module of HEAD outside the checkout, from a git URL and from a trial release
 	@$(SERVERS) -with mariadb -- env $(TEST) -tags release ./tests/repository/release
@@ -113,6 +128,10 @@ bench_figures: ## Measure all figures of docs/performance.md into bench/results.
 .PHONY: bench_report
 bench_report: ## Generate the tables and the chart of docs/performance.md from bench/results.json
 	@cd tests && go run ./bench/report
+
+.PHONY: docs_options
+docs_options: ## Generate docs/options.md from the doc comments of the options
+	@cd tests && go test -vet=off -count=1 -run TestOptionsPageIsCurrent ./repository/docs -renew-options
 
 .PHONY: up
 up: $(SERVERS) ## Start all servers, print their addresses, and keep them until you leave the shell

@@ -3,7 +3,7 @@ module github.com/watermill-inbox/inbox/archive
 go 1.26.0
 
 require (
-	github.com/ThreeDotsLabs/watermill v1.5.3
+	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/google/uuid v1.6.0
 	github.com/watermill-inbox/inbox v0.0.0-20261227103238-b0e48b7c5aff
 	go.uber.org/goleak v1.3.0

@@ -3,7 +3,7 @@ module github.com/watermill-inbox/inbox/pgxinbox
 go 1.25.0
 
 require (
-	github.com/ThreeDotsLabs/watermill v1.5.3
+	github.com/ThreeDotsLabs/watermill v1.5.1
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/watermill-inbox/inbox v0.0.0-20261227103238-b0e48b7c5aff
 )

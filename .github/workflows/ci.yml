@@ -36,7 +36,7 @@ jobs:
           make pin
       - run: bash .ci/run # also runs make test on the oldest and the newest Go
 
-  # The core with the dependencies in its own go.mod, which .ci/run does not use on the oldest Go.
+  # The core alone, on the exact Go version in its go.mod and with the race detector.
   oldest-go:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -3,7 +3,7 @@ module github.com/watermill-inbox/inbox/brokers/nats
 go 1.25.0
 
 require (
-	github.com/ThreeDotsLabs/watermill v1.5.3
+	github.com/ThreeDotsLabs/watermill v1.5.2
 	github.com/ThreeDotsLabs/watermill-nats/v2 v2.2.0
 	github.com/nats-io/nats.go v1.52.0
 	github.com/watermill-inbox/inbox v0.0.0-20261227103238-b0e48b7c5aff
@@ -20,6 +20,6 @@ require (
 	github.com/pkg/errors v0.9.1 // indirect
 	github.com/sony/gobreaker v1.0.0 // indirect
 	golang.org/x/crypto v0.51.0 // indirect
-	golang.org/x/sync v0.19.0 // indirect
+	golang.org/x/sync v0.10.0 // indirect
 	golang.org/x/sys v0.44.0 // indirect
 )
