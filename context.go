@@ -1,6 +1,7 @@
 package inbox
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/jmoiron/sqlx"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -192,7 +194,8 @@ func openTx(ctx context.Context) *process.Tx {
 // Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the
 // transaction of [Inbox.Middleware], but the transaction stays open during the call, and each running handler needs a
 // second connection. In a transaction, Once returns an error without calling fn if no connection is available or the
-// database is SQLite.
+// database is SQLite. It also does so if reading the saved results takes more than 10 seconds. If saving takes that long,
+// Once logs an error and returns the result, and the inbox saves the result if the transaction rolls back.
 //
 // With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event makes
 // the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and they are acked.
@@ -276,13 +279,28 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return nil, err
 	}
 
-	unleased := a.Source.HasOutlivedLease()
-	if err := keeper.Keep(context.WithoutCancel(ctx), event, step, result, unleased); err != nil { // the handler can go on with the result
-		db.Settings.Logger.Error("Inbox could not save the result of a step, so the next attempt would repeat the call; check the database", err,
-			fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step}))
+	ctx = context.WithoutCancel(ctx)
+	done := store.Step{Name: step, Result: bytes.Clone(result)}
+
+	if err := keeper.Keep(ctx, event, done, a.Source.HasOutlivedLease()); errors.Is(err, store.ErrStepTimeout) {
+		advice.SlowStep.Log(db.Settings.Logger, err, stepFields(event, step))
+		tx.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
+	} else {
+		logUnsaved(db, event, step, err)
 	}
 
 	return result, nil
+}
+
+// logUnsaved logs the error of saving a result, if there is any. The handler can go on with the result.
+func logUnsaved(db *store.DB, event store.Event, step string, err error) {
+	if err != nil {
+		advice.UnsavedStep.Log(db.Settings.Logger, err, stepFields(event, step))
+	}
+}
+
+func stepFields(event store.Event, step string) watermill.LogFields {
+	return fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step})
 }
 
 // readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a duplicate.

@@ -1,8 +1,10 @@
 package inbox
 
-// This file adapts the API of earlier versions to the current one. docs/upgrading.md lists the differences.
+// This file adapts the API of earlier versions to the current one. The manual lists the differences:
+// https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#deprecated-api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,9 +17,11 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/admit"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 	"github.com/watermill-inbox/inbox/internal/worker"
@@ -83,6 +87,50 @@ func (ib *Inbox) Search(ctx context.Context, id string, limit int) ([]Entry, err
 	}
 
 	return ib.collectEntries(ctx, Filter{EventID: id, Limit: limit})
+}
+
+// DeadLetterQuery selects dead letters for [Inbox.SearchDeadLetters]. Zero fields match everything.
+//
+// Deprecated: Use [MessageQuery] with the State [StateDead].
+type DeadLetterQuery struct {
+	Consumer string
+	// Error is a case-insensitive substring of the last error.
+	Error string
+	// Payload is an exact substring of the payload.
+	Payload string
+	// Limit is the largest number of entries that one call returns. The default is 100.
+	Limit int
+	// Cursor continues the search from where an earlier call stopped.
+	Cursor string
+}
+
+// SearchDeadLetters returns matching dead letters, newest first, without their messages and topics.
+//
+// Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads or skip other
+// consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of
+// another call to scan them.
+//
+// Deprecated: Use [Inbox.SearchMessages] with MessageQuery{State: StateDead}. The two methods' cursors are not interchangeable.
+func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entries []Entry, next string, err error) {
+	const defaultLimit = 100
+
+	from, ok := operator.ParseCursor(q.Cursor)
+
+	switch {
+	case !ok:
+		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Cursor %q is not from an earlier search", identity.Printable(q.Cursor))
+	case q.Limit < 0:
+		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Limit %d must not be negative", q.Limit)
+	}
+
+	search := operator.Search{Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit)}
+
+	found, last, err := operator.For(ib.db).SearchDeadLetters(ctx, search, from)
+	if err != nil {
+		return nil, "", fmt.Errorf("inbox: searching dead letters: %w", err)
+	}
+
+	return entriesOf(found), operator.FormatCursor(last), nil
 }
 
 func (ib *Inbox) collectEntries(ctx context.Context, f Filter) ([]Entry, error) {
@@ -176,9 +224,9 @@ func (d deprecatedConfig) configure(db *store.DB) {
 }
 
 // WithLockTimeout limits how long the middleware waits for another transaction that is processing the same event (on
-// SQLite, for any writer) before it returns [ErrInFlight]. It does not affect the handler's statements, and costs up
-// to three more statements per transaction. d is rounded up to milliseconds (on MySQL, to seconds), and must be
-// shorter than [WithTxTimeout].
+// SQLite, for any writer) before it returns [ErrInFlight]. It does not affect the handler's statements, and costs up to
+// three more statements per transaction. d is rounded up to milliseconds (on MySQL, to seconds), and must be shorter
+// than [WithTxTimeout]. By default, the database's lock timeout applies.
 //
 // Deprecated: Use [WithTxTimeout], or set the database's lock timeout in the DSN.
 func WithLockTimeout(d time.Duration) Option {
@@ -189,7 +237,7 @@ func WithLockTimeout(d time.Duration) Option {
 }
 
 // WithMaxTxRetries sets how many times a transaction is retried after a serialization failure, a deadlock or SQLite's
-// "busy" before the error is returned. n must be at least 1, and defaults to 10.
+// "busy" before the error is returned. n must be at least 1. The default is 10.
 //
 // Deprecated: Keep the default. A message that still fails is redelivered.
 func WithMaxTxRetries(n int) Option {
@@ -198,7 +246,8 @@ func WithMaxTxRetries(n int) Option {
 
 // WithCrashGuard makes the middleware count each attempt before it begins, so that a message that kills the process
 // becomes a dead letter. It requires [WithMaxAttempts] as an option of [New], and costs two more transactions per
-// event. A crash counts for every message in flight, and concurrent deliveries of an event count separately.
+// event. A crash counts for every message in flight, and concurrent deliveries of an event count separately. By
+// default, the middleware does not count crashes.
 //
 // Deprecated: Use [Inbox.Subscriber], which counts crashes without an option.
 func WithCrashGuard() Option {
@@ -279,7 +328,7 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 
 	if a.ib.deprecated.crashGuard {
 		if err := a.counter.Undo(ctx); err != nil {
-			a.ib.logger.Error("Inbox could not correct the number of attempts; requeue the message if it becomes a dead letter too early", err, fieldsOf(a.event))
+			advice.UncorrectedAttempts.Log(a.ib.logger, err, fieldsOf(a.event))
 		}
 	}
 
@@ -313,7 +362,7 @@ func (a countedAttempt) countFailure(ctx context.Context, cause error) error {
 func (a countedAttempt) storeDeadLetter(ctx context.Context, attempts int, cause error) error {
 	stored, err := a.counter.StoreDeadLetter(ctx, a.msg, attempts, cause)
 	if stored {
-		a.ib.logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", cause, fieldsOf(a.event))
+		advice.DeadLetter.Log(a.ib.logger, cause, fieldsOf(a.event))
 		a.ib.reporter.Dead(ctx, identity.Event(a.event), cause)
 	}
 

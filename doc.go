@@ -12,24 +12,66 @@
 //	events, err := ib.Publisher("events", publisher)
 //	...
 //	repo, bus := NewRepository(ib.DB()), NewEventBus(events)
-//	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware) // last
+//	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware) // Timeout goes after the inbox
 //	go ib.Run(ctx)
 //
-// [Inbox.Middleware] runs each handler in a transaction. Statements of [Inbox.DB] and messages of [Inbox.Publisher] join
-// that transaction through the message's context, and [TxFromContext] returns it. The service keeps its own retries,
-// order and poison queue.
+// [Inbox.Middleware] runs each handler in one transaction. Statements of [Inbox.DB] and messages of [Inbox.Publisher] join
+// that transaction through the message's context. The service keeps its own retries, order and poison queue. This is step 1,
+// and most services need no more. [Getting started] adds it to a service, and the [manual] has a guide for each task below.
 //
-// As an optional second step, [Inbox.AddHandler] lets the inbox retry failed messages and keep dead letters. The package
-// cqrsinbox does the same for Watermill's CQRS processors.
+// # Setting up (step 1)
 //
-// # Long handlers
+//   - Create the inbox and its tables: [New] and [Inbox.Migrate], or [Schema] for another migration tool.
+//   - Handle each event once: [Inbox.Middleware], or [Pick] if each tenant has an inbox. [WithoutHandlers] excludes handlers.
+//   - Delete old records and send heartbeats: [Inbox.Run] and [WithRetention].
+//   - Look up a default: the page [Options].
+//   - Add brokers, CQRS, pgx, metrics or the console: the page [Modules].
 //
-// A transaction that stays open during a slow call occupies a connection, and keeps the broker waiting for its ack. For
-// such handlers, wrap the broker's subscriber with [Inbox.Subscriber]. It stores events, acks them at once, and
-// dispatches them to the same router, with leases, retries and dead letters. The handler makes the slow call first, and
-// then writes in [InTx], which completes the event in the same transaction.
+// # Inside a handler
 //
-//	subscriber, err = ib.Subscriber("mailer", subscriber)
+//   - Write to the database: [Inbox.DB], or the transaction itself from [TxFromContext] or [SqlxTxFromContext].
+//   - Publish messages: [Inbox.Publisher], returned messages, or [WithOutbox].
+//   - Act after the commit: [AfterCommit]. Write outside the transaction: [WithoutTx].
+//   - Roll back and ack: [ErrSkip]. Roll back only a part: [InTx].
+//   - Get an idempotency key for another service: [EventFromContext] and [KeyOf].
+//
+// # Retries and dead letters (step 2)
+//
+// [Inbox.AddHandler] and [Inbox.AddConsumerHandler] replace the router's methods. The inbox then stores a failed message,
+// retries it, and finally keeps it as a dead letter. The package [github.com/watermill-inbox/inbox/cqrsinbox] does the same for
+// Watermill's CQRS processors.
+//
+//   - Set the retries: [WithMaxAttempts], [WithBackoff] and [WithHandlerTimeout].
+//   - Decide in the handler: [Reject] gives up, [RetryAfter] postpones, and [AttemptFromContext] returns the attempt's number.
+//   - Keep the order after a failure: [WithOrderingKey] together with [WithStoreOnFailure], and [WithStrictOrder].
+//
+// # Slow handlers (step 3)
+//
+// A transaction that stays open during a slow call occupies a connection, and keeps the broker waiting for its ack. For such
+// handlers, wrap the broker's subscriber with [Inbox.Subscriber]. It stores events, acks them at once, and dispatches them to
+// the same router, with leases, retries and dead letters.
+//
+//   - Call another service, and keep its answer for later attempts: [Once].
+//   - Then write and complete the event in one transaction: [InTx].
+//   - Record the handler's errors: [RecordErrors]. Set the number of parallel calls: [WithConcurrency].
+//
+// # Throughput
+//
+//   - Let several messages share a transaction: [WithBatching]. Write their rows in one statement: [Batch].
+//   - Keep a large table fast: [WithPartitioning] on PostgreSQL, and [WithShardKey] on Vitess.
+//
+// # Operating
+//
+// The command line and the console are built on these methods, so most services do not call them.
+//
+//   - Check a service: [Inbox.Ready] for probes, [Inbox.Health] for its consumers, and [Inbox.Check] for risky settings.
+//   - Count and observe: [Inbox.Stats], [Inbox.Activity], [Inbox.Processes] and [Hooks].
+//   - Find events: [Inbox.Entries] by state, id or key, and [Inbox.SearchMessages] by content.
+//   - Handle a dead letter again: [Inbox.Requeue] and [Inbox.RequeueEdited].
+//   - Give up on an event: [Inbox.Discard] for a dead letter, and [Inbox.Cancel] for a waiting message.
+//   - Remove an event's data: [Inbox.Erase]. Let a processed event be handled again: [Inbox.Forget].
+//   - Stop a consumer for a while: [Inbox.Pause] and [Inbox.Resume].
+//   - Move records: [Inbox.Import], [Inbox.CopyProcessed], [Inbox.CopyUnfinished] and [WithArchive].
 //
 // # Guarantees
 //
@@ -46,8 +88,8 @@
 // Effects outside the transaction, such as an e-mail or a payment, happen each time the handler runs. Pass the event's
 // key as the idempotency key ([KeyOf]), or return a message and make the call in a handler of its own. Events with
 // different ids are different events, even if they mean the same: add a unique business key to your own tables where
-// that matters. The inbox cannot help with messages that are acked before the middleware runs. docs/rules.md lists the
-// rules that the inbox cannot enforce.
+// that matters. The inbox cannot help with messages that are acked before the middleware runs. The page [Rules] lists
+// the rules that the inbox cannot enforce.
 //
 // # Event ids
 //
@@ -56,10 +98,21 @@
 // attributes and then to the topic and the message's UUID. Ids are compared byte by byte, in the form of a 16-byte key
 // ([KeyOf]). Producers should use UUIDv7 or ULID: keys are then ordered by time.
 //
+//   - Find the id or the source elsewhere: [WithEventID], [WithSource] and [WithKnownProducers].
+//   - Rename a handler without handling its events again: [WithFormerIdentity].
+//
 // # Errors
 //
 // If the middleware returns an error, the router nacks the message. Errors of the handler are returned unchanged. The
 // inbox's own errors begin with "inbox:" and name the event. Use errors.Is to recognise [ErrNoEventID],
 // [ErrNoConsumer], [ErrAlreadyAcked], [ErrInFlight], [ErrLeaseLost], [ErrTooOld] and [ErrNotMigrated]. Errors and log
-// lines never contain payloads. Warnings and errors go to [log/slog.Default], unless [WithLogger] is set.
+// lines never contain payloads. Warnings and errors go to [log/slog.Default], unless [WithLogger] is set. The page
+// [Warnings] explains each warning, and [WithoutWarnings] silences a warning by its name.
+//
+// [Getting started]: https://github.com/watermill-inbox/inbox/blob/main/docs/getting-started.md
+// [manual]: https://github.com/watermill-inbox/inbox/blob/main/docs/README.md
+// [Options]: https://github.com/watermill-inbox/inbox/blob/main/docs/options.md
+// [Modules]: https://github.com/watermill-inbox/inbox/blob/main/docs/modules.md
+// [Rules]: https://github.com/watermill-inbox/inbox/blob/main/docs/rules.md
+// [Warnings]: https://github.com/watermill-inbox/inbox/blob/main/docs/warnings.md
 package inbox

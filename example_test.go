@@ -59,31 +59,6 @@ func Example() {
 	}
 }
 
-// A handler's messages go out after its commit if they carry its context.
-func ExampleInbox_Publisher() {
-	var (
-		ib     *inbox.Inbox // see New
-		router *message.Router
-		broker = gochannel.NewGoChannel(gochannel.Config{}, nil) // or RabbitMQ, Kafka, NATS, SQL
-	)
-
-	events, err := ib.Publisher("events", broker)
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	router.AddMiddleware(ib.Middleware)
-	router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
-		ctx := msg.Context()
-
-		if _, err := ib.DB().ExecContext(ctx, `INSERT INTO charges (order_id) VALUES ($1)`, string(msg.Payload)); err != nil {
-			return err
-		}
-
-		return events.Publish("charged", message.NewMessageWithContext(ctx, watermill.NewULID(), msg.Payload))
-	})
-}
-
 // The key can be computed anywhere, without a database.
 func ExampleKeyOf() {
 	fmt.Println(inbox.KeyOf(inbox.Event{
@@ -143,35 +118,6 @@ func ExampleWithEventID() {
 	router.AddMiddleware(ib.Middleware)
 }
 
-// This handler calls another service. Messages are stored and acked first, so the call may be slow.
-func ExampleInbox_Subscriber() {
-	var (
-		ib     *inbox.Inbox       // from inbox.New
-		router *message.Router    // from message.NewRouter
-		broker message.Subscriber // RabbitMQ, Kafka, NATS, ...
-		send   func(ctx context.Context, idempotencyKey string, order []byte) error
-	)
-
-	subscriber, err := ib.Subscriber("mailer", broker, inbox.WithConcurrency(8), inbox.WithMaxAttempts(5))
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	router.AddMiddleware(inbox.RecordErrors) // so that a dead letter says why
-	router.AddConsumerHandler("mailer", "orders", subscriber, func(msg *message.Message) error {
-		event, _ := inbox.EventFromContext(msg.Context())
-		if err := send(msg.Context(), inbox.KeyOf(event).String(), msg.Payload); err != nil {
-			return err // dispatched again later
-		}
-
-		return inbox.InTx(msg.Context(), func(tx *sql.Tx) error { // completes the message when it commits
-			_, err := tx.ExecContext(msg.Context(), `INSERT INTO mails (order_id) VALUES ($1)`, string(msg.Payload))
-
-			return err
-		})
-	})
-}
-
 // Old events are deleted in the background, by one process at a time.
 func ExampleInbox_Run() {
 	db, err := sql.Open("postgres", "postgres://localhost/shop?sslmode=disable")
@@ -188,30 +134,6 @@ func ExampleInbox_Run() {
 	defer stop()
 
 	if err := ib.Run(ctx); err != nil { // blocks until ctx ends: usually in a goroutine
-		log.Fatal(err)
-	}
-}
-
-// Messages that failed because a service was down are handled again once it is back.
-func ExampleInbox_Requeue() {
-	var (
-		ctx = context.Background()
-		ib  *inbox.Inbox // from inbox.New
-	)
-
-	var keys []inbox.Key // requeued only after the loop, which would find those again that fail again
-
-	for entry, err := range ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Brief: true}) {
-		if err != nil {
-			log.Fatal(err)
-		}
-
-		if strings.Contains(entry.LastError, "mail server unavailable") {
-			keys = append(keys, entry.Key)
-		}
-	}
-
-	if _, err := ib.Requeue(ctx, keys...); err != nil {
 		log.Fatal(err)
 	}
 }

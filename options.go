@@ -15,8 +15,9 @@ import (
 )
 
 // Option configures an [Inbox]. An invalid value (nil, empty, not positive, or in conflict with another option) makes
-// [New] and [Schema] return an error that names the option. When an option is given twice, the last value wins, except
-// for [WithHooks].
+// [New] and [Schema] return an error that names the option. When an option is given twice, the last value wins. The
+// exceptions are [WithHooks], [WithoutHandlers] and [WithoutWarnings], which accumulate, and [WithConsumerTxOptions],
+// which has a value for each consumer.
 type Option interface {
 	apply(c *config) error
 }
@@ -103,12 +104,13 @@ func WithEventType(fn func(*message.Message) string) Option {
 // The consumer is part of an event's identity: two handlers on one topic both process an event, and all events are new
 // to a consumer that was renamed.
 func WithConsumer(fn func(*message.Message) string) Option {
-	return optionFunc(checked(fn != nil, func(c *config) { c.consumer = fn }, "WithConsumer: function is nil"))
+	return optionFunc(checked(fn != nil, func(c *config) { c.consumer, c.namesConsumers = fn, true }, "WithConsumer: function is nil"))
 }
 
-// WithoutHandlers leaves the router's handlers with these names as they would be without the inbox. Use it for broadcast
-// handlers, such as a cache invalidation that every instance of a service receives on a queue of its own. The instances share the
-// handler's name, so the inbox would let only one of them handle each event.
+// WithoutHandlers leaves the router's handlers with these names as they would be without the inbox. By default, no
+// handler is excluded. Use it for broadcast handlers, such as a cache invalidation that every instance of a service
+// receives on a queue of its own. The instances share the handler's name, so the inbox would let only one of them
+// handle each event.
 //
 // [Inbox.Middleware], [Inbox.AddHandler] and the package cqrsinbox call these handlers for every delivery and without a
 // transaction, so [Inbox.DB] and [Inbox.Publisher] act at once. [Inbox.Subscriber] refuses the names. A name must not be empty.
@@ -123,9 +125,9 @@ func (c *config) isExcluded(msg *message.Message) bool {
 	return len(c.excluded) > 0 && slices.Contains(c.excluded, message.HandlerNameFromCtx(msg.Context()))
 }
 
-// WithEventTime sets a function that finds the time of events whose id has no time. A UUIDv7 or a ULID has a time.
-// Events with a time are stored in order of time, which keeps the index small, and are partitioned by it, see
-// [WithPartitioning]. By default, other ids have no time.
+// WithEventTime sets a function that finds the time of events whose id has no time. Events with a time are stored in
+// order of time, which keeps the index small, and are partitioned by it, see [WithPartitioning]. By default, an event
+// has a time only if its id is a UUIDv7 or a ULID.
 //
 // The time must come from the producer, and be the same each time the event is delivered or published: use neither the
 // broker's timestamp nor the current time. It is part of an event's identity, to the millisecond, so adding, changing
@@ -134,11 +136,11 @@ func WithEventTime(fn func(*message.Message) (time.Time, bool)) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.eventTime = fn }, "WithEventTime: function is nil"))
 }
 
-// WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own, READ COMMITTED
-// on PostgreSQL. At REPEATABLE READ and above, a concurrent duplicate causes a serialization failure on PostgreSQL, and
-// the inbox retries. On MySQL, the inbox replaces the server's REPEATABLE READ for batches, and for a consumer that could
-// read outdated rows. It never changes a level that is set here.
-// SQLite is always serializable. ReadOnly and levels that the database does not support are errors.
+// WithTxOptions sets the isolation level of handlers' transactions. The default is the database's own level, which is
+// READ COMMITTED on PostgreSQL; on MySQL, the inbox replaces the server's REPEATABLE READ for batches, and for a
+// consumer that could read outdated rows. At REPEATABLE READ and above, a concurrent duplicate causes a serialization
+// failure on PostgreSQL, and the inbox retries. The inbox never changes a level that is set here. SQLite is always
+// serializable. ReadOnly and levels that the database does not support are errors.
 func WithTxOptions(o *sql.TxOptions) Option {
 	return optionFunc(func(c *config) (err error) {
 		if c.txOptions, err = c.copyTxOptions(o); err != nil {
@@ -149,8 +151,10 @@ func WithTxOptions(o *sql.TxOptions) Option {
 	})
 }
 
-// WithConsumerTxOptions is [WithTxOptions] for one consumer, which by default is the name of the router's handler. It has
-// precedence, and may be given once for each consumer. Use it if a single repository asks BeginTx for a stricter level.
+// WithConsumerTxOptions sets the isolation level of one consumer's transactions. The consumer is usually the name of
+// the router's handler. The option has precedence over [WithTxOptions], and may be given once for each consumer. Use it
+// if a single repository asks BeginTx for a stricter level. By default, every consumer has the level of
+// [WithTxOptions].
 func WithConsumerTxOptions(consumer string, o *sql.TxOptions) Option {
 	return optionFunc(func(c *config) error {
 		if consumer == "" {
@@ -206,7 +210,7 @@ func WithTxTimeout(d time.Duration) Option {
 // must return a publisher that writes through tx, such as that of watermill-sql, with or without Watermill's forwarder.
 // The publisher is not closed.
 //
-// By default, the messages are stored with the event, and the router publishes them after each delivery of the event.
+// By default, the messages are stored with the event, and the router publishes them after the commit.
 func WithOutbox(fn func(tx *sql.Tx) (message.Publisher, error)) Option {
 	return optionFunc(checked(fn != nil, func(c *config) { c.outbox = fn }, "WithOutbox: function is nil"))
 }
@@ -245,9 +249,10 @@ func WithBatching(maxMessages int) Option {
 }
 
 // WithoutPreparedStatements stops the inbox from preparing its statements, for proxies that pool transactions, such as
-// PgBouncer before 1.21. With lib/pq this costs one more round trip per statement, unless the DSN has
-// binary_parameters=yes. Also use it with pgx's stdlib.OpenDBFromPool, which keeps no idle connections: database/sql
-// would prepare the statements again for each event, whereas pgx caches its own.
+// PgBouncer before 1.21. By default, the inbox prepares its statements. With lib/pq the option costs one more round
+// trip per statement, unless the DSN has binary_parameters=yes. Also use it with pgx's stdlib.OpenDBFromPool, which
+// keeps no idle connections: database/sql would prepare the statements again for each event, whereas pgx caches its
+// own.
 func WithoutPreparedStatements() Option {
 	return optionFunc(func(c *config) error {
 		c.unprepared = true
@@ -256,7 +261,8 @@ func WithoutPreparedStatements() Option {
 	})
 }
 
-// WithHooks registers [Hooks]. If the option is given several times, all hooks are called in the order of registration.
+// WithHooks registers [Hooks], which report outcomes such as a duplicate or a dead letter. By default, there are no
+// hooks. If the option is given several times, all hooks are called in the order of registration.
 func WithHooks(h Hooks) Option {
 	return optionFunc(func(c *config) error {
 		c.hooks = c.hooks.followedBy(h)

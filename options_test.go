@@ -39,6 +39,10 @@ func TestNew_refuses_bad_options_and_names_them(t *testing.T) {
 		{"WithBatching(-1)", []inbox.Option{inbox.WithBatching(-1)}},
 		{"WithBatching(10001)", []inbox.Option{inbox.WithBatching(10_001)}},
 		{"WithLogger", []inbox.Option{inbox.WithLogger(nil)}},
+		{`WithoutWarnings: no warning has the name "Broadcast"`, []inbox.Option{inbox.WithoutWarnings("broadcast", "Broadcast")}},
+		{`WithoutWarnings: no warning has the name ""`, []inbox.Option{inbox.WithoutWarnings("")}},
+		{`WithoutWarnings: "dead-letter" cannot be silenced`, []inbox.Option{inbox.WithoutWarnings("dead-letter")}},
+		{`WithoutWarnings: "kafka-split-key" cannot be silenced`, []inbox.Option{inbox.WithoutWarnings("kafka-split-key")}},
 	}
 
 	for _, test := range tests {

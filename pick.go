@@ -46,6 +46,8 @@ func (ib *Inbox) pickedMiddleware(handler weak.Pointer[message.HandlerFunc]) mes
 		return *cached.(*message.HandlerFunc)
 	}
 
+	ib.activity.OnDemand.Store(true)
+
 	wrapped := ib.Middleware(func(msg *message.Message) ([]*message.Message, error) { return (*handler.Value())(msg) })
 
 	if cached, ok = ib.picked.LoadOrStore(handler, &wrapped); !ok {

@@ -1,12 +1,11 @@
 package inbox
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -27,7 +26,7 @@ type Process struct {
 	Program, Version, LibraryVersion string
 
 	State ProcessState
-	// Replaced reports that a process which is not alive has a successor, or that live processes have all of its consumers.
+	// Replaced reports that the process has ended, and that live processes run all of its consumers.
 	Replaced bool
 
 	StartedAt, LastHeartbeat time.Time
@@ -61,7 +60,7 @@ type ProcessState string
 // The states of a process.
 const (
 	ProcessAlive   ProcessState = "alive"
-	ProcessSilent  ProcessState = "silent"  // no heartbeat for 12 s: it was killed, is frozen, or cannot write to the database
+	ProcessSilent  ProcessState = "silent"  // no heartbeat for 12 s: it has exited without waiting for Inbox.Run, is frozen, or cannot write to the database
 	ProcessStopped ProcessState = "stopped" // Inbox.Run has returned
 )
 
@@ -71,6 +70,8 @@ type ProcessConsumer struct {
 	// Subscribed reports that the consumer has a subscription of [Inbox.Subscriber] or [Inbox.AddHandler], and Unsubscribed that
 	// all of them have ended. Under [Inbox.Middleware] alone, both are false.
 	Subscribed, Unsubscribed bool
+	// Unready is why the process cannot receive the consumer's messages, see [Inbox.Health]. It is empty if the process can.
+	Unready string
 	// Succeeded, Failed and Duplicates count since the process started, as the [Hooks] Processed, Failed and Duplicate do.
 	// Failed includes messages that could not be identified.
 	Succeeded, Failed, Duplicates int64
@@ -92,23 +93,28 @@ type ProcessConsumer struct {
 // it is replaced, a silent process is listed for an hour, and a stopped process not at all. Processes of earlier versions of the
 // library, and processes that do not call [Inbox.Run], are never listed.
 func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error) {
-	snapshot, err := heartbeat.Read(ctx, ib.db)
-	if err != nil {
-		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
+	_, processes, err = ib.readProcesses(ctx)
+
+	return processes, err
+}
+
+func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot, processes []Process, err error) {
+	if snapshot, err = heartbeat.Read(ctx, ib.db); err != nil {
+		return snapshot, nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
 	}
 
 	found := snapshot.Processes()
 
 	recorded, err := ib.findRecorded(ctx, found)
 	if err != nil {
-		return nil, fmt.Errorf("inbox: looking up failing events: %w", err)
+		return snapshot, nil, fmt.Errorf("inbox: looking up failing events: %w", err)
 	}
 
 	for _, p := range found {
 		processes = append(processes, processOf(p, recorded))
 	}
 
-	return processes, nil
+	return snapshot, processes, nil
 }
 
 // findRecorded returns the keys of the failing events that any process has since handled or stored.
@@ -154,7 +160,7 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
 	for _, name := range slices.Sorted(maps.Keys(p.Consumers)) {
 		c := p.Consumers[name]
 		process.Consumers = append(process.Consumers, ProcessConsumer{
-			Consumer: name, Subscribed: c.Subscribed, Unsubscribed: c.Unsubscribed,
+			Consumer: name, Subscribed: c.Subscribed, Unsubscribed: c.Unsubscribed, Unready: c.NotReady(),
 			Succeeded: c.Succeeded, Failed: c.Failed, Duplicates: c.Duplicates,
 			LastSuccess: c.LastSuccess.Time(), LastFailure: c.LastFailure.Time(), FailingFor: c.FailingFor(),
 			Running: c.Running, LongestAttempt: c.LongestAttempt, LongestEventID: c.LongestEventID,
@@ -172,46 +178,6 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
 	}
 
 	return process
-}
-
-// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than tolerance: it
-// is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event keeps failing,
-// or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other causes after a minute. The
-// sentences are for people, and may change.
-func (p Process) Stalls(tolerance time.Duration) (stalls []string) {
-	name := p.name()
-
-	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
-		return []string{fmt.Sprintf("%s%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
-			name, p.describeConsumers(), p.Silence.Round(time.Second))}
-	}
-
-	if p.State != ProcessAlive {
-		return nil
-	}
-
-	limit := cmp.Or(tolerance, time.Minute)
-
-	for _, c := range p.Consumers {
-		if c.LongestAttempt > limit {
-			stalls = append(stalls, fmt.Sprintf("%q has been handling event %q for %s in %s", c.Consumer, c.LongestEventID, c.LongestAttempt.Round(time.Second), name))
-		}
-
-		if c.StuckError != "" && c.StuckFor >= tolerance {
-			stalls = append(stalls, fmt.Sprintf("%q is stuck on event %q in %s: %s", c.Consumer, c.StuckEventID, name, c.StuckError))
-		} else if c.FailingFor > limit {
-			stalls = append(stalls, fmt.Sprintf("%q has failed every attempt for %s in %s", c.Consumer, c.FailingFor.Round(time.Second), name))
-		}
-
-		isStall := func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected && e.FailingFor > limit }
-		if i := slices.IndexFunc(p.Failing, isStall); i >= 0 {
-			e := p.Failing[i]
-			stalls = append(stalls, fmt.Sprintf("%q keeps failing on event %q, %d times in %s, in %s: %s",
-				c.Consumer, e.EventID, e.Failures, e.FailingFor.Round(time.Second), name, e.LastError))
-		}
-	}
-
-	return stalls
 }
 
 // DescribeEvent says what the heartbeat knows of an event that may not be on record, in one sentence for each consumer's name:
@@ -261,42 +227,32 @@ func (p Process) IgnoresPause(consumer string) bool {
 	})
 }
 
+// pauseSupport reports whether a live process ignores a pause of the consumer, and whether some live process obeys it.
+func pauseSupport(processes []Process, consumer string, a heartbeat.Availability) (ignored, obeyed bool) {
+	obeyed = slices.ContainsFunc(processes, func(p Process) bool {
+		return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer && c.Subscribed })
+	})
+	awaitsFirstMessage := a.Middleware && a.Ready > 0 && !obeyed
+
+	return awaitsFirstMessage || slices.ContainsFunc(processes, func(p Process) bool { return p.IgnoresPause(consumer) }), obeyed
+}
+
 // checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
-	processes, _ := ib.Processes(ctx) // heartbeats that cannot be read are no evidence
-
-	obeys := func(p Process) bool {
-		return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer && c.Subscribed })
-	}
-
-	i := slices.IndexFunc(processes, func(p Process) bool { return p.IgnoresPause(consumer) })
-	if i < 0 || slices.ContainsFunc(processes, obeys) {
+	snapshot, processes, _ := ib.readProcesses(ctx) // heartbeats that cannot be read are no evidence
+	if ignored, obeyed := pauseSupport(processes, consumer, snapshot.Availability()[consumer]); !ignored || obeyed {
 		return nil
 	}
 
-	return fmt.Errorf("inbox: %w: %q runs under the middleware alone in %s; stop the service instead, "+
-		"or use Inbox.AddHandler (step 2 of docs/getting-started.md)", ErrNotPausable, consumer, processes[i].name())
+	return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
+		"or use Inbox.AddHandler (step 2 of docs/getting-started.md)", ErrNotPausable, consumer)
 }
 
-func (p Process) name() string {
-	return fmt.Sprintf("process %d on %s", p.PID, cmp.Or(p.Host, "an unknown host"))
-}
+func (p Process) name() string { return heartbeat.Name(p.PID, p.Host) }
 
-func (p Process) describeConsumers() string {
-	const most = 3
+// noteHandler tells the heartbeat of a handler whose consumer has no name until the returned function is called for a message.
+func (ib *Inbox) noteHandler() (noteMessage func()) {
+	ib.activity.Unnamed.Add(1)
 
-	var names []string
-	for _, c := range p.Consumers[:min(len(p.Consumers), most)] {
-		names = append(names, c.Consumer)
-	}
-
-	if len(p.Consumers) > most {
-		names = append(names, "…")
-	}
-
-	if len(names) == 0 {
-		return ""
-	}
-
-	return " (" + strings.Join(names, ", ") + ")"
+	return sync.OnceFunc(func() { ib.activity.Unnamed.Add(-1) })
 }

@@ -191,9 +191,17 @@ func (ib *Inbox) Resume(ctx context.Context, consumer string) error {
 	return ib.pause(ctx, consumer, false, operator.Decision{})
 }
 
-func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
+func checkConsumerName(consumer string) error {
 	if consumer == "" || identity.Printable(consumer) != consumer { // there is no such subscriber
 		return fmt.Errorf("inbox: %w: %q is not a valid consumer name", ErrNoConsumer, identity.Printable(consumer))
+	}
+
+	return nil
+}
+
+func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d operator.Decision) error {
+	if err := checkConsumerName(consumer); err != nil {
+		return err
 	}
 
 	if paused {
@@ -232,7 +240,7 @@ const (
 	ResolutionExpired   = ResolutionKind(wire.Expired)   // by [WithDeadLetterRetention]
 )
 
-// Attribution records who took an action that does not give an event up: an edit or a pause.
+// Attribution records who took an action that does not give an event up: an edit, a pause or a mark.
 type Attribution struct {
 	// At is when the action was taken, on the database's clock. Methods that take an Attribution ignore it.
 	At time.Time

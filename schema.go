@@ -11,10 +11,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// WithRowLevelSecurity makes [Inbox.Migrate] and [Schema] enable PostgreSQL's row-level security on the inbox's tables and
-// partitions. Every role except their owner then needs policies, and pg_dump needs a role that owns them or has BYPASSRLS. See
-// docs/security.md. It is off by default, but omitting the option never disables it on existing tables. With other dialects
-// the option is an error.
+// WithRowLevelSecurity makes [Inbox.Migrate] and [Schema] enable PostgreSQL's row-level security on the inbox's tables
+// and partitions. Every role except their owner then needs policies, and pg_dump needs a role that owns them or has
+// BYPASSRLS. See [Security]. By default it is off, but omitting the option never disables it on existing tables. With
+// other dialects the option is an error.
+//
+// [Security]: https://github.com/watermill-inbox/inbox/blob/main/docs/security.md
 func WithRowLevelSecurity() Option {
 	return optionFunc(func(c *config) error {
 		if _, ok := c.engine.(schema.AccessControl); !ok {
@@ -32,9 +34,11 @@ func (c *config) layout() schema.Layout {
 }
 
 // Schema returns the SQL that creates the same tables as [Inbox.Migrate], for use with another migration tool. The SQL
-// can be run repeatedly, and Migrate has nothing to do after it. It fails on tables of the legacy format, see
-// docs/upgrading.md. Of the options, only [WithTable], [WithPartitioning], [WithRowLevelSecurity] and [WithShardKey]
-// make a difference. On Vitess without WithShardKey, use [Migrations].Pending instead.
+// can be run repeatedly, and Migrate has nothing to do after it. It fails on tables of the legacy format, see [From the
+// legacy format]. Of the options, only [WithTable], [WithPartitioning], [WithRowLevelSecurity] and [WithShardKey] make
+// a difference. On Vitess without WithShardKey, use [Migrations].Pending instead.
+//
+// [From the legacy format]: https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#from-the-legacy-format
 func Schema(dialect Dialect, opts ...Option) (string, error) {
 	versions, err := SchemaVersions(dialect, opts...)
 
@@ -140,8 +144,10 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 // interrupted migration. Many processes may call it at once. If there is nothing to do it changes nothing, and needs no
 // privilege to create tables.
 //
-// Migrate converts tables of the legacy format, see docs/upgrading.md. If it finds another program's table or an unknown
-// schema, it changes nothing and returns an error that describes them.
+// Migrate converts tables of the legacy format, see [From the legacy format]. If it finds another program's table or an
+// unknown schema, it changes nothing and returns an error that describes them.
+//
+// [From the legacy format]: https://github.com/watermill-inbox/inbox/blob/main/docs/legacy.md#from-the-legacy-format
 func (ib *Inbox) Migrate(ctx context.Context) error {
 	first, err := schema.For(ib.db).Migrate(ctx, ib.layout())
 	if err != nil {

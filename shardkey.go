@@ -12,14 +12,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// WithShardKey puts each event's rows on the shard of its business data, in a sharded Vitess keyspace. fn returns the value of
-// the sharding column in the rows that the handler writes, and must return the same value for every delivery of an event;
-// [Inbox.Run] and [Inbox.Check] sample the latest events for violations. A string has 1 to 255 bytes. If fn fails, the message is
-// nacked; with [Inbox.Subscriber] it becomes a dead letter instead.
+// WithShardKey puts each event's rows on the shard of its business data, in a sharded Vitess keyspace. fn returns the
+// value of the sharding column in the rows that the handler writes, and must return the same value for every delivery
+// of an event; [Inbox.Run] and [Inbox.Check] sample the latest events for violations. A string has 1 to 255 bytes. If
+// fn fails, the message is nacked; with [Inbox.Subscriber] it becomes a dead letter instead. By default, the tables
+// have no shard key.
 //
-// The option needs the dialect [MySQL] and tables that were created with it. It also works without Vitess, and on a keyspace that
-// is not sharded yet. Handlers do not share transactions, whatever [WithBatching] says. An ordering key must be the shard key,
-// or begin with the shard key and a slash. [Inbox.Import] and copying are refused. See docs/scale.md for the set-up.
+// The option needs the dialect [MySQL] and tables that were created with it. It also works without Vitess, and on a
+// keyspace that is not sharded yet. Handlers do not share transactions, whatever [WithBatching] says. An ordering key
+// must be the shard key, or begin with the shard key and a slash. [Inbox.Import] and copying are refused. The page
+// [Scale] has the set-up.
+//
+// [Scale]: https://github.com/watermill-inbox/inbox/blob/main/docs/scale.md
 func WithShardKey[K int64 | string](fn func(*message.Message) (K, error)) Option {
 	return optionFunc(func(c *config) error {
 		switch {

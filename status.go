@@ -144,6 +144,9 @@ type Rate struct {
 
 // Rates returns the last hour's throughput of each active consumer, ordered by name. It samples a few thousand events
 // and extrapolates the rest (see [Rate].Estimated), so its cost does not depend on the throughput.
+//
+// Prefer [Inbox.Activity], which does not extrapolate and also counts failures. Rates reads the records of events
+// instead of heartbeats, so it also covers consumers whose processes do not call [Inbox.Run].
 func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
 	found, err := operator.For(ib.db).Rates(ctx)
 	if err != nil {
@@ -157,9 +160,12 @@ func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
 	return rates, nil
 }
 
-// Finding is a setting or state that endangers the inbox's guarantees.
+// Finding is a setting or state that endangers the inbox's guarantees. The page [Command line] lists the findings by
+// name.
+//
+// [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/command-line.md
 type Finding struct {
-	// Name identifies the check, for example "fsync" or "retention". Names never change; docs/command-line.md lists them.
+	// Name identifies the check, for example "fsync" or "retention". Names never change.
 	Name string
 	// Problem says what is wrong and what can happen.
 	Problem string
@@ -261,9 +267,15 @@ func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("inbox: reading the recorded consumers: %w", err)
 	}
 
-	processes, err := ib.Processes(ctx)
+	snapshot, processes, err := ib.readProcesses(ctx)
 	if err != nil {
 		return nil, err
+	}
+
+	for name, a := range snapshot.Availability() {
+		if !a.Unnamed {
+			names = append(names, name)
+		}
 	}
 
 	for _, p := range processes {

@@ -31,6 +31,13 @@
 // [New] uses an embedded SQLite database. If the handler's SQL needs another database, pass a connection pool to
 // [NewWith].
 //
+// # Warnings
+//
+// The inbox logs a warning when it finds a mistake in a service's setup or code. [StrictLogger] turns these warnings into
+// failures of the test:
+//
+//	env := inboxtest.New(t, inbox.WithLogger(inboxtest.StrictLogger(t)))
+//
 // # Limits
 //
 // The package cannot observe calls to other services, emails or files. These effects repeat with each attempt, so move

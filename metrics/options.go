@@ -72,8 +72,8 @@ func WithNamespace(namespace string) Option {
 }
 
 // WithScrapeTimeout sets how long a scrape waits for the database. After that, inbox_up is 0 and the other gauges are
-// missing. It also limits the wait for a watched subscriber, which then counts as not ready. d must be positive, and
-// defaults to 2 s.
+// missing. It also limits the wait for a watched subscriber, which then counts as not ready. d must be positive. The
+// default is 2 s.
 func WithScrapeTimeout(d time.Duration) Option {
 	return optionFunc(func(c *config) error {
 		if d <= 0 {
@@ -87,7 +87,7 @@ func WithScrapeTimeout(d time.Duration) Option {
 }
 
 // WithMaxConsumers limits the number of values of the label consumer. Further consumers are counted together as
-// "other". n must be positive, and defaults to 100.
+// "other". n must be positive. The default is 100.
 func WithMaxConsumers(n int) Option {
 	return optionFunc(func(c *config) error {
 		if n < 1 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var (
@@ -222,7 +223,7 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 		// health logs only once a minute, which would hide a new reason that needs an operator.
 		if !isNetworkFailure(err) && err.Error() != logged {
 			logged = err.Error()
-			c.logger.Error("Cannot consume, trying again", err, c.fields)
+			bridge.LogError(c.logger, "rabbitmq-consume-failed", err, c.fields)
 		}
 	}
 
@@ -251,7 +252,7 @@ func (c *consumer) consume(ctx context.Context, l link) {
 	}
 
 	if err := l.channel.Close(); err != nil && !errors.Is(err, amqp.ErrClosed) {
-		c.logger.Error("Cannot close channel", err, c.fields)
+		bridge.LogError(c.logger, "rabbitmq-close-failed", err, c.fields)
 	}
 
 	watching.Wait()
@@ -324,7 +325,7 @@ func (c *consumer) end(src *prefetch.Source, l link) {
 func (c *consumer) cancel(l link) {
 	if err := l.channel.Cancel(l.tag, false); err != nil {
 		if !errors.Is(err, amqp.ErrClosed) {
-			c.logger.Error("Cannot cancel consumer", err, c.fields)
+			bridge.LogError(c.logger, "rabbitmq-cancel-failed", err, c.fields)
 		}
 
 		return

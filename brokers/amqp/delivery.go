@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // delivery is a message in the window. It is acked on the channel that delivered it.
@@ -62,8 +63,7 @@ func (d *delivery) Ack() {
 // https://www.rabbitmq.com/docs/4.3/nack.
 func (d *delivery) Nack() time.Duration {
 	if d.nackMayDrop() {
-		d.logger.Error("RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter "+
-			"exchange; republish the message, and set a policy", errDeliveryLimit, d.fields.Add(d.Fields()))
+		bridge.LogError(d.logger, "rabbitmq-delivery-limit", errDeliveryLimit, d.fields.Add(d.Fields()))
 	}
 
 	if d.config.Consume.NoRequeueOnNack || d.exhausted() {
@@ -73,8 +73,7 @@ func (d *delivery) Nack() time.Duration {
 	}
 
 	if d.retainTimedOut() {
-		d.logger.Error("Requeuing a failing message, which a quorum queue may reorder or drop; fix the handler, and use "+
-			"NewDurableSubscriber or set x-delivery-limit in Config.Queue.Arguments", errRetainTimeout, d.fields.Add(d.Fields()))
+		bridge.LogError(d.logger, "rabbitmq-requeued", errRetainTimeout, d.fields.Add(d.Fields()))
 	}
 
 	if !d.closeRequeues.Load() {

@@ -31,7 +31,7 @@ func (o option) apply(s *settings) error { return o(s) }
 // their ordering key or for a retry. The server enforces it as the channel's Qos. n must be between 1, which behaves
 // like Watermill's subscriber, and AMQP's limit of 65535.
 //
-// The default is 16 for [NewDurableSubscriber]. For [NewSubscriber], it is Consume.Qos.PrefetchCount if that is greater
+// The default is 16 for [NewDurableSubscriber]; for [NewSubscriber], it is Consume.Qos.PrefetchCount if that is greater
 // than 1, and 256 otherwise.
 //
 // Each running handler needs a database connection, so size the connection pool and the prefetch together.
@@ -88,8 +88,9 @@ func applyToPublisher(o ClientOption, s *settings) error {
 // clientConfig is a function from WithClientConfig.
 type clientConfig func(*amqp.Config)
 
-// WithClientConfig lets fn change the client library's configuration, for example to set TLS certificates.
-// fn runs once, after the defaults are set. A nil fn is an error.
+// WithClientConfig lets fn change the client library's configuration, for example to set TLS certificates. fn runs
+// once, after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an
+// error.
 func WithClientConfig(fn func(*amqp.Config)) ClientOption {
 	return sharedOption(func(s *settings) error {
 		s.client = append(s.client, fn)

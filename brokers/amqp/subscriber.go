@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var errClosed = errors.New("amqp: the subscriber is closed")
@@ -139,6 +140,10 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
+	return bridge.SubscribeWithReadiness(ctx, topic, s.Ready, s.subscribe)
+}
+
+func (s *Subscriber) subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	if s.durable != nil {
 		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
 	}

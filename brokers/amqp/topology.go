@@ -12,6 +12,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // defaultCheckInterval applies to connections without heartbeats.
@@ -110,8 +112,7 @@ func (t *topology) restoreExchange(ctx context.Context) error {
 	}
 
 	if t.ensured {
-		t.logger.Error("Created the exchange again; restore its other bindings, and republish the messages that were sent meanwhile",
-			errExchangeDeleted, t.fields)
+		bridge.LogError(t.logger, "rabbitmq-exchange-recreated", errExchangeDeleted, t.fields)
 	}
 
 	return nil
@@ -147,8 +148,7 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 		weaknesses = append(weaknesses, "its properties differ from the preset's and cannot be read, so check its "+
 			"delivery limit, length limit and TTL")
 	case missing && t.ensured:
-		t.logger.Error("Created the queue again, without its messages; republish the messages that it had or missed",
-			errQueueDeleted, t.fields)
+		bridge.LogError(t.logger, "rabbitmq-queue-recreated", errQueueDeleted, t.fields)
 	}
 
 	if err := t.bind(ctx); err != nil {
@@ -190,8 +190,7 @@ func (t *topology) logWeaknesses() {
 	defer t.mu.Unlock()
 
 	if t.weaknesses != "" && t.weaknesses != t.logged {
-		t.logger.Error("Using an existing queue that weakens a guarantee; set a policy, or drain and delete the queue so that the "+
-			"preset creates its own", fmt.Errorf("amqp: queue %q: %s", t.queueName, t.weaknesses), t.fields)
+		bridge.LogError(t.logger, "rabbitmq-weak-queue", fmt.Errorf("amqp: queue %q: %s", t.queueName, t.weaknesses), t.fields)
 	}
 
 	t.logged = t.weaknesses

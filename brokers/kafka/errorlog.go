@@ -7,6 +7,8 @@ import (
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // repeatInterval is how often errors of one kind are logged.
@@ -56,7 +58,7 @@ func (c *consumer) logClientError(err error) {
 		return
 	}
 
-	c.logger.Error("A request to Kafka has failed, and the subscription keeps trying; check the brokers if this repeats", err, c.fields)
+	bridge.LogError(c.logger, "kafka-request-failed", err, c.fields)
 }
 
 // logLoss reports that the subscription is not a member of its group. Only the health monitor logs errors for that, so

@@ -103,8 +103,9 @@ func applyToPublisher(o ClientOption, s *settings) error {
 // clientConfig is a function from WithClientConfig.
 type clientConfig func(*sarama.Config)
 
-// WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL.
-// fn runs once, after the defaults are set. A nil fn is an error, and so is setting Net.TLS.Config without Net.TLS.Enable.
+// WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL. fn runs once,
+// after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an error,
+// and so is setting Net.TLS.Config without Net.TLS.Enable.
 func WithClientConfig(fn func(*sarama.Config)) ClientOption {
 	return sharedOption(func(s *settings) error {
 		s.client = append(s.client, fn)

@@ -7,6 +7,8 @@ import (
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var errRecreated = errors.New("kafka: the topic was deleted and created again")
@@ -67,8 +69,8 @@ func (a *assignment) rewindRecreated(session sarama.ConsumerGroupSession, offset
 	}
 
 	session.Commit()
-	a.logger.Error("Reading the topic again from its start; if event ids are offsets, give the new topic a new inbox.WithSource",
-		errRecreated, a.fields.Add(watermill.LogFields{"kafka_partitions": rewound}))
+	bridge.LogError(a.logger, "kafka-topic-recreated", errRecreated,
+		a.fields.Add(watermill.LogFields{"kafka_partitions": rewound}))
 
 	return errRecreated
 }

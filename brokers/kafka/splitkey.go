@@ -7,6 +7,8 @@ import (
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var errSplitKey = errors.New("kafka: one ordering key arrived on two partitions")
@@ -55,8 +57,7 @@ func (k *keyPartitions) observe(key string, partition int32) (previous int32, sp
 // warnOfSplitKey logs the first record whose ordering key has also arrived on another partition.
 func (c *consumer) warnOfSplitKey(key string, record *sarama.ConsumerMessage) {
 	if other, split := c.keyPartitions.observe(key, record.Partition); split {
-		c.logger.Error("Messages with the same ordering key are in different partitions, so their order is lost; unless partitions "+
-			"were just added, pass WithOrderingKey to NewDurablePublisher, and give all producers the same partitioner",
-			errSplitKey, c.fields.Add(delivery{c, record}.Fields()).Add(watermill.LogFields{"kafka_other_partition": other}))
+		bridge.LogError(c.logger, "kafka-split-key", errSplitKey,
+			c.fields.Add(delivery{c, record}.Fields()).Add(watermill.LogFields{"kafka_other_partition": other}))
 	}
 }

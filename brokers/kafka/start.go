@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var (
@@ -88,15 +89,14 @@ func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.Con
 
 	switch {
 	case committed != nil && committed.Offset < first:
-		a.logger.Error("Skipping records that retention or an operator has deleted; republish their events, and raise the topic's retention",
-			errExpired, fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset, "skipped_offsets": first - committed.Offset}))
+		bridge.LogError(a.logger, "kafka-expired-records", errExpired,
+			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset, "skipped_offsets": first - committed.Offset}))
 	case committed != nil:
-		a.logger.Error("The partition has lost records, so the group's offset is reset; check for an unclean leader election or a "+
-			"recreated topic", errTruncated, fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
+		bridge.LogError(a.logger, "kafka-truncated-partition", errTruncated,
+			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
 	case first >= end:
 	case offsets.inherited():
-		a.logger.Error("Replaying a partition without a committed offset from its oldest record; if these records must not be "+
-			"handled, stop the service and set the group's offset", errNoOffset, fields.Add(watermill.LogFields{"records": end - first}))
+		bridge.LogError(a.logger, "kafka-missing-offset", errNoOffset, fields.Add(watermill.LogFields{"records": end - first}))
 	default:
 		preset.Notice(a.logger, "Reading a partition without a committed offset from its oldest record",
 			fields.Add(watermill.LogFields{"records": end - first}))

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // audit logs how a preset's stream and consumer skip messages, or may skip them. It covers the life of one consumer.
@@ -48,7 +49,7 @@ func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unf
 	}
 
 	if text != "" && text != a.warned {
-		a.logger.Error("The consumer's settings can lose or withhold messages; edit the consumer", hazards, a.fields)
+		bridge.LogError(a.logger, "nats-unsafe-consumer", hazards, a.fields)
 	}
 
 	a.warned = text
@@ -96,15 +97,15 @@ func checkRouting(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic s
 }
 
 func (a *audit) reportSkips(found skips, stream *nats.StreamInfo) {
-	const removed = "The stream has removed messages before the consumer read them; publish them again, and raise the stream's limits"
-
 	fields := a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq})
 
 	switch {
 	case found.atLeast > 0:
-		a.logger.Error(removed, fmt.Errorf("at least %d messages were skipped", found.atLeast), fields)
+		bridge.LogError(a.logger, "nats-skipped-messages",
+			fmt.Errorf("at least %d messages were skipped", found.atLeast), fields)
 	case found.possible && found.backlogged:
-		a.logger.Error(removed, errors.New("the stream's limits have overtaken the consumer's backlog"), fields)
+		bridge.LogError(a.logger, "nats-skipped-messages",
+			errors.New("the stream's limits have overtaken the consumer's backlog"), fields)
 	case found.possible:
 		preset.Notice(a.logger, "The stream has removed messages beyond the consumer's position; any that had this topic were skipped", fields)
 	}
@@ -115,9 +116,9 @@ func (a *audit) reportRecreation(cause error, stream *nats.StreamInfo, consumer 
 	config := consumer.Config
 
 	if config.DeliverPolicy == nats.DeliverAllPolicy {
-		a.logger.Error("The consumer was deleted, and is recreated at the stream's oldest message; expect duplicates", cause, a.fields)
+		bridge.LogError(a.logger, "nats-consumer-restarted", cause, a.fields)
 	} else {
-		a.logger.Error("The consumer was deleted, and is recreated at its last acked position; find out who deletes it", cause,
+		bridge.LogError(a.logger, "nats-consumer-recreated", cause,
 			a.fields.Add(watermill.LogFields{"nats_start_sequence": config.OptStartSeq}))
 	}
 
@@ -134,7 +135,7 @@ func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *n
 	start := consumer.Config.OptStartSeq
 
 	if stream.Config.Retention == nats.InterestPolicy && !bookmarked || start > 0 && stream.State.FirstSeq > start {
-		a.logger.Error("The stream may have removed messages while the consumer was missing; check for skipped events", cause,
+		bridge.LogError(a.logger, "nats-possible-gap", cause,
 			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // The consumer that Watermill's subscriber has created is deleted when that subscriber stops, and its position with it. So a
@@ -79,8 +80,7 @@ func (c *consumer) trackTakeover(target *nats.ConsumerInfo) {
 	c.takeover = &takeover{former: target, began: time.Now(), activeAt: time.Now()}
 
 	if err := c.createBookmark(); err != nil {
-		c.logger.Error("Cannot create a bookmark, so an instance that starts just after Watermill's subscriber has stopped may receive "+
-			"the whole stream again; let the user create consumers", withRefusal(c.conn, err), c.fields)
+		bridge.LogError(c.logger, "nats-bookmark-failed", withRefusal(c.conn, err), c.fields)
 	}
 }
 
@@ -181,8 +181,7 @@ func (s *Subscriber) resumeFromBookmark(stream, topic string) (*nats.ConsumerInf
 
 	successor, err := s.createSuccessor(topic, former, mark.Floor, state, true)
 	if err == nil {
-		s.logger.Error("The consumer of Watermill's subscriber was deleted while no instance of this version ran, and is recreated at "+
-			"its bookmark; expect duplicates of the messages that were handled after the bookmark", nats.ErrConsumerNotFound,
+		bridge.LogError(s.logger, "nats-resumed-at-bookmark", nats.ErrConsumerNotFound,
 			watermill.LogFields{"topic": topic, "nats_stream": stream, "nats_consumer": name, "nats_start_sequence": mark.Floor + 1})
 	}
 

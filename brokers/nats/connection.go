@@ -14,6 +14,8 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 const (
@@ -100,7 +102,7 @@ func (e *clientEvents) install(o *nats.Options) {
 
 		if !broken && !denied && time.Since(e.logged) >= clientErrorInterval {
 			e.logged = time.Now()
-			e.logger.Error("The NATS client reports an error; check the user's credentials, permissions and limits", err, nil)
+			bridge.LogError(e.logger, "nats-client-error", err, nil)
 		}
 
 		if onError != nil {

@@ -90,8 +90,9 @@ func applyToPublisher(o ClientOption, s *settings) error {
 // clientConfig is a function from WithClientConfig.
 type clientConfig func(*nats.Options)
 
-// WithClientConfig lets fn change the client library's configuration, for example to set TLS and credentials.
-// fn runs once, after the defaults are set. A nil fn is an error.
+// WithClientConfig lets fn change the client library's configuration, for example to set TLS and credentials. fn runs
+// once, after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an
+// error.
 func WithClientConfig(fn func(*nats.Options)) ClientOption {
 	return sharedOption(func(s *settings) error {
 		s.client = append(s.client, fn)

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // frontier finds out whether a gap in the numbers of a subscription's deliveries has skipped a new message. A change of the
@@ -33,7 +35,7 @@ func (f *frontier) advance(sub *nats.Subscription, sequence uint64, afterGap boo
 // warnOfOvertaking logs once per subscription. WithPrefetch(1) alone stays quiet, because it also serves to limit the load.
 func (c *consumer) warnOfOvertaking() {
 	if c.hasUserKey && !c.warnedOfOvertaking.Swap(true) {
-		c.logger.Error("The subscriber missed some deliveries, so WithOrderingKey cannot keep their order; run one instance at a time",
+		bridge.LogError(c.logger, "nats-missed-deliveries",
 			errors.New("another member of the queue group received them, or a failing node lost them"), c.fields)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // A preset with an ordering key is exclusive: one instance is active, and the others stand by, as with RabbitMQ's single
@@ -67,8 +68,7 @@ func (c *consumer) contend(info *nats.ConsumerInfo) error {
 	switch {
 	case errors.Is(err, errUpdateRefused):
 		c.sharing.Store(true)
-		c.logger.Error("The subscriber cannot become the only active instance, so WithOrderingKey keeps the order only while "+
-			"one instance runs; allow its user to update the consumer (CONSUMER.CREATE)", err, c.fields)
+		bridge.LogError(c.logger, "nats-shared-order", err, c.fields)
 
 		return c.subscribe(info)
 	case err != nil && !errors.Is(err, errContested):
@@ -95,7 +95,7 @@ func (c *consumer) tryBeginTerm(info *nats.ConsumerInfo) error {
 	case silent: // outside the queue group, this instance also gets the messages that go to the silent instance
 		err := c.beginTerm(info, beside, "")
 		if err == nil {
-			c.logger.Error("The active instance has stopped answering, so this instance takes over; check for a frozen process or node",
+			bridge.LogError(c.logger, "nats-takeover",
 				errors.New("its messages were neither acked nor reported as in progress within AckWait"), c.fields)
 		}
 

@@ -1,6 +1,9 @@
 package advice
 
 import (
+	"errors"
+	"maps"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -56,4 +59,52 @@ func TestWarnEvery_repeats_a_warning_once_per_interval_and_consumer(t *testing.T
 			t.Errorf("two consumers got %d warnings in three minutes, want 6", got)
 		}
 	})
+}
+
+func TestLines_have_a_name_and_a_link(t *testing.T) {
+	t.Parallel()
+
+	cause := errors.New("cause")
+
+	for name, write := range map[string]func(*Log, watermill.LogFields){
+		"early-ack":        func(l *Log, f watermill.LogFields) { l.WarnAlways(EarlyAck, nil, f) },
+		"renamed-consumer": func(l *Log, f watermill.LogFields) { l.WarnOfConflict(RenamedConsumer.With("old"), f) },
+		"dead-letter":      func(l *Log, f watermill.LogFields) { DeadLetter.Log(l.Logger, cause, f) },
+		"kafka-split-key":  func(l *Log, f watermill.LogFields) { LogNamed(l.Logger, "kafka-split-key", cause, f) },
+	} {
+		logger, fields := watermill.NewCaptureLogger(), watermill.LogFields{"consumer": "cache"}
+		write(&Log{Logger: logger}, fields)
+
+		want := watermill.LogFields{
+			"consumer": "cache", "warning": name, "docs": "https://github.com/watermill-inbox/inbox/blob/main/docs/warnings.md#" + name,
+		}
+
+		got := logger.Captured()[watermill.ErrorLogLevel]
+		if len(got) != 1 || !maps.Equal(got[0].Fields, want) || len(fields) != 1 {
+			t.Fatalf("%s: logged %v, and left the caller's fields as %v", name, got, fields)
+		}
+
+		if strings.HasSuffix(got[0].Msg, "(this warning is a guess)") != (name == "renamed-consumer") {
+			t.Errorf("%s: only a guess must say so, got %q", name, got[0].Msg)
+		}
+	}
+}
+
+func TestSilenced_warning_is_dropped_and_not_checked_again(t *testing.T) {
+	t.Parallel()
+
+	logger := watermill.NewCaptureLogger()
+	log := &Log{Logger: logger, Silenced: []string{"broadcast", "renamed-consumer"}}
+
+	log.Warn(Broadcast, "cache")
+	log.WarnOfConflict(RenamedConsumer.With("old"), nil)
+	log.Warn(EarlyAck, "cache")
+
+	if got := logger.Captured()[watermill.ErrorLogLevel]; len(got) != 1 || got[0].Fields[NameField] != "early-ack" {
+		t.Errorf("logged %v, want only early-ack", got)
+	}
+
+	if !log.HasWarned(Broadcast, "cache") {
+		t.Error("the detector would keep asking the database")
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -190,11 +191,9 @@ func (o *Outages) markUnavailable(err error) {
 	switch {
 	case !o.mayLog():
 	case o.db.shard != "":
-		o.db.Settings.Logger.Error("Inbox cannot write to a shard, and is holding that shard's messages; "+
-			"check its primary tablet", err, o.db.logFields())
+		advice.ShardOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
 	default:
-		o.db.Settings.Logger.Error("Inbox cannot reach or write to its database, and is holding all messages; "+
-			"check the database and the connection string", err, o.db.logFields())
+		advice.DatabaseOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
 	}
 }
 
@@ -205,8 +204,7 @@ func (o *Outages) logRejectedStatements(err error) {
 		defer o.unlockProbing()
 
 		if o.mayLog() {
-			o.db.Settings.Logger.Error("Inbox is holding messages, because the database rejects its statements; "+
-				"check the disk, the server's limits and the role's privileges", err, o.db.logFields())
+			advice.RejectedStatements.Log(o.db.Settings.Logger, err, o.db.logFields())
 		}
 	default: // a probe is running; a later call logs the problem
 	}

@@ -49,32 +49,65 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 // keepTimeout limits an attempt to keep a result, in case the server does not answer.
 const keepTimeout = 30 * time.Second
 
-// Keep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event may have been
-// erased. A caller that has outlived its lease sets unleased, so that Keep waits for a concurrent erasure.
-func (k *StepKeeper) Keep(ctx context.Context, event Event, step string, result []byte, unleased bool) error {
-	attempt := func(run func(ctx context.Context, l Limits, fn func(tx *Tx) error) error) error {
+// Keep is [DB.KeepStep]. If the caller is in a transaction, Keep gives up with [ErrStepTimeout].
+func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, unleased bool) error {
+	if k.conn == nil {
+		return k.db.KeepStep(ctx, event, step, unleased)
+	}
+
+	return k.db.limitStep(ctx, func(ctx context.Context) error {
+		err := k.runOnConn(ctx, Limits{Writes: true, ShardKey: event.ShardKey}, func(tx *Tx) error {
+			return tx.keepUnlessFinished(ctx, event, step, unleased)
+		})
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+
+		return k.db.KeepStep(ctx, event, step, unleased)
+	})
+}
+
+// KeepStep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event may have been
+// erased. A caller that may have outlived its lease sets unleased, so that KeepStep waits for a concurrent erasure. KeepStep also
+// waits for locks and for the end of an outage, so a caller that is in a transaction must limit ctx.
+func (db *DB) KeepStep(ctx context.Context, event Event, step Step, unleased bool) error {
+	return db.Outages.For(event.ShardKey).Hold(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 		defer cancel()
 
-		return run(ctx, Limits{Writes: true, ShardKey: event.ShardKey}, func(tx *Tx) error {
-			if finished, err := tx.isFinished(ctx, event, unleased); finished || err != nil {
-				return err
-			}
-
-			return k.db.Ledger.KeepStep(ctx, tx, event.Key, step, append([]byte{}, result...)) // never NULL
+		return db.Within(ctx, Limits{ShardKey: event.ShardKey}, func(tx *Tx) error {
+			return tx.keepUnlessFinished(ctx, event, step, unleased)
 		})
+	})
+}
+
+func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, unleased bool) error {
+	if finished, err := tx.isFinished(ctx, event, unleased); finished || err != nil {
+		return err
 	}
 
-	if k.conn != nil {
-		err := attempt(k.runOnConn)
-		k.conn = nil
+	return tx.db.Ledger.KeepStep(ctx, tx, event.Key, step.Name, append([]byte{}, step.Result...)) // never NULL
+}
 
-		if err == nil {
-			return nil
-		}
+// ErrStepTimeout means that work beside a handler's open transaction has exceeded Timing.Step or a timeout of the server.
+var ErrStepTimeout = errors.New("the second connection did not finish in time, and may be waiting for a lock of the handler's transaction")
+
+// limitStep runs work for a caller that is in a transaction. If the work waits for that transaction, directly or behind a third
+// session, no server sees the deadlock.
+func (db *DB) limitStep(ctx context.Context, work func(ctx context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, db.Timing.Step)
+	defer cancel()
+
+	err := work(limited)
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
 
-	return k.db.Outages.For(event.ShardKey).Hold(ctx, func() error { return attempt(k.db.Within) })
+	if meaning := db.Engine.ClassifyError(err); limited.Err() != nil || meaning == Locked || meaning == Canceled {
+		return fmt.Errorf("%w: %w", ErrStepTimeout, err)
+	}
+
+	return err
 }
 
 // isFinished reports whether an event is processed and has no stored message.
@@ -90,7 +123,10 @@ func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bo
 
 // runOnConn runs a transaction on the connection, and then returns that to the pool.
 func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
-	tx, err := k.db.beginOn(ctx, k.conn, "", readCommitted, &l)
+	conn := k.conn
+	k.conn = nil
+
+	tx, err := k.db.beginOn(ctx, conn, "", readCommitted, &l)
 	if err != nil {
 		return err
 	}
@@ -128,10 +164,12 @@ func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, er
 		return nil, err
 	}
 
-	err = keeper.runOnConn(ctx, Limits{ShardKey: event.ShardKey}, func(tx *Tx) (err error) {
-		kept, err = db.Ledger.Steps(ctx, tx, event.Key)
+	err = db.limitStep(ctx, func(ctx context.Context) error {
+		return keeper.runOnConn(ctx, Limits{ShardKey: event.ShardKey}, func(tx *Tx) (err error) {
+			kept, err = db.Ledger.Steps(ctx, tx, event.Key)
 
-		return err
+			return err
+		})
 	})
 
 	return kept, err

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
@@ -223,12 +224,12 @@ func (s *subscription) completeBatch(batch []completion) {
 		}
 
 		if s.life.working.Err() != nil {
-			s.host.Logger.Error("Inbox could not complete messages, which will be dispatched again; check the database", err, s.fields())
+			advice.CompletionAbandoned.Log(s.host.Logger, err, s.fields())
 
 			return
 		}
 
-		s.host.Logger.Error("Inbox could not complete messages and will retry; check the database", err, s.fields())
+		advice.CompletionFailed.Log(s.host.Logger, err, s.fields())
 
 		for i := range completions { // the encoding of the database may lack a character, which must not stop all others
 			completions[i].Err = identity.ASCII(completions[i].Err)
@@ -260,22 +261,21 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 		switch {
 		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue): // see warnOfPoisonQueue
 		case c.Forgets:
-			s.host.Logger.Error("Inbox forgets a failed event, because its handler or an outer middleware acked the message; "+
-				"use the subscriber's retries and dead letters instead, or give the requeuer a Delay of a few seconds", c.err, d.Event.LogFields())
+			s.host.Advice.WarnAlways(advice.ForgottenFailure, c.err, d.Event.LogFields())
 		default:
 			s.host.Hooks.Processed(d.ctx, d.Event.Event)
 		}
 	case queue.Retry, queue.Postponed:
 		if errors.Is(c.err, publish.ErrUnpublished) {
-			s.host.Logger.Error("Inbox could not publish the messages of a processed event and will retry; check the publisher", c.err, d.Event.LogFields())
+			advice.UnpublishedOutputs.Log(s.host.Logger, c.err, d.Event.LogFields())
 		}
 
 		b.wakeIn(c.Delay)
 	case queue.Dead, queue.Exhausted, queue.Rejected, queue.Undeliverable:
 		if c.Blocks {
-			s.host.Logger.Error("Inbox stored a message as a dead letter, which blocks its ordering key; requeue or discard it", c.err, d.Event.LogFields())
+			advice.BlockingDeadLetter.Log(s.host.Logger, c.err, d.Event.LogFields())
 		} else {
-			s.host.Logger.Error("Inbox stored a message as a dead letter; fix the cause, then requeue it", c.err, d.Event.LogFields())
+			advice.DeadLetter.Log(s.host.Logger, c.err, d.Event.LogFields())
 		}
 
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)

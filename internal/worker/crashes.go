@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/store/queue"
@@ -164,8 +165,7 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 // isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
 // against them.
 func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
-	s.host.Logger.Error("Inbox runs messages one at a time, because their leases expired; find out why the process died",
-		errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
+	advice.CrashSuspects.Log(s.host.Logger, errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
 	for _, d := range deliveries {
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})

@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -65,7 +66,7 @@ func (s *subscription) fetchAll(b *backlog) {
 			}
 
 			if err != nil {
-				s.host.Logger.Error("Inbox could not lease stored messages and will retry; check the database", err, s.fields())
+				advice.LeaseFailed.Log(s.host.Logger, err, s.fields())
 				store.Sleep(s.life.receiving, pause)
 				pause = min(2*pause, maxNackPause)
 
@@ -154,7 +155,7 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 
 	switch {
 	case errors.Is(err, wire.ErrVersion): // a newer process has to handle it
-		s.host.Logger.Error("Inbox skipped a stored message that needs a newer version; upgrade this process", err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
+		advice.NewerMessage.Log(s.host.Logger, err, s.fields().Add(watermill.LogFields{"key": l.Key.String()}))
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Postponed, Delay: time.Minute}, err)
 	case processed:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Done}, nil)

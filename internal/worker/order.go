@@ -9,6 +9,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
@@ -95,7 +96,12 @@ func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous tur
 func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	a := s.identify(arrived)
 	if a.OrderingKey == 0 {
-		return s.dispatchUnstored(a)
+		dispatched := s.dispatchUnstored(a)
+		if !dispatched && s.isOrderUndeclared(0) && s.slots.isPaused() {
+			s.host.Advice.Warn(advice.PauseWithoutOrder, s.consumer)
+		}
+
+		return dispatched
 	}
 
 	var (

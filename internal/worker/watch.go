@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -102,7 +103,7 @@ func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (
 	})
 	if err != nil {
 		if ctx.Err() == nil && !db.IsRetired() {
-			w.host.Logger.Error("Inbox could not poll for due messages and will retry; check the database", err, nil)
+			advice.PollFailed.Log(w.host.Logger, err, nil)
 		}
 
 		return took

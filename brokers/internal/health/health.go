@@ -14,6 +14,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // reminderInterval is how often a lasting failure is logged again.
@@ -101,10 +102,9 @@ func (s *Subscription) Lost(cause error) {
 
 	switch {
 	case due && first:
-		s.logger.Error("The subscription has lost its broker, and keeps trying; check the broker if it does not recover", cause, s.fields)
+		advice.BrokerLost.Log(s.logger, cause, s.fields)
 	case due:
-		s.logger.Error("The subscription still receives no messages; check the broker, the network and the credentials", cause,
-			s.withDowntime(downtime))
+		advice.BrokerStillLost.Log(s.logger, cause, s.withDowntime(downtime))
 	}
 }
 

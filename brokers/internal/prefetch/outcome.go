@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // await waits for the handler's ack or nack.
@@ -126,7 +128,7 @@ func (s *Subscription) overdue(key string, r *redelivery) {
 
 // unreadable treats a message that cannot be unmarshaled as if it was nacked, so that others can go on.
 func (s *Subscription) unreadable(e *Entry, err error) {
-	s.opts.Logger.Error("Cannot unmarshal message, trying again", err, s.opts.Fields.Add(e.delivery.Fields()))
+	advice.UnreadableMessage.Log(s.opts.Logger, err, s.opts.Fields.Add(e.delivery.Fields()))
 	s.nacked(e, s.opts.UnmarshalPause)
 }
 

@@ -1,6 +1,10 @@
 package prefetch
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+)
 
 // failuresOfAStall is how often in a row a key must have failed before it counts as stalled, so that a single failure in a burst
 // causes no warning.
@@ -30,7 +34,5 @@ func (s *Subscription) noteFailure(e *Entry) error {
 }
 
 func (s *Subscription) warnOfStall(e *Entry, cause error) {
-	s.opts.Logger.Error("A failing message and the later messages of its ordering key fill the prefetch window, which stops all keys; "+
-		"fix the failure, or use step 2 (ib.AddHandler), which stores the failed message and lets the other keys continue",
-		cause, s.opts.Fields.Add(e.delivery.Fields()))
+	advice.PrefetchStalled.Log(s.opts.Logger, cause, s.opts.Fields.Add(e.delivery.Fields()))
 }

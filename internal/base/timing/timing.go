@@ -36,6 +36,8 @@ type Durations struct {
 	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
 	// It is also how long a handler leaves the pool's last connection to others while no further handler is admitted.
 	Reserve time.Duration
+	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the handler.
+	Step time.Duration
 	// Idle is how long a handler's transaction may be silent before the server ends it, unless WithTxTimeout is longer.
 	Idle time.Duration
 	// Resume is how soon after a rollback a handler must return to show that it was deadlocked, and not slow.
@@ -93,6 +95,7 @@ func Default() Durations {
 		Slot:            5 * time.Second,
 		Throttle:        5 * time.Second,
 		Reserve:         5 * time.Second,
+		Step:            10 * time.Second,
 		Idle:            time.Minute,
 		Resume:          time.Second,
 		Bypass:          time.Second,

@@ -26,7 +26,7 @@ func For(a *attempt.Attempt, claim attempt.Claim) process.Claimer {
 	}
 
 	if a.Event.Former != nil {
-		return WithFormer{current}
+		return WithFormer{Current: current}
 	}
 
 	return current

@@ -24,6 +24,10 @@ const ClaimTries = 3
 // ErrUnreadable is returned when the tries are used up.
 var ErrUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
 
+// ErrClaimAgain is a [Claimer]'s request to roll back and to claim in a new transaction. It is no failure, and is not reported. The
+// claimer must first replace the call's Claimer by a claimer that gets further.
+var ErrClaimAgain = errors.New("the claim needs a new transaction")
+
 // InsertRecord records an event as processed, and returns false if the event already has a record.
 func (tx *Tx) InsertRecord(ctx context.Context, ev store.Event) (inserted bool, err error) {
 	fresh, err := tx.DB().Ledger.Claim(ctx, tx.StoreTx(), []store.Event{ev})

@@ -54,6 +54,8 @@ type Processor struct {
 func (p *Processor) Process(c *Call) (result attempt.Result) {
 	if !c.IsDispatched() { // otherwise the subscriber tracks the whole attempt
 		activity := p.Reporter.Activity.Of(c.Event.Consumer)
+		activity.NoteSubscriptionOf(c.Message.Context())
+
 		defer activity.Begin(c.Event.ID).End()
 		defer trackFailure(&activity.Failures, c, &result)
 	}
@@ -110,7 +112,7 @@ func (p *Processor) RunAlone(c *Call) (tx *Tx, err error) {
 				p.learnGuards(c)
 
 				return nil
-			case errors.Is(err, errOutdated): // before the claim, so there is nothing to report
+			case errors.Is(err, errOutdated), errors.Is(err, ErrClaimAgain): // before the handler, so there is nothing to report
 			case p.adapt(c, t):
 				retried(err)
 			default:
@@ -203,6 +205,8 @@ func (tx *Tx) claim(ctx context.Context) error {
 	switch {
 	case err == nil:
 		tx.Outcome = outcome
+	case errors.Is(err, ErrClaimAgain):
+		return err
 	case tx.DB().Engine.ClassifyError(err) == store.Locked:
 		err = tx.Call.Wrap(ctx, "claiming", fmt.Errorf("%w: %w", store.ErrInFlight, err))
 	default:

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/relay"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -51,8 +52,7 @@ func (t *Transaction) RescueOutputs() {
 		case !committed: // as far as is known; the next attempt meets the same error
 			return
 		default:
-			db.Settings.Logger.Error("Inbox has lost the messages of an event, because a handler committed the transaction; "+
-				"publish them by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler", err, event.LogFields())
+			advice.LostOutputs.Log(db.Settings.Logger, err, event.LogFields())
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
@@ -168,6 +169,12 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 
 	t.steps.report()
 
+	for _, tx := range t.Members {
+		if tx.Outcome != attempt.Committed {
+			defer tx.runAfterRollback() // last, because it may wait for the end of an outage
+		}
+	}
+
 	if cause == nil {
 		return nil
 	}
@@ -221,8 +228,7 @@ func (t *Transaction) rejectPartialCommit(cause error) bool {
 	case !committed:
 		return false
 	case !canKeep || err != nil:
-		db.Settings.Logger.Error("Inbox has lost the rest of an event, because its handler committed the transaction and then failed; "+
-			"complete the event by hand, and remove COMMIT, DDL or the procedure's own transaction from the handler", errors.Join(cause, err), c.Event.LogFields())
+		advice.LostAfterCommit.Log(db.Settings.Logger, errors.Join(cause, err), c.Event.LogFields())
 
 		return false
 	}

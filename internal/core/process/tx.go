@@ -44,6 +44,9 @@ type Tx struct {
 	kept        keptMessages
 	succeeded   bool          // the handler has returned no error, so outputs.Returned is final
 	onceNames   attempt.Names // of the steps of inbox.Once
+
+	afterRollback []func()
+	rolledBack    bool // the transaction has ended without committing the event
 }
 
 // TxAt returns the transaction that code at a position uses, or nil. The transaction may have ended.
@@ -214,6 +217,30 @@ func (tx *Tx) afterCommitFuncs() []func(context.Context) {
 	defer tx.mu.Unlock()
 
 	return tx.afterCommit
+}
+
+// AfterRollback calls fn once the transaction has ended without committing the event. If it already has, fn runs at once.
+func (tx *Tx) AfterRollback(fn func()) {
+	tx.mu.Lock()
+	tx.afterRollback = append(tx.afterRollback, fn)
+	rolledBack := tx.rolledBack
+	tx.mu.Unlock()
+
+	if rolledBack {
+		tx.runAfterRollback()
+	}
+}
+
+// runAfterRollback follows such an end of the transaction, and calls each function of AfterRollback once.
+func (tx *Tx) runAfterRollback() {
+	tx.mu.Lock()
+	due := tx.afterRollback
+	tx.afterRollback, tx.rolledBack = nil, true
+	tx.mu.Unlock()
+
+	for _, fn := range due {
+		fn()
+	}
 }
 
 // AddOnceName adds the name of a step of inbox.Once, and reports whether the name is new.

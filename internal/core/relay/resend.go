@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -46,7 +47,7 @@ func (r *Relay) Run(ctx context.Context) {
 		case err := <-done:
 			isPublishers := errors.Is(err, publish.ErrUnpublished) // the upkeep reports the database's failures
 			if isPublishers && !failing && ctx.Err() == nil {
-				r.DB.Settings.Logger.Error("Inbox could not publish saved messages and will retry; check the publisher, and see `inbox status`", err, r.fields())
+				advice.ResendFailed.Log(r.DB.Settings.Logger, err, r.fields())
 			}
 
 			failing = isPublishers

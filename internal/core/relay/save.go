@@ -8,6 +8,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -218,7 +219,7 @@ func (r *Relay) noteSave(err error) {
 		r.failingSince = time.Now()
 	case !r.warned && time.Since(r.failingSince) > r.DB.Timing.Resend && !r.DB.Outages.IsUnavailable():
 		r.warned = true
-		r.DB.Settings.Logger.Error("Inbox cannot record which messages it has published, so they may be sent again; check the database", err, r.fields())
+		advice.UnrecordedOutputs.Log(r.DB.Settings.Logger, err, r.fields())
 	}
 }
 

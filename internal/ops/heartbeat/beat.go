@@ -35,6 +35,26 @@ type Beat struct {
 	Consumers map[string]ConsumerState `json:"consumers,omitempty"` // by printable name
 	Recent    map[string]Series        `json:"recent,omitempty"`    // counts that the consumers' documents do not have yet
 	Failing   []FailingEvent           `json:"failing,omitempty"`
+
+	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
+	// ListsAll reports that every handler has had a message. Otherwise Topics has the announced subscriptions, see [Beat.stateOf].
+	ListsAll bool                 `json:"lists_all,omitempty"`
+	Topics   map[string]Readiness `json:"topics,omitempty"` // by printable name
+}
+
+// Readiness says whether a subscription can receive messages. The zero value is ready.
+type Readiness struct {
+	Unready   string     `json:"unready,omitempty"`    // the subscriber's error
+	LastReady store.Time `json:"last_ready,omitempty"` // if Unready is set; 0: never in this process
+}
+
+// readinessOf returns the state of a subscription whose subscriber has answered err.
+func readinessOf(err error, lastReady store.Time) Readiness {
+	if err == nil {
+		return Readiness{}
+	}
+
+	return Readiness{Unready: identity.Printable(identity.LastError(identity.Usable(err))), LastReady: lastReady}
 }
 
 // FailingEvent is an event whose attempts have failed in one process. inbox.FailingEvent documents its fields.
@@ -54,6 +74,9 @@ type FailingEvent struct {
 // ConsumerState is the state of a consumer in one process. inbox.ProcessConsumer documents its fields.
 type ConsumerState struct {
 	Counts
+	Readiness
+
+	Topic string `json:"topic,omitempty"` // of an announced subscription, under the middleware alone
 
 	Subscribed   bool `json:"subscribed,omitempty"`
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
@@ -173,21 +196,28 @@ const (
 	rowPrefix     = "heartbeat "
 	beatPrefix    = rowPrefix + "of process "
 	historyPrefix = rowPrefix + "of consumer "
+	entryPrefix   = rowPrefix + "roster "
+	markPrefix    = rowPrefix + "mark "
 	lockRow       = "heartbeats' lock"
 )
 
-func historyName(consumer string) string {
+func rowName(prefix, consumer string) string {
 	hash := sha256.Sum256([]byte(consumer))
 
-	return fmt.Sprintf("%s%x", historyPrefix, hash[:8])
+	return fmt.Sprintf("%s%x", prefix, hash[:8])
+}
+
+// document is a value that is stored in rows.
+type document interface {
+	Beat | history | entry | Mark
 }
 
 // rowSize is the size of the column on MySQL.
 const rowSize = 2000
 
 // encode returns the rows of a document: its JSON in ASCII, which every database encoding has, in numbered parts.
-func encode[T Beat | history](name string, document T) (rows []store.Note) {
-	encoded, _ := json.Marshal(document) // strings and numbers cannot fail
+func encode[T document](name string, value T) (rows []store.Note) {
+	encoded, _ := json.Marshal(value) // strings and numbers cannot fail
 
 	var text []byte
 
@@ -207,14 +237,14 @@ func encode[T Beat | history](name string, document T) (rows []store.Note) {
 }
 
 // stored is a document with the names of its rows. Its value is zero if it cannot be read.
-type stored[T Beat | history] struct {
+type stored[T document] struct {
 	value T
 	rows  []string
 }
 
 // decode returns the documents whose names have a prefix. A document that has shrunk is followed by parts of an earlier version,
 // which the decoder does not read.
-func decode[T Beat | history](rows []store.Note, prefix string) (documents []stored[T]) {
+func decode[T document](rows []store.Note, prefix string) (documents []stored[T]) {
 	parts := make(map[string][]store.Note)
 
 	for _, row := range rows {
@@ -268,7 +298,7 @@ func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[s
 
 	var rows []store.Note
 	for consumer, series := range added {
-		rows = append(rows, encode(historyName(consumer), history{consumer, before[consumer].merge(series, now)})...)
+		rows = append(rows, encode(rowName(historyPrefix, consumer), history{consumer, before[consumer].merge(series, now)})...)
 	}
 
 	return rows, nil

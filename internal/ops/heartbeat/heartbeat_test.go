@@ -16,10 +16,12 @@ var noon = time.Date(2026, time.December, 9, 12, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) store.Time { return store.Time(noon.Add(-d).UnixMicro()) }
 
-// beat returns a heartbeat of the program "shop". Consumers with a + have a subscription.
+// beat returns a heartbeat of the program "shop". Consumers with a + have a subscription, and "?" is a handler without a message.
 func beat(id string, started, last time.Duration, consumers ...string) Beat {
 	b := Beat{ID: id, Program: "shop", Started: ago(started), At: ago(last), Interval: 3 * time.Second, Consumers: make(map[string]ConsumerState)}
-	for _, c := range consumers {
+	b.ListsAll = !slices.Contains(consumers, "?")
+
+	for _, c := range slices.DeleteFunc(consumers, func(c string) bool { return c == "?" }) {
 		name, subscribed := strings.CutSuffix(c, "+")
 		b.Consumers[name] = ConsumerState{Subscribed: subscribed}
 	}
@@ -64,9 +66,6 @@ func TestProcesses(t *testing.T) {
 
 	const s, m, h = time.Second, time.Minute, time.Hour
 
-	rolledBack := snapshotOf(beat("a", h, 5*m, "billing+"))
-	rolledBack.lastPass = ago(m)
-
 	for name, test := range map[string]struct {
 		snapshot Snapshot
 		want     string
@@ -74,15 +73,13 @@ func TestProcesses(t *testing.T) {
 		"a late heartbeat":                    {snapshotOf(beat("a", h, 11*s)), "a"},
 		"the only process":                    {snapshotOf(beat("a", h, 13*s)), "a missing"},
 		"one of two replicas":                 {snapshotOf(beat("a", h, m, "billing+"), beat("b", 2*h, s, "billing+")), "b, a replaced"},
-		"a restart before its first message":  {snapshotOf(beat("a", h, m, "billing"), beat("b", 30*s, s)), "b, a replaced"},
-		"a deployment that drops a consumer":  {snapshotOf(beat("a", h, m, "billing+", "mailer+"), beat("b", 2*m, s, "billing+")), "b, a replaced"},
+		"a restart before its first message":  {snapshotOf(beat("a", h, m, "billing"), beat("b", 30*s, s, "?")), "b, a replaced"},
+		"a deployment that drops a consumer":  {snapshotOf(beat("a", h, m, "billing+", "mailer+"), beat("b", 2*m, s, "billing+")), "b, a missing"},
 		"another role of the program":         {snapshotOf(beat("a", h, m, "billing+"), beat("b", 30*s, s, "mailer+")), "b, a missing"},
 		"another role under the middleware":   {snapshotOf(beat("a", h, m, "billing"), beat("b", 2*m, s, "mailer")), "b, a missing"},
 		"a role without consumers":            {snapshotOf(beat("a", 2*h, m, "billing"), beat("b", h, s)), "b, a missing"},
-		"a crash before an orderly stop":      {snapshotOf(beat("a", h, 5*m, "billing+"), stopped(beat("b", 4*m, m, "billing+"))), "b"},
-		"a replica's crash before a stop":     {snapshotOf(beat("a", h, 5*m, "billing+"), stopped(beat("b", 2*h, m, "billing+"))), "b"},
+		"a crash before an orderly stop":      {snapshotOf(beat("a", h, 5*m, "billing+"), stopped(beat("b", 4*m, m, "billing+"))), "b, a missing"},
 		"a deployment":                        {snapshotOf(stopped(beat("a", h, m, "billing+")), beat("b", 2*m, s, "billing+")), "b"},
-		"a rollback to an earlier library":    {rolledBack, "a replaced"},
 		"a replaced process after an hour":    {snapshotOf(beat("a", 3*h, 2*h, "billing+"), beat("b", 2*h, s, "billing+")), "b"},
 		"a missing process after a whole day": {snapshotOf(beat("a", 30*h, 25*h)), ""},
 	} {

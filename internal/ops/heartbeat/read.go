@@ -12,10 +12,14 @@ import (
 // Snapshot has all documents as they were at one time.
 type Snapshot struct {
 	now       store.Time
-	lastPass  store.Time // of the upkeep, in a process of any version
 	beats     []stored[Beat]
 	histories []stored[history]
+	entries   map[string]stored[entry] // by consumer
+	marks     map[string]stored[Mark]  // by consumer
 }
+
+// Now returns the time of the snapshot, on the database's clock.
+func (s Snapshot) Now() time.Time { return s.now.Time() }
 
 // Read reads all documents.
 func Read(ctx context.Context, db *store.DB) (s Snapshot, err error) {
@@ -37,13 +41,16 @@ func readSnapshot(ctx context.Context, db *store.DB, tx *store.Tx) (s Snapshot, 
 
 	s.beats, s.histories = decode[Beat](rows, beatPrefix), decode[history](rows, historyPrefix)
 
-	duties, err := db.Upkeep.Duties(ctx, tx)
-	if err != nil {
-		return s, err
+	s.entries, s.marks = make(map[string]stored[entry]), make(map[string]stored[Mark])
+
+	for _, e := range decode[entry](rows, entryPrefix) {
+		if e.value.Consumer != "" {
+			s.entries[e.value.Consumer] = e
+		}
 	}
 
-	for _, d := range duties {
-		s.lastPass = max(s.lastPass, d.Succeeded)
+	for _, m := range decode[Mark](rows, markPrefix) {
+		s.marks[m.value.Consumer] = m
 	}
 
 	s.now, err = db.Upkeep.Clock(ctx, tx)
@@ -65,8 +72,6 @@ func (p Process) IsAlive() bool { return !p.Silent && !p.Stopped }
 const (
 	// missedBeats makes a process silent.
 	missedBeats = 4
-	// longestRollout is how long before the end of a process its successor may have started.
-	longestRollout = 10 * time.Minute
 
 	// Ended processes are listed for a limited time, and in a limited number.
 	keepReplaced   = time.Hour
@@ -92,11 +97,11 @@ func (s Snapshot) Processes() []Process {
 	}
 
 	for i, p := range ended {
-		ended[i].Replaced = p.isReplacedBy(alive) || len(alive) == 0 && between(p.At, s.lastPass) > time.Minute // by a version without heartbeats
+		ended[i].Replaced = p.isReplacedBy(alive)
 	}
 
 	ended = slices.DeleteFunc(ended, func(p Process) bool {
-		return p.Silence > keepUnreplaced || p.Replaced && (p.Stopped || p.Silence > keepReplaced) || p.isSupersededIn(ended)
+		return p.Silence > keepUnreplaced || p.Replaced && (p.Stopped || p.Silence > keepReplaced)
 	})
 
 	latestFirst := func(a, b Process) int { return cmp.Or(cmp.Compare(b.Started, a.Started), cmp.Compare(a.ID, b.ID)) }
@@ -106,52 +111,21 @@ func (s Snapshot) Processes() []Process {
 	return append(alive, ended[:min(len(ended), maxEnded)]...)
 }
 
-// isReplacedBy reports whether other processes do the work of p: they have all of its consumers, or one of them is its successor.
-func (p Process) isReplacedBy(others []Process) bool {
-	if slices.ContainsFunc(others, func(other Process) bool { return other.succeeds(p) }) {
-		return true
-	}
-
+// isReplacedBy reports whether live processes run all consumers of p.
+func (p Process) isReplacedBy(alive []Process) bool {
 	for name, c := range p.Consumers {
-		if !c.Unsubscribed && !slices.ContainsFunc(others, func(other Process) bool { return other.runs(name) }) {
+		runs := func(other Process) bool {
+			state, runs := other.stateOf(p.entryOf(name))
+
+			return runs && !state.Unsubscribed
+		}
+
+		if !c.Unsubscribed && !slices.ContainsFunc(alive, runs) {
 			return false
 		}
 	}
 
-	return len(others) > 0
-}
-
-// isSupersededIn reports whether a process that had replaced p has since stopped in an orderly way. The service was then shut
-// down on purpose.
-func (p Process) isSupersededIn(ended []Process) bool {
-	return slices.ContainsFunc(ended, func(other Process) bool { return other.Stopped && other.At > p.At && p.isReplacedBy([]Process{other}) })
-}
-
-// succeeds reports whether p is a restart or the next deployment of an earlier process. Its consumers may differ: a deployment
-// can remove a consumer, and a process learns of a consumer of the middleware only from its first message.
-func (p Process) succeeds(earlier Process) bool {
-	if p.Program != earlier.Program || p.Started <= earlier.Started || between(p.Started, earlier.At) > longestRollout {
-		return false
-	}
-
-	hadSubscriptions := false
-
-	for name, c := range earlier.Consumers {
-		if _, shared := p.Consumers[name]; shared {
-			return true
-		}
-
-		hadSubscriptions = hadSubscriptions || c.Subscribed
-	}
-
-	// Otherwise p is the same program in another role.
-	return !hadSubscriptions && (len(p.Consumers) == 0 || p.Started >= earlier.At)
-}
-
-func (p Process) runs(consumer string) bool {
-	c, ok := p.Consumers[consumer]
-
-	return ok && !c.Unsubscribed
+	return len(alive) > 0
 }
 
 // Activity returns the last hour of each consumer, the minutes in which the backlog was measured, and the current minute.
@@ -199,5 +173,5 @@ func (s Snapshot) expiredRows() (names []string) {
 		}
 	}
 
-	return names
+	return append(names, s.retiredRows()...)
 }

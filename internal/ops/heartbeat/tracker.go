@@ -2,7 +2,8 @@
 //
 // Handlers only count in memory, in a [Tracker]. While Inbox.Run runs, a [Writer] stores the counts every few seconds in the
 // process's own document, and once a minute moves them into one document per consumer, which covers the last hour. The process
-// that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of it.
+// that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of it,
+// and [Snapshot.Availability] says for which consumers some process is ready.
 //
 // Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents are changed
 // under the lock of one row. In memory, Tracker.mu guards additions to the tracker, Consumer.mu a consumer's running attempts,
@@ -10,11 +11,14 @@
 package heartbeat
 
 import (
+	"context"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/watermill-inbox/inbox/internal/base/readiness"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
@@ -28,6 +32,11 @@ const (
 type Tracker struct {
 	mu        sync.Mutex
 	consumers atomic.Pointer[map[string]*Consumer] // replaced, never changed
+
+	// Unnamed counts the handlers under the middleware whose consumers may be missing, because they have had no message.
+	Unnamed atomic.Int64
+	// OnDemand reports that any message may bring a new consumer, as with WithConsumer or Pick.
+	OnDemand atomic.Bool
 }
 
 // Of returns a consumer's counters.
@@ -80,10 +89,13 @@ type Consumer struct {
 	Succeeded, Failed, Duplicates atomic.Int64
 	Failures                      Failures
 
+	probe    atomic.Pointer[readiness.Probe] // under the middleware alone
+	isProbed atomic.Bool                     // no message needs to be searched for a probe
+
 	mu             sync.Mutex
 	oldest, newest *Attempt // the running attempts
 	running        int
-	subscriptions  int
+	subscriptions  []*readiness.Probe
 	hasSubscribed  bool
 	stuck          stuckMessage
 }
@@ -137,13 +149,59 @@ func (a *Attempt) End() {
 	c.running--
 }
 
-// AddSubscriptions counts subscriptions of the inbox's subscriber that begin, or with a negative n that end.
-func (c *Consumer) AddSubscriptions(n int) {
+// Subscribe counts a subscription of the inbox's subscriber until end is called. probe may be nil.
+func (c *Consumer) Subscribe(probe *readiness.Probe) (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.subscriptions += n
-	c.hasSubscribed = true
+	c.subscriptions, c.hasSubscribed = append(c.subscriptions, probe), true
+
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+
+		i := slices.Index(c.subscriptions, probe)
+		c.subscriptions = slices.Delete(c.subscriptions, i, i+1)
+	}
+}
+
+// NoteSubscriptionOf remembers the subscription that has delivered a message to the middleware alone. It searches the context of
+// the first message, and again while that subscription is not ready, since another may have replaced it.
+func (c *Consumer) NoteSubscriptionOf(messageCtx context.Context) {
+	if !c.isProbed.Load() {
+		c.isProbed.Store(true)
+		c.probe.Store(readiness.From(messageCtx))
+	}
+}
+
+// probes returns the probes of the consumer's subscriptions. Elements may be nil.
+func (c *Consumer) probes() []*readiness.Probe {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.hasSubscribed {
+		return slices.Clone(c.subscriptions)
+	}
+
+	return []*readiness.Probe{c.probe.Load()}
+}
+
+// ready returns why the consumer cannot receive the messages of some subscription, or nil.
+func (c *Consumer) ready() error {
+	probes := c.probes()
+	if len(probes) == 0 {
+		return readiness.ErrEnded
+	}
+
+	for _, p := range probes {
+		if err := p.Err(); err != nil {
+			c.isProbed.Store(false)
+
+			return err
+		}
+	}
+
+	return nil
 }
 
 // stuckMessage is a message that can be neither handled nor stored, so that the broker delivers it again and again.
@@ -176,7 +234,11 @@ func (c *Consumer) observe() (s ConsumerState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	s.Subscribed, s.Unsubscribed = c.subscriptions > 0, c.hasSubscribed && c.subscriptions == 0
+	s.Subscribed, s.Unsubscribed = len(c.subscriptions) > 0, c.hasSubscribed && len(c.subscriptions) == 0
+
+	if p := c.probe.Load(); p != nil {
+		s.Topic = identity.Printable(p.Topic)
+	}
 
 	if s.Running = c.running; c.oldest != nil {
 		s.LongestAttempt, s.LongestEventID = time.Since(c.oldest.began), identity.Printable(c.oldest.eventID)

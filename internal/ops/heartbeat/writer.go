@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/readiness"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -24,11 +25,13 @@ type Writer struct {
 
 	turn chan struct{} // holds a value while a call of Run writes
 	last Beat          // as it was committed; guarded by turn
+
+	rostered map[string]store.Time // when this process last wrote each consumer's entry; guarded by turn
 }
 
 // NewWriter returns a writer without connecting.
 func NewWriter(db *store.DB, t *Tracker) *Writer {
-	return &Writer{db: db, tracker: t, created: time.Now(), turn: make(chan struct{}, 1)}
+	return &Writer{db: db, tracker: t, created: time.Now(), turn: make(chan struct{}, 1), rostered: make(map[string]store.Time)}
 }
 
 // limits keep a frozen process from holding up the others.
@@ -48,6 +51,8 @@ func (w *Writer) Run(ctx context.Context) {
 			continue
 		}
 
+		w.askSubscribers(ctx)
+
 		if w.beat(ctx, false) && !tidied { // also in a crash loop, where no process lives long enough to lead the upkeep
 			tidied = true
 
@@ -61,6 +66,29 @@ func (w *Writer) Run(ctx context.Context) {
 
 		w.beat(stopping, true)
 	}
+}
+
+// askSubscribers renews the answers that later heartbeats report. A question may reach the broker, so most heartbeats ask none.
+func (w *Writer) askSubscribers(ctx context.Context) {
+	const beatsPerQuestion = 3
+
+	probes := w.announced()
+	for _, c := range w.tracker.all() {
+		probes = append(probes, c.probes()...)
+	}
+
+	for _, p := range probes {
+		p.Refresh(ctx, beatsPerQuestion*w.db.Timing.Heartbeat, w.db.Timing.ProbeTimeout)
+	}
+}
+
+// announced returns the subscriptions that may belong to handlers whose consumers are not known yet.
+func (w *Writer) announced() []*readiness.Probe {
+	if w.tracker.Unnamed.Load() == 0 && !w.tracker.OnDemand.Load() {
+		return nil
+	}
+
+	return readiness.Announced()
 }
 
 // beat writes one heartbeat, and reports whether it has. Counts that it fails to write go into the next heartbeat.
@@ -86,7 +114,10 @@ func (w *Writer) logFailure(ctx context.Context, text string, err error) {
 }
 
 func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
-	var next Beat
+	var (
+		next     Beat
+		rostered []string
+	)
 
 	err := w.db.Within(ctx, limits, func(tx *store.Tx) error {
 		now, err := w.db.Upkeep.Clock(ctx, tx)
@@ -106,13 +137,28 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 			next.Recent = nil
 		}
 
+		if due := w.dueForRoster(next); mayLock && len(due) > 0 {
+			entries, err := addToRoster(ctx, w.db, tx, next, due)
+			if err != nil {
+				return err
+			}
+
+			rows, rostered = append(rows, entries...), due
+		}
+
 		return writeRows(ctx, w.db, tx, append(rows, encode(beatPrefix+next.ID, next)...))
 	})
-	if err == nil {
-		w.last = next
+	if err != nil {
+		return err
 	}
 
-	return err
+	w.last = next
+
+	for _, consumer := range rostered {
+		w.rostered[consumer] = next.At
+	}
+
+	return nil
 }
 
 // observe returns the heartbeat that follows the last committed heartbeat.
@@ -125,6 +171,12 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	next := w.last
 	next.At, next.Interval, next.Stopped = now, w.db.Timing.Silence/missedBeats, stopped
 	next.Consumers, next.Recent, next.Failing = make(map[string]ConsumerState), make(map[string]Series), nil
+	next.OnDemand, next.ListsAll, next.Topics = w.tracker.OnDemand.Load(), w.tracker.Unnamed.Load() == 0, make(map[string]Readiness)
+
+	for _, p := range w.announced() {
+		topic := identity.Printable(p.Topic)
+		next.Topics[topic] = readinessOf(p.Err(), w.last.readyUntil(w.last.Topics[topic]))
+	}
 
 	for consumer, counters := range w.tracker.all() {
 		name := identity.Printable(consumer)
@@ -137,6 +189,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 			added[minuteOf(now)] = Point{Counts: counts}
 		}
 
+		state.Readiness = readinessOf(counters.ready(), w.last.readyUntil(w.last.Consumers[name].Readiness))
 		next.Consumers[name] = state
 		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
 

@@ -105,7 +105,7 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
 		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
 	case c.Problem != "":
-		r.db.Settings.Advice.WarnOfConflict(advice.Warning{Problem: c.Problem, Fix: c.Fix}, fields)
+		r.db.Settings.Advice.WarnOfConflict(c.warning, fields)
 	}
 }
 
@@ -177,7 +177,7 @@ func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err
 
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		if c := stored[name].Conflict; c.Problem != "" && now.Time().Sub(c.Noticed.Time()) < reportedFor {
-			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: fmt.Sprintf("consumer %q %s", name, c.Problem), Fix: c.Fix})
+			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: fmt.Sprintf("consumer %q %s", name, c.Problem), Fix: c.remedy()})
 		}
 	}
 
@@ -228,12 +228,26 @@ type sample struct {
 }
 
 type conflict struct {
+	Name    string     `json:"name"` // of the warning; empty from earlier versions
 	Problem string     `json:"problem"`
 	Fix     string     `json:"fix"`
 	Noticed store.Time `json:"noticed"`
+
+	warning advice.Warning // only in the process that has found the conflict
 }
 
-func conflictOf(w advice.Warning) conflict { return conflict{Problem: w.Problem, Fix: w.Fix} }
+// remedy returns the fix, with a link to the manual if the name is known.
+func (c conflict) remedy() string {
+	if c.Name == "" {
+		return c.Fix
+	}
+
+	return c.Fix + "; see " + advice.Link(c.Name)
+}
+
+func conflictOf(w advice.Warning) conflict {
+	return conflict{Name: w.Name, Problem: w.Problem, Fix: w.Fix, warning: w}
+}
 
 // retiredAfter is the time without a start after which a consumer is no longer compared with other consumers.
 const retiredAfter = 30 * 24 * time.Hour

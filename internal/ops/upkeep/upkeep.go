@@ -16,6 +16,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
@@ -84,7 +85,7 @@ func (u *Upkeep) duties() []duty {
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
 	if err := schema.For(u.DB).CheckMigrated(ctx); errors.Is(err, store.ErrNotMigrated) {
-		u.Logger.Error("Inbox cannot run the upkeep in this process; migrate the tables, then call Inbox.Run again", err, u.fields())
+		advice.UnmigratedUpkeep.Log(u.Logger, err, u.fields())
 
 		return err
 	}
@@ -111,12 +112,10 @@ func (u *Upkeep) Run(ctx context.Context) error {
 		case failing || ctx.Err() != nil:
 		case u.isForbidden(err):
 			failing = true
-			u.Logger.Error("Inbox may not write to its upkeep table, so this process handles messages but does no upkeep; "+
-				"grant its role the privileges to insert into and update that table",
-				err, watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
+			u.DB.Settings.Advice.WarnAlways(advice.ForbiddenUpkeep, err, watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
 		default:
 			failing = true
-			u.Logger.Error("Inbox could not acquire the upkeep lease and will retry; check the database", err, u.fields())
+			advice.UpkeepLeaseFailed.Log(u.Logger, err, u.fields())
 		}
 
 		store.Sleep(ctx, jitter(u.takeInterval()))
@@ -219,7 +218,7 @@ func (u *Upkeep) logPass(d duty, err error, failures int) {
 		u.Logger.Info("Inbox upkeep has recovered", fields)
 	case err == nil:
 	case failures == 0:
-		u.Logger.Error("Inbox upkeep failed and will be retried with backoff; fix the cause, or the tables keep growing", err, fields)
+		advice.UpkeepFailed.Log(u.Logger, err, fields)
 	default:
 		u.Logger.Debug("Inbox upkeep failed again", fields.Add(watermill.LogFields{"err": err.Error(), "failures": failures + 1}))
 	}

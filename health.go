@@ -1,0 +1,218 @@
+package inbox
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
+)
+
+// Health says whether each consumer is working, and has the evidence for that.
+type Health struct {
+	// Consumers are ordered by name.
+	Consumers []ConsumerHealth
+	Stats     Stats
+	Processes []Process
+}
+
+// ConsumerHealth is the state of a consumer across all processes. A consumer is healthy while some process is ready for it and its
+// events make progress.
+type ConsumerHealth struct {
+	// Consumer is a program's name in parentheses while none of the program's handlers under [Inbox.Middleware] has had a message.
+	Consumer string
+	State    HealthState
+	// Cause explains the state. It is for people, and may change.
+	Cause string
+	// Since is when the state began, on the database's clock, and For is how long it has lasted. Both are zero if that is unknown,
+	// or if the consumer is healthy.
+	Since time.Time
+	For   time.Duration
+	// Alarm reports that the consumer needs attention: a problem has lasted longer than the tolerance of [Inbox.Health].
+	Alarm bool
+	// EventID is the id of the event that is stalled or failing, if a single event is the cause.
+	EventID string
+	// Ready is the number of live processes that can receive the consumer's messages.
+	Ready int
+	// CanPause is false if the consumer runs, or last ran, under [Inbox.Middleware] alone, where [Inbox.Pause] has no effect.
+	// IgnoresPause reports that a live process would keep handling its events during a pause.
+	CanPause, IgnoresPause bool
+	// Mark is set by [Inbox.MarkConsumer], and Marked says by whom.
+	Mark   ConsumerMark
+	Marked Attribution
+}
+
+// HealthState is the state of a consumer.
+type HealthState string
+
+// The states that need no attention. A paused consumer raises an alarm only if its events have waited for too long.
+const (
+	HealthOK      HealthState = "healthy"
+	HealthPaused  HealthState = "paused"
+	HealthIdle    HealthState = "idle"    // no process is ready, and the consumer has MarkScalesToZero
+	HealthRetired HealthState = "retired" // no process is ready, and the consumer has MarkRetired
+	HealthUnknown HealthState = "unknown" // no heartbeat reports the consumer: its processes do not call Inbox.Run
+)
+
+// The states in which no process is ready for the consumer.
+const (
+	HealthDown       HealthState = "down"       // no live process runs it
+	HealthUnready    HealthState = "unready"    // its processes have lost their broker, or their subscriptions have ended
+	HealthRestarting HealthState = "restarting" // its processes keep ending soon after their start
+)
+
+// The states in which the consumer's events make no progress.
+const (
+	HealthStalled HealthState = "stalled" // an attempt does not end, or a message can be neither handled nor stored
+	HealthFailing HealthState = "failing" // an event, or every attempt, keeps failing
+	HealthBehind  HealthState = "behind"  // stored events wait to be processed, or messages to be published
+)
+
+// Health judges each consumer that has run in a process that calls [Inbox.Run], is paused, or has unfinished work. It costs as
+// much as [Inbox.Stats] and [Inbox.Processes].
+//
+// A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no process is ready
+// or a message is stuck, after ten minutes for [HealthBehind], and otherwise after a minute. An alarm lasts until its cause is
+// gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
+//
+// The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker modules, or if
+// it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or [Inbox.Subscriber]. Other subscribers count
+// as ready. Under [Inbox.Middleware] alone, they do so even after their router has ended.
+func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, error) {
+	if tolerance < 0 {
+		return Health{}, fmt.Errorf("inbox: Health: the tolerance %s is negative", tolerance)
+	}
+
+	stats, err := ib.Stats(ctx)
+	if err != nil {
+		return Health{}, err
+	}
+
+	snapshot, processes, err := ib.readProcesses(ctx)
+	if err != nil {
+		return Health{}, err
+	}
+
+	h := Health{Stats: stats, Processes: processes}
+	h.judge(snapshot.Availability(), snapshot.Now(), tolerance)
+
+	return h, nil
+}
+
+// judge sets h.Consumers.
+func (h *Health) judge(available map[string]heartbeat.Availability, now time.Time, tolerance time.Duration) {
+	var stalls []stall
+	for _, p := range h.Processes {
+		stalls = append(stalls, p.stalls()...)
+	}
+
+	stalls = append(stalls, h.Stats.stalls()...)
+
+	names := slices.AppendSeq(slices.Clone(h.Stats.Paused), maps.Keys(available))
+	for _, s := range h.Stats.Consumers {
+		names = append(names, s.Consumer)
+	}
+
+	for _, u := range h.Stats.Unpublished {
+		names = append(names, u.Consumer)
+	}
+
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		a, reported := available[name]
+		c := ConsumerHealth{
+			Consumer: name, State: HealthOK, Ready: a.Ready,
+			Mark: ConsumerMark(a.Mark.Kind), Marked: Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
+		}
+
+		ignored, obeyed := pauseSupport(h.Processes, name, a)
+		c.IgnoresPause, c.CanPause = ignored, obeyed || !ignored && !a.Middleware
+
+		if !reported {
+			c.State, c.Cause = HealthUnknown, "no process reports it; only Inbox.Run writes heartbeats"
+		} else if a.Unnamed {
+			c.Cause = "the handlers of this program appear by name with their first message"
+		}
+
+		if a.Problem != "" {
+			c.State, c.Cause, c.For = HealthState(a.Problem), a.Cause, max(now.Sub(a.Since.Time()), time.Microsecond)
+			c.excuseIfMarked()
+			c.Alarm = c.State != HealthRetired && c.State != HealthIdle && c.For > tolerance
+		}
+
+		// A missing process explains a stall, unless the stall is the first to raise an alarm.
+		isUnavailable := c.State == HealthState(a.Problem)
+		if s, found := worstStall(stalls, name, tolerance); found && (!isUnavailable || !c.Alarm && s.isAlarm(tolerance)) {
+			c.State, c.Cause, c.EventID, c.For, c.Alarm = s.state, "it "+s.cause, s.eventID, s.lasted, s.isAlarm(tolerance)
+		}
+
+		if c.For > 0 {
+			c.Since = now.Add(-c.For)
+		}
+
+		if slices.Contains(h.Stats.Paused, name) && !c.IgnoresPause {
+			c.showPause(h.Stats.Pauses[name].At, now)
+		}
+
+		h.Consumers = append(h.Consumers, c)
+	}
+}
+
+// excuseIfMarked changes the state of a consumer that an operator expects to be without a process.
+func (c *ConsumerHealth) excuseIfMarked() {
+	switch {
+	case c.Mark == MarkRetired:
+		c.State = HealthRetired
+	case c.Mark == MarkScalesToZero && c.State == HealthDown:
+		c.State = HealthIdle
+	}
+}
+
+// showPause makes a pause the state of a consumer that has no other problem than its backlog. pausedAt may be zero.
+func (c *ConsumerHealth) showPause(pausedAt, now time.Time) {
+	switch c.State {
+	case HealthOK, HealthUnknown:
+		if c.State, c.Cause = HealthPaused, "an operator has paused it"; !pausedAt.IsZero() {
+			c.Since, c.For = pausedAt, now.Sub(pausedAt)
+		}
+	case HealthBehind:
+		c.State = HealthPaused
+	default:
+	}
+}
+
+// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if they wait
+// for too long.
+type ConsumerMark string
+
+// The marks.
+const (
+	// MarkNone removes a mark.
+	MarkNone ConsumerMark = ""
+	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the consumer.
+	// Otherwise the consumer is no longer listed after a week.
+	MarkRetired ConsumerMark = heartbeat.Retired
+	// MarkScalesToZero is for a consumer whose processes run only when there is work.
+	MarkScalesToZero ConsumerMark = "scales-to-zero"
+)
+
+// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the handling of events.
+func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark ConsumerMark, by Attribution) error {
+	if !slices.Contains([]ConsumerMark{MarkNone, MarkRetired, MarkScalesToZero}, mark) {
+		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
+	}
+
+	decision, err := decisionOf("Attribution", by.By, by.Reason)
+	if err = cmp.Or(checkConsumerName(consumer), err); err != nil {
+		return err
+	}
+
+	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{Consumer: consumer, Kind: string(mark), By: decision.By, Reason: decision.Reason})
+	if err != nil {
+		return fmt.Errorf("inbox: marking consumer %q: %w", consumer, err)
+	}
+
+	return nil
+}

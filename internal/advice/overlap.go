@@ -1,0 +1,48 @@
+package advice
+
+import (
+	"sync/atomic"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// minSequential is how many messages a broker must have delivered one at a time before it is taken for a sequential subscriber.
+const minSequential = 10
+
+// Overlap detects a handler that its broker calls one message at a time, and that stored messages make concurrent. It is safe for
+// concurrent use.
+type Overlap struct {
+	off atomic.Bool // set after the warning, or once the broker has delivered concurrently
+
+	delivered       atomic.Int64 // by the broker
+	direct, running atomic.Int32
+}
+
+// Begin records the start of a call, and warns if it is the first that overlaps with another. direct says that the message comes
+// straight from the broker. The caller must call End.
+func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
+	if o.off.Load() {
+		return
+	}
+
+	if direct {
+		if o.delivered.Add(1); o.direct.Add(1) > 1 {
+			o.off.Store(true)
+		}
+	}
+
+	if o.running.Add(1) > 1 && o.direct.Load() <= 1 && o.delivered.Load() >= minSequential && !o.off.Swap(true) {
+		log.WarnAt(ConcurrentCalls, ev, nil)
+	}
+}
+
+// End records the end of a call.
+func (o *Overlap) End(direct bool) {
+	if o.off.Load() { // the counts no longer matter
+		return
+	}
+
+	if o.running.Add(-1); direct {
+		o.direct.Add(-1)
+	}
+}

@@ -1,0 +1,24 @@
+package bridge
+
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/readiness"
+)
+
+// SubscribeWithReadiness calls subscribe, and lets heartbeats report the answers of ready for the consumers that receive the
+// subscription's messages. The messages' contexts must have the values of the context that subscribe gets.
+func SubscribeWithReadiness(
+	ctx context.Context, topic string, ready func(context.Context) error,
+	subscribe func(ctx context.Context, topic string) (<-chan *message.Message, error),
+) (messages <-chan *message.Message, err error) {
+	err = readiness.Subscribe(ctx, topic, ready, func(ctx context.Context) error {
+		messages, err = subscribe(ctx, topic)
+
+		return err
+	})
+
+	return messages, err
+}

@@ -1,0 +1,20 @@
+package bridge
+
+import (
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+)
+
+// LogError logs the line that docs/warnings.md lists under name, with the fields for its name and link. The core has the text, so
+// that the page can be generated from one catalogue.
+func LogError(logger watermill.LoggerAdapter, name string, cause error, fields watermill.LogFields) {
+	advice.LogNamed(logger, name, cause, fields)
+}
+
+// IsWarning reports whether the fields belong to a line that WithoutWarnings can silence.
+func IsWarning(fields watermill.LogFields) bool {
+	name, _ := fields[advice.NameField].(string)
+
+	return advice.CheckSilenceable(name) == nil
+}
