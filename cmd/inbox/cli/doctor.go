@@ -26,7 +26,8 @@ func (a *app) doctor() *cobra.Command {
 		Short: "Report what endangers the guarantees, and how to fix it",
 		Long: `Report what endangers the guarantees, and how to fix it: settings that lose
 commits, missing privileges, row-level security that breaks backups, a missing
-retention or upkeep, and stored messages that no process serves.
+retention or upkeep, stored messages that no process serves, and consumers that
+are not working.
 
 Use the DSN of the service, because privileges and some settings depend on it.
 The command changes nothing. Its exit code is 1 if it finds a problem.`,
@@ -42,6 +43,13 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 			// A role that lacks privileges may be unable to read the version of the tables.
 			if !slices.ContainsFunc(findings, func(f inbox.Finding) bool { return f.Name == "privileges" }) {
 				failure = cmp.Or(checkMigrated(c.Context(), ib, a.flags.table), failure)
+
+				if failure == nil {
+					var health inbox.Health
+
+					health, failure = ib.Health(c.Context(), 0)
+					findings = append(findings, healthFindings(health)...)
+				}
 			}
 
 			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool { return slices.Contains(ignored, f.Name) })

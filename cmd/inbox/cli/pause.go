@@ -119,17 +119,13 @@ func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer strin
 }
 
 func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consumer string) error {
-	processes, err := ib.Processes(ctx)
-	if err != nil {
+	health, err := ib.Health(ctx, 0)
+	if err != nil || healthOf(health, consumer).IgnoresPause { // a refusal or another warning follows
 		return err
 	}
 
-	for _, p := range processes {
+	for _, p := range health.Processes {
 		if slices.ContainsFunc(p.Consumers, func(c inbox.ProcessConsumer) bool { return c.Consumer == consumer && (c.Subscribed || c.Unsubscribed) }) {
-			return nil
-		}
-
-		if p.IgnoresPause(consumer) { // a refusal or another warning follows
 			return nil
 		}
 	}
@@ -141,7 +137,7 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 
 // warnIfPauseIsIgnored covers a consumer that only some processes run with a subscriber, as during a rollout.
 func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consumer string) {
-	if processes, err := ib.Processes(ctx); err == nil && (liveness{processes: processes}).ignoresPause(consumer) {
+	if health, err := ib.Health(ctx, 0); err == nil && healthOf(health, consumer).IgnoresPause {
 		fmt.Fprintf(a.err, "warning: %q keeps running: %s\n", consumer, pauseIsIgnored)
 	}
 }

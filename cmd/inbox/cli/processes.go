@@ -2,8 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -12,85 +10,18 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// liveness is what the heartbeats say.
-type liveness struct {
-	processes []inbox.Process
-	activity  []inbox.Activity
-}
-
-func (l liveness) stalls(tolerance time.Duration) []string {
-	stalls := []string{}
-	for _, p := range l.processes {
-		stalls = append(stalls, p.Stalls(tolerance)...)
-	}
-
-	return stalls
-}
-
-// ignoresPause reports whether a live process keeps handling a consumer's events during a pause.
-func (l liveness) ignoresPause(consumer string) bool {
-	return slices.ContainsFunc(l.processes, func(p inbox.Process) bool { return p.IgnoresPause(consumer) })
-}
-
 const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler (step 2)"
 
-// consumerWork sums up a consumer over all processes. Its counts cover the last hour.
-type consumerWork struct {
-	alive                         int
-	succeeded, failed, duplicates int64
-	lastSuccess                   time.Time
-	longestAttempt                time.Duration
-}
-
-func (l liveness) workByConsumer() map[string]consumerWork {
-	all := make(map[string]consumerWork)
-
-	for _, a := range l.activity {
-		var w consumerWork
-		for _, m := range a.Minutes {
-			w.succeeded, w.failed, w.duplicates = w.succeeded+m.Succeeded, w.failed+m.Failed, w.duplicates+m.Duplicates
-		}
-
-		all[a.Consumer] = w
-	}
-
-	for _, p := range l.processes {
-		for _, c := range p.Consumers {
-			w := all[c.Consumer]
-			if c.LastSuccess.After(w.lastSuccess) {
-				w.lastSuccess = c.LastSuccess
-			}
-
-			if p.State == inbox.ProcessAlive && !c.Unsubscribed {
-				w.alive, w.longestAttempt = w.alive+1, max(w.longestAttempt, c.LongestAttempt)
-			}
-
-			all[c.Consumer] = w
-		}
-	}
-
-	return all
-}
-
-func (a *app) printLiveness(l liveness) error {
-	if len(l.processes) == 0 {
+func (a *app) printProcesses(all []inbox.Process) error {
+	if len(all) == 0 {
 		_, err := fmt.Fprint(a.out, "No process has reported: only Inbox.Run writes heartbeats.\n\n")
 
 		return err
 	}
 
-	var consumers, processes [][]string
+	var processes [][]string
 
-	work := l.workByConsumer()
-	for _, name := range slices.Sorted(maps.Keys(work)) {
-		w := work[name]
-		consumers = append(consumers, []string{
-			cut(name, 18), strconv.Itoa(w.alive), fmt.Sprint(w.succeeded), fmt.Sprint(w.failed), fmt.Sprint(w.duplicates),
-			timeOrDash(w.lastSuccess), durationOrDash(w.longestAttempt),
-		})
-	}
-
-	for _, p := range l.processes {
+	for _, p := range all {
 		state := string(p.State)
 		if p.Replaced {
 			state = "replaced"
@@ -107,28 +38,12 @@ func (a *app) printLiveness(l liveness) error {
 		})
 	}
 
-	if err := a.printTable("LAST-HOUR ALIVE HANDLED FAILED DUPLICATES SUCCESS RUNNING", consumers); err != nil {
-		return err
-	}
-
-	if len(consumers) > 0 {
-		fmt.Fprintln(a.out)
-	}
-
 	if err := a.printTable("HOST PID STATE HEARTBEAT STARTED", processes); err != nil {
 		return err
 	}
 
-	if l.processes[0].State != inbox.ProcessAlive { // live processes come first
-		fmt.Fprintln(a.out, "\nNo process is alive.")
-	}
-
-	for _, p := range l.processes {
+	for _, p := range all {
 		a.printFailing(p)
-	}
-
-	for _, stall := range l.stalls(0) {
-		fmt.Fprintf(a.out, "\nwarning:\n%s\n", a.indent(bridge.Escape(stall)))
 	}
 
 	_, err := fmt.Fprintln(a.out)
@@ -144,14 +59,6 @@ func (a *app) printFailing(p inbox.Process) {
 				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, cut(p.Host, 32), a.indent(bridge.Escape(e.LastError)))
 		}
 	}
-}
-
-func timeOrDash(t time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-
-	return ago(t)
 }
 
 func durationOrDash(d time.Duration) string {
@@ -204,6 +111,7 @@ type processConsumerStatus struct {
 	LongestEventID string     `json:"longest_event_id,omitempty"`
 	StuckEventID   string     `json:"stuck_event_id,omitempty"`
 	StuckError     string     `json:"stuck_error,omitempty"`
+	Unready        string     `json:"unready,omitempty"`
 }
 
 // activityStatus is the JSON form of a consumer's last hour. Its lists have one element per minute, the oldest first.
@@ -232,7 +140,7 @@ func processStatusOf(p inbox.Process) processStatus {
 	for _, c := range p.Consumers {
 		s.Consumers = append(s.Consumers, processConsumerStatus{
 			c.Consumer, c.Subscribed, c.Unsubscribed, c.Succeeded, c.Failed, c.Duplicates, orNull(c.LastSuccess), orNull(c.LastFailure),
-			c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError,
+			c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError, c.Unready,
 		})
 	}
 

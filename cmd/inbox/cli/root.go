@@ -58,7 +58,7 @@ Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 
 	root.AddCommand(
 		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.givenUp(), a.unpublished(), a.search(), a.show(),
-		a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(),
+		a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(), a.mark(),
 		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
 	)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 80"))

@@ -23,7 +23,8 @@ type status struct {
 	Bytes           int64            `json:"bytes"`
 	Processes       []processStatus  `json:"processes"`
 	Activity        []activityStatus `json:"activity"`
-	Stalls          []string         `json:"stalls"` // sentences for people
+	Stalls          []string         `json:"stalls"` // a sentence for each alarm
+	Health          []healthStatus   `json:"health"`
 
 	Unpublished []unpublishedStatus `json:"unpublished"`
 	// PauseIgnored has the consumers of Paused that keep running under the middleware alone.
@@ -58,19 +59,19 @@ func (a *app) status() *cobra.Command {
 
 	c := &cobra.Command{
 		Use:   "status",
-		Short: "Show unfinished events, dead letters, processes and the upkeep",
-		Long: `Show unfinished events, dead letters and unpublished messages, each consumer's
-last hour, the processes that call Inbox.Run, and its upkeep (the background
-maintenance).
-A number with a + is a lower bound. ALIVE counts a consumer's live processes,
-SUCCESS is its last success, and RUNNING its longest running attempt.
+		Short: "Show whether each consumer is working, and its unfinished events",
+		Long: `Show whether each consumer is working, its unfinished events, dead letters and
+unpublished messages, the processes that call Inbox.Run, and its upkeep (the
+background maintenance).
+READY counts the processes that can receive a consumer's messages. HANDLED,
+FAILED and DUPLICATES cover the last hour. A number with a + is a lower bound.
 
 For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 5 or more dead letters. --fail-if-stale 10m does so if, for longer than that,
+  - no process has been ready for a consumer (see inbox mark),
   - an event has been unprocessed, or an attempt has been running,
-  - messages have waited to be published,
-  - an event, or every attempt of a consumer, has kept failing, or
-  - a process has been silent, and no other process has taken over.`,
+  - messages have waited to be published, or
+  - an event, or every attempt of a consumer, has kept failing.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if c.Flags().Changed("watch") && watch <= 0 || failIfDead < 0 {
@@ -83,27 +84,22 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 			}
 
 			for {
-				stats, err := ib.Stats(c.Context())
+				health, err := ib.Health(c.Context(), max(failIfStale, 0))
 				if err != nil {
 					return err
 				}
 
-				var live liveness
-
-				if live.processes, err = ib.Processes(c.Context()); err != nil {
+				activity, err := ib.Activity(c.Context())
+				if err != nil {
 					return err
 				}
 
-				if live.activity, err = ib.Activity(c.Context()); err != nil {
-					return err
-				}
-
-				if err := a.printStatus(stats, live, watch > 0); err != nil {
+				if err := a.printStatus(health, activity, watch > 0); err != nil {
 					return err
 				}
 
 				if watch == 0 {
-					return check(stats, live, failIfStale, failIfDead)
+					return check(health, failIfStale > 0, failIfDead)
 				}
 
 				if err := sleep(c.Context(), watch); err != nil {
@@ -114,31 +110,20 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	}
 	c.Flags().Var((*durationFlag)(&watch), "watch", "repeat at this interval")
 	c.Flags().Lookup("watch").NoOptDefVal = "2s"
-	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if an event or a process has stalled for longer")
+	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if a consumer has not been working for longer")
 	c.Flags().Int64Var(&failIfDead, "fail-if-dead", 0, "exit with 1 if there are this many dead letters")
 
 	return c
 }
 
-func check(stats inbox.Stats, live liveness, stale time.Duration, dead int64) error {
+func check(health inbox.Health, failOnAlarm bool, dead int64) error {
+	if found := alarms(health); failOnAlarm && len(found) > 0 {
+		return answerNo("%s", found[0])
+	}
+
 	var letters int64
-
-	for _, s := range stats.Consumers {
+	for _, s := range health.Stats.Consumers {
 		letters += s.Dead
-
-		if stale > 0 && s.OldestUnprocessed > stale {
-			return answerNo("the oldest unprocessed event of %q has waited for %s, longer than %s", s.Consumer, short(s.OldestUnprocessed), stale)
-		}
-	}
-
-	for _, u := range stats.Unpublished {
-		if stale > 0 && u.Oldest > stale {
-			return answerNo("messages of %q have waited for %s to be published, longer than %s", u.Consumer, short(u.Oldest), stale)
-		}
-	}
-
-	if stalls := live.stalls(stale); stale > 0 && len(stalls) > 0 {
-		return answerNo("%s", stalls[0])
 	}
 
 	if dead > 0 && letters >= dead {
@@ -148,16 +133,21 @@ func check(stats inbox.Stats, live liveness, stale time.Duration, dead int64) er
 	return nil
 }
 
-func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
+func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again bool) error {
 	if a.flags.json {
-		return a.printJSON(statusOf(stats, live))
+		return a.printJSON(statusOf(health, activity))
 	}
 
 	if again && isTerminal(a.out) {
 		fmt.Fprint(a.out, "\x1b[H\x1b[2J")
 	}
 
+	if err := a.printHealth(health, activity); err != nil {
+		return err
+	}
+
 	var (
+		stats             = health.Stats
 		consumers, duties [][]string
 		failures          strings.Builder
 	)
@@ -204,7 +194,7 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 	}
 
 	for _, consumer := range stats.Paused {
-		if live.ignoresPause(consumer) {
+		if healthOf(health, consumer).IgnoresPause {
 			fmt.Fprintf(a.out, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n", bridge.Escape(consumer), pauseIsIgnored)
 
 			continue
@@ -223,7 +213,7 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 
 	fmt.Fprintln(a.out)
 
-	if err := a.printLiveness(live); err != nil {
+	if err := a.printProcesses(health.Processes); err != nil {
 		return err
 	}
 
@@ -240,28 +230,33 @@ func (a *app) printStatus(stats inbox.Stats, live liveness, again bool) error {
 	return err
 }
 
-func statusOf(stats inbox.Stats, live liveness) status {
+func statusOf(health inbox.Health, activity []inbox.Activity) status {
+	stats := health.Stats
 	s := status{
 		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
 		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
-		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: live.stalls(0), Unpublished: []unpublishedStatus{},
-		Pauses: map[string]attribution{},
+		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: alarms(health), Unpublished: []unpublishedStatus{},
+		Pauses: map[string]attribution{}, Health: []healthStatus{},
 	}
+	for _, c := range health.Consumers {
+		s.Health = append(s.Health, healthStatusOf(c))
+	}
+
 	for consumer, p := range stats.Pauses {
 		s.Pauses[consumer] = attribution(p)
 	}
 
-	for _, p := range live.processes {
+	for _, p := range health.Processes {
 		s.Processes = append(s.Processes, processStatusOf(p))
 	}
 
 	for _, consumer := range stats.Paused {
-		if live.ignoresPause(consumer) {
+		if healthOf(health, consumer).IgnoresPause {
 			s.PauseIgnored = append(s.PauseIgnored, consumer)
 		}
 	}
 
-	for _, a := range live.activity {
+	for _, a := range activity {
 		s.Activity = append(s.Activity, activityStatusOf(a))
 	}
 

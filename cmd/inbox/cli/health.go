@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// healthStatus is the JSON form of a consumer's health. Fields are never removed or renamed.
+type healthStatus struct {
+	Consumer string       `json:"consumer"`
+	State    string       `json:"state"`
+	Cause    string       `json:"cause,omitempty"`
+	Since    *time.Time   `json:"since"`
+	Alarm    bool         `json:"alarm"`
+	EventID  string       `json:"event_id,omitempty"`
+	Ready    int          `json:"ready_processes"`
+	Mark     string       `json:"mark,omitempty"`
+	Marked   *attribution `json:"marked,omitempty"`
+}
+
+func healthStatusOf(c inbox.ConsumerHealth) healthStatus {
+	s := healthStatus{c.Consumer, string(c.State), c.Cause, orNull(c.Since), c.Alarm, c.EventID, c.Ready, string(c.Mark), nil}
+	if c.Mark != inbox.MarkNone {
+		s.Marked = (*attribution)(&c.Marked)
+	}
+
+	return s
+}
+
+// describeProblem returns a sentence about a consumer that raises an alarm.
+func describeProblem(c inbox.ConsumerHealth) string {
+	return fmt.Sprintf("%q is %s (%s): %s", c.Consumer, c.State, short(c.For), c.Cause)
+}
+
+// alarms returns a sentence for each consumer that needs attention.
+func alarms(h inbox.Health) []string {
+	sentences := []string{}
+
+	for _, c := range h.Consumers {
+		if c.Alarm {
+			sentences = append(sentences, describeProblem(c))
+		}
+	}
+
+	return sentences
+}
+
+// healthOf returns the health of a consumer, or the zero value if the consumer is unknown.
+func healthOf(h inbox.Health, consumer string) inbox.ConsumerHealth {
+	if i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.Consumer == consumer }); i >= 0 {
+		return h.Consumers[i]
+	}
+
+	return inbox.ConsumerHealth{}
+}
+
+// printHealth prints each consumer's state, with its counts of the last hour.
+func (a *app) printHealth(h inbox.Health, activity []inbox.Activity) error {
+	counts := make(map[string]inbox.ActivityMinute)
+
+	for _, consumer := range activity {
+		var sum inbox.ActivityMinute
+		for _, m := range consumer.Minutes {
+			sum.Succeeded, sum.Failed, sum.Duplicates = sum.Succeeded+m.Succeeded, sum.Failed+m.Failed, sum.Duplicates+m.Duplicates
+		}
+
+		counts[consumer.Consumer] = sum
+	}
+
+	var rows [][]string
+
+	for _, c := range h.Consumers {
+		if c.State == inbox.HealthUnknown && len(h.Processes) == 0 { // the note on missing heartbeats says the same
+			continue
+		}
+
+		n, detail := counts[c.Consumer], c.Cause
+		if c.Mark != inbox.MarkNone && !c.Alarm {
+			detail = fmt.Sprintf("marked as %s %s%s", c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
+		}
+
+		rows = append(rows, []string{
+			cut(c.Consumer, 24), string(c.State), durationOrDash(c.For), strconv.Itoa(c.Ready),
+			fmt.Sprint(n.Succeeded), fmt.Sprint(n.Failed), fmt.Sprint(n.Duplicates), detail,
+		})
+	}
+
+	if len(rows) == 0 {
+		return nil
+	}
+
+	if err := a.printTable("CONSUMER STATE FOR READY HANDLED FAILED DUPLICATES", rows); err != nil {
+		return err
+	}
+
+	if i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown }); i >= 0 {
+		fmt.Fprintf(a.out, "If a consumer was removed on purpose: inbox mark %s retired\n", bridge.Escape(h.Consumers[i].Consumer))
+	}
+
+	_, err := fmt.Fprintln(a.out)
+
+	return err
+}
+
+// healthFindings returns a finding of inbox doctor for each consumer that needs attention. Inbox.Check lacks them, because a
+// service calls it when it starts, before its own heartbeat has reported its consumers.
+func healthFindings(h inbox.Health) (findings []inbox.Finding) {
+	for _, c := range h.Consumers {
+		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
+		if c.State == inbox.HealthDown {
+			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, or inbox mark %[1]s scales-to-zero", c.Consumer)
+		}
+
+		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.
+		if c.Alarm && c.State != inbox.HealthBehind && c.State != inbox.HealthPaused {
+			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})
+		}
+	}
+
+	return findings
+}

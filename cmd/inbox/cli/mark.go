@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+func (a *app) mark() *cobra.Command {
+	var reason reasonFlag
+
+	marks := map[string]inbox.ConsumerMark{"retired": inbox.MarkRetired, "scales-to-zero": inbox.MarkScalesToZero, "none": inbox.MarkNone}
+
+	c := &cobra.Command{
+		Use:   "mark CONSUMER retired|scales-to-zero|none",
+		Short: "Say that a consumer may be without a process",
+		Long: `Say that a consumer may be without a process, which ends its alarm.
+  retired         it was removed or renamed; the mark ends if it starts again
+  scales-to-zero  its processes run only when there is work
+  none            removes the mark
+A mark does not affect the handling of events. Stored events that wait for too
+long still raise an alarm.`,
+		Args: cobra.ExactArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			consumer, name := trimLineEnd(args[0]), trimLineEnd(args[1])
+
+			mark, ok := marks[name]
+			if !ok {
+				return usage("the mark must be retired, scales-to-zero or none, not %q", name)
+			}
+
+			ib, err := a.open(c.Context())
+			if err != nil {
+				return err
+			}
+
+			health, err := ib.Health(c.Context(), 0)
+			if err != nil {
+				return err
+			}
+
+			if healthOf(health, consumer).Consumer == "" {
+				var known []string
+				for _, c := range health.Consumers {
+					known = append(known, c.Consumer)
+				}
+
+				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
+			}
+
+			if err := ib.MarkConsumer(c.Context(), consumer, mark, a.attribution(reason)); err != nil {
+				return err
+			}
+
+			if a.flags.json {
+				return a.printJSON(map[string]string{"marked": consumer, "mark": name})
+			}
+
+			_, err = fmt.Fprintln(a.out, "marked")
+
+			return err
+		},
+	}
+	c.Flags().Var(&reason, "reason", "a `text` that inbox status shows with the mark")
+
+	return c
+}
