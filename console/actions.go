@@ -26,8 +26,11 @@ type guardedAction struct {
 var actions = map[string]guardedAction{
 	"requeue":        {mayChange, requeueOrDiscard(requeued, requeue)},
 	"discard":        {mayChange, requeueOrDiscard(discarded, resolveAs(inbox.ResolutionDiscarded))},
-	"pause":          {mayChange, pauseOrResume((*console).pause)},
-	"resume":         {mayChange, pauseOrResume((*console).resume)},
+	"pause":          {mayChange, changeConsumer((*console).pause)},
+	"resume":         {mayChange, changeConsumer((*console).resume)},
+	"retire":         {mayChange, changeConsumer(markAs(inbox.MarkRetired))},
+	"scale-to-zero":  {mayChange, changeConsumer(markAs(inbox.MarkScalesToZero))},
+	"unmark":         {mayChange, changeConsumer(markAs(inbox.MarkNone))},
 	"requeue-edited": {mayEdit, (*console).requeueEdited},
 	"cancel":         {mayCancel, cancelOrErase(cancelled, resolveAs(inbox.ResolutionCancelled))},
 	"erase":          {mayErase, cancelOrErase(erased, resolveAs(inbox.ResolutionErased))},
@@ -51,36 +54,6 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 	// http.Redirect would make the path absolute, without the part that http.StripPrefix has removed.
 	w.Header().Set("Location", next)
 	w.WriteHeader(http.StatusSeeOther)
-}
-
-// pauseOrResume returns the action that pauses or resumes the consumer in the form.
-func pauseOrResume(do func(c *console, r *http.Request, consumer string) error) action {
-	return func(c *console, r *http.Request) (string, error) {
-		err := do(c, r, r.PostFormValue("consumer"))
-		if errors.Is(err, inbox.ErrNoConsumer) {
-			err = problem{http.StatusBadRequest, "Nothing was changed", "The form names no consumer."}
-		} else if errors.Is(err, inbox.ErrNotPausable) {
-			err = problem{
-				http.StatusConflict, "Nothing was paused",
-				"The consumer runs under the middleware alone. Stop the service instead, or use Inbox.AddHandler (step 2 of the guide).",
-			}
-		}
-
-		return "./", err
-	}
-}
-
-func (c *console) pause(r *http.Request, consumer string) error {
-	a, err := c.attribution(r)
-	if err != nil {
-		return err
-	}
-
-	return c.ib.PauseAs(r.Context(), a, consumer)
-}
-
-func (c *console) resume(r *http.Request, consumer string) error {
-	return c.ib.Resume(r.Context(), consumer)
 }
 
 // What decisions have done, which is in the address of the next page with the number of events.

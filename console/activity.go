@@ -1,86 +1,86 @@
 package console
 
 import (
-	"context"
-	"fmt"
-	"net/http"
-	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox"
 )
 
-// activityChart has a bar for each minute of the last hour, with the failures on top of the successes, and a line for the backlog.
-// Its paths are for SVG images of barsWidth x barsHeight.
-type activityChart struct {
-	SucceededBars, FailedBars, BacklogLine string
+// rateMinutes is how many complete minutes a consumer's rate covers, besides the minute in progress.
+const rateMinutes = 5
 
-	Succeeded, Failed, Duplicates int64 // in the whole hour
-	MostAttempts, MostBacklog     int64 // in one minute
-}
+// outcomes are the results of attempts in the last hour.
+type outcomes struct{ Handled, Duplicates, Failed int64 }
 
-func newActivityChart(a inbox.Activity) *activityChart {
-	c := new(activityChart)
-
-	for _, m := range a.Minutes {
-		c.Succeeded, c.Failed, c.Duplicates = c.Succeeded+m.Succeeded, c.Failed+m.Failed, c.Duplicates+m.Duplicates
-		c.MostAttempts, c.MostBacklog = max(c.MostAttempts, m.Succeeded+m.Failed), max(c.MostBacklog, m.Backlog)
+func outcomesOf(minutes []inbox.ActivityMinute) (sum outcomes) {
+	for _, m := range minutes {
+		sum.add(outcomes{m.Succeeded, m.Duplicates, m.Failed})
 	}
 
-	var succeeded, failed, backlog strings.Builder
+	return sum
+}
 
-	for i, m := range a.Minutes {
-		x := 3 * i
-		red := barHeight(m.Failed, c.MostAttempts)
-		blue := min(barHeight(m.Succeeded, c.MostAttempts), barsHeight-red)
+func (o *outcomes) add(other outcomes) {
+	o.Handled += other.Handled
+	o.Duplicates += other.Duplicates
+	o.Failed += other.Failed
+}
 
-		if blue > 0 {
-			fmt.Fprintf(&succeeded, "M%d %dv-%.1fh2v%.1fz", x, barsHeight, blue, blue)
-		}
+// IsZero reports whether heartbeats have counted nothing.
+func (o outcomes) IsZero() bool { return o == outcomes{} }
 
-		if red > 0 {
-			fmt.Fprintf(&failed, "M%d %.1fv-%.1fh2v%.1fz", x, barsHeight-blue, red, red)
-		}
+// activity is the last hour of a consumer.
+type activity struct {
+	outcomes
 
-		if m.HasBacklog { // a minute without a measurement leaves a gap
-			command := "M"
-			if i > 0 && a.Minutes[i-1].HasBacklog {
-				command = "L"
-			}
+	// Recorded counts the ledger's events, handled or not. It is set only if heartbeats have counted no outcomes, because
+	// only the ledger knows of processes that write no heartbeats.
+	Recorded  int64
+	Estimated bool // Recorded and Rate are extrapolated
 
-			fmt.Fprintf(&backlog, "%s%d %.1fh2", command, x, barsHeight-barHeight(m.Backlog, c.MostBacklog))
-		}
+	Rate       float64 // handled or recorded events per minute, lately
+	Throughput *chart  // nil without events
+	Backlog    *chart  // nil without a backlog
+}
+
+// newActivity takes the heartbeats' minutes and the ledger's rate. Either may be zero.
+func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
+	var (
+		a        = activity{outcomes: outcomesOf(minutes)}
+		measured []bool
+
+		handled    = series{Name: "handled", Class: "handled"}
+		duplicates = series{Name: "skipped as duplicates", Class: "duplicates"}
+		failed     = series{Name: "failed", Class: "failed"}
+		backlog    = series{Name: "unprocessed", Class: "backlog"}
+		recorded   = series{Name: "recorded, outcome unknown", Class: "recorded", Values: ledger.Minutes}
+	)
+
+	for _, m := range minutes {
+		handled.Values, duplicates.Values = append(handled.Values, m.Succeeded), append(duplicates.Values, m.Duplicates)
+		failed.Values, backlog.Values = append(failed.Values, m.Failed), append(backlog.Values, m.Backlog)
+		measured = append(measured, m.HasBacklog)
 	}
 
-	c.SucceededBars, c.FailedBars, c.BacklogLine = succeeded.String(), failed.String(), backlog.String()
-
-	return c
-}
-
-// barHeight keeps a single event visible beside thousands.
-func barHeight(n, most int64) float64 {
-	if n == 0 {
-		return 0
+	if !a.IsZero() {
+		a.Throughput = newBarChart(handled, duplicates, failed)
+		a.Rate = recentRate(handled.Values, time.Since(minutes[len(minutes)-1].Start))
+	} else if recorded.Total() > 0 {
+		a.Throughput, a.Recorded, a.Estimated = newBarChart(recorded), recorded.Total(), ledger.Estimated
+		a.Rate = recentRate(recorded.Values, time.Minute)
 	}
 
-	return max(1, float64(n)*barsHeight/float64(most))
-}
-
-// processesPage lists the processes that write heartbeats.
-type processesPage struct {
-	Processes []inbox.Process
-	Stalls    []string
-}
-
-func (c *console) processes(ctx context.Context, _ *http.Request) (any, error) {
-	found, err := c.ib.Processes(ctx)
-
-	return processesPage{found, stallsOf(found)}, err
-}
-
-func stallsOf(processes []inbox.Process) (stalls []string) {
-	for _, p := range processes {
-		stalls = append(stalls, p.Stalls(0)...)
+	if backlog.Total() > 0 {
+		a.Backlog = newLineChart(backlog, measured)
 	}
 
-	return stalls
+	return a
+}
+
+// recentRate returns the mean per minute of the last values. The last minute has lasted for elapsed, by a clock that may differ
+// from the database's clock.
+func recentRate(values []int64, elapsed time.Duration) float64 {
+	recent := series{Values: values[len(values)-rateMinutes-1:]}
+
+	return float64(recent.Total()) / (rateMinutes + min(max(elapsed.Minutes(), 0), 1))
 }

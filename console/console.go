@@ -68,7 +68,7 @@ func WithName(name string) Option {
 }
 
 // WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is recorded
-// with pauses and with the events that the user edits, discards, cancels or erases, see [inbox.Attribution] and
+// with pauses, marks and the events that the user edits, discards, cancels or erases, see [inbox.Attribution] and
 // [inbox.Resolution]. By default no name is recorded. fn must be safe for concurrent use.
 func WithUser(fn func(r *http.Request) string) Option {
 	return optionFunc(func(c *console) error {
@@ -119,6 +119,7 @@ var pages = map[string]struct {
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)
 }{
 	"":            {"Consumers", (*console).consumers},
+	"consumer":    {"Consumer", (*console).consumer},
 	"dead":        {"Dead letters", (*console).dead},
 	"events":      {"Unprocessed", (*console).events},
 	"event":       {"Event", (*console).event},

@@ -200,7 +200,8 @@ func TestConsumers(t *testing.T) {
 	s.fail(t, "billing", false, errors.New("provider is down"), "e1")
 
 	page := s.page(t, "")
-	requireHas(t, page, "loyalty", "2 events in the last hour, at most 2 a minute", `href="events?state=waiting&amp;consumer=billing">1</a>`, `<a class="bad" href="dead">3</a>`, "<path d=\"M")
+	requireHas(t, page, "loyalty", "2 events in the last hour, at most 2 a minute", `href="events?consumer=billing">1</a>`)
+	requireHas(t, page, `<a href="dead">3</a>`, `href="consumer?name=mailer#dead">3</a>`, `<path class="recorded" d="M`)
 	requireHas(t, s.page(t, "events"), "provider is down", "in 1 h", "billing")
 	requireHas(t, s.page(t, "events?state=leased"), "No event is in this state")
 	requireHas(t, s.page(t, "upkeep"), "Upkeep has never run", "kept</dt><dd>forever")
@@ -335,7 +336,7 @@ func TestNobodyChangesAnything(t *testing.T) {
 			f = url.Values{}
 		}
 
-		for _, action := range []string{"requeue", "discard", "pause", "resume"} {
+		for _, action := range []string{"requeue", "discard", "pause", "resume", "retire", "scale-to-zero", "unmark"} {
 			if status, body, _ := s.request(t, c.method, action+"?"+f.Encode(), f, c.header.Clone()); status != c.want {
 				t.Errorf("%s %s: status %d, want %d\n%s", action, name, status, c.want, body)
 			}

@@ -3,103 +3,163 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
 )
 
-// consumersPage has all consumers with unfinished events, with events in the last hour, or in a live process.
-type consumersPage struct {
-	Consumers []consumer
-	Live      bool // the browser loads the page again and again
-
-	Unprocessed, Dead int64
-	AtLeast           bool
-	Oldest            time.Duration
-	Failing           []inbox.UpkeepStats // duties of the upkeep
-	Unpublished       []inbox.UnpublishedStats
-
-	Reported bool // some process has written a heartbeat
-	Alive    int  // processes
-	Stalls   []string
-}
-
+// consumer is all that the pages say of a consumer as a whole.
 type consumer struct {
-	inbox.ConsumerStats
-	Rate   chart
-	Paused bool
-	Pause  inbox.Attribution // zero if an earlier version has paused the consumer
+	inbox.ConsumerHealth
+	activity
 
-	Activity       *activityChart // nil unless heartbeats have counted something
-	Reported       bool           // by a process, alive or not
-	Alive          int            // processes
-	LongestAttempt time.Duration
-
-	IgnoresPause, ObeysPause bool // in some live process
+	Stored      inbox.ConsumerStats
+	Unpublished inbox.UnpublishedStats
+	Paused      bool
+	Pause       inbox.Attribution // zero if an earlier version has paused the consumer
 }
 
-// CanPause reports whether Inbox.Pause accepts the consumer.
-func (c consumer) CanPause() bool { return c.ObeysPause || !c.IgnoresPause }
+// Unprocessed counts the stored events that are neither processed nor dead.
+func (c consumer) Unprocessed() int64 { return c.Stored.Received + c.Stored.Leased + c.Stored.Waiting }
 
-// Busy reports whether any of its events is neither processed nor dead.
-func (c consumer) Busy() bool { return c.Received+c.Leased+c.Waiting > 0 }
+// IsPauseIgnored reports whether the consumer keeps running in spite of a pause.
+func (c consumer) IsPauseIgnored() bool { return c.Paused && c.IgnoresPause }
 
-func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
+// WaitsForPublisher reports whether unpublished messages are the only reason why the consumer is behind.
+func (c consumer) WaitsForPublisher() bool {
+	return c.State == inbox.HealthBehind && c.Unpublished.Events > 0 && c.Stored.OldestUnprocessed < c.For
+}
+
+// NeedsAttention reports whether the consumer has an alarm, which lists all of its problems.
+func (c consumer) NeedsAttention() bool {
+	return c.Alarm || c.IsPauseIgnored() || c.Stored.BlockedKeys > 0 || c.Unpublished.Events > 0
+}
+
+// isNeutral reports whether a consumer is not expected to work, or nothing is known about it.
+func isNeutral(h inbox.ConsumerHealth) bool {
+	return h.State == inbox.HealthIdle || h.State == inbox.HealthRetired || h.State == inbox.HealthUnknown
+}
+
+// survey is the state of the inbox, from which the overview and a consumer's page are made.
+type survey struct {
+	inbox.Health
+	minutes map[string][]inbox.ActivityMinute
+	rates   map[string]inbox.Rate
+}
+
+// survey reads what is needed to show a consumer, or all consumers if the name is "".
+func (c *console) survey(ctx context.Context, name string) (survey, error) {
+	s := survey{minutes: make(map[string][]inbox.ActivityMinute), rates: make(map[string]inbox.Rate)}
+
+	activities, err := c.ib.Activity(ctx)
+	if err != nil {
+		return s, err
+	}
+
+	for _, a := range activities {
+		s.minutes[a.Consumer] = a.Minutes
+	}
+
 	var (
 		rates    []inbox.Rate
 		ratesErr error
 		reading  sync.WaitGroup
 	)
 
-	reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // meanwhile, since each may take 50 ms
+	if name == "" || outcomesOf(s.minutes[name]).IsZero() {
+		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // meanwhile, since each may take 50 ms
+	}
 
-	stats, err := c.ib.Stats(ctx)
-	processes, processesErr := c.ib.Processes(ctx)
-	activity, activityErr := c.ib.Activity(ctx)
+	s.Health, err = c.ib.Health(ctx, 0)
 
 	reading.Wait()
 
-	if err := cmp.Or(err, ratesErr, processesErr, activityErr); err != nil {
+	for _, rate := range rates {
+		s.rates[rate.Consumer] = rate
+	}
+
+	return s, cmp.Or(err, ratesErr)
+}
+
+// unprocessed counts the stored events of all consumers that are neither processed nor dead.
+func (s survey) unprocessed() (n int64) {
+	for _, stored := range s.Stats.Consumers {
+		n += consumer{Stored: stored}.Unprocessed()
+	}
+
+	return n
+}
+
+// names returns the consumers that have a state or had events in the last hour, in order.
+func (s survey) names() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(s.minutes)), maps.Keys(s.rates))
+	for _, h := range s.Consumers {
+		names = append(names, h.Consumer)
+	}
+
+	slices.Sort(names)
+
+	return slices.Compact(names)
+}
+
+func (s survey) consumer(name string) consumer {
+	c := consumer{
+		ConsumerHealth: inbox.ConsumerHealth{Consumer: name, State: inbox.HealthUnknown, CanPause: true},
+		activity:       newActivity(s.minutes[name], s.rates[name]),
+		Paused:         slices.Contains(s.Stats.Paused, name),
+		Pause:          s.Stats.Pauses[name],
+	}
+
+	if i := slices.IndexFunc(s.Consumers, func(h inbox.ConsumerHealth) bool { return h.Consumer == name }); i >= 0 {
+		c.ConsumerHealth = s.Consumers[i]
+	}
+
+	if i := slices.IndexFunc(s.Stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == name }); i >= 0 {
+		c.Stored = s.Stats.Consumers[i]
+	}
+
+	if i := slices.IndexFunc(s.Stats.Unpublished, func(u inbox.UnpublishedStats) bool { return u.Consumer == name }); i >= 0 {
+		c.Unpublished = s.Stats.Unpublished[i]
+	}
+
+	return c
+}
+
+// consumersPage is the overview.
+type consumersPage struct {
+	Consumers []consumer
+	Alarms    []consumer          // the consumers that need attention
+	Failing   []inbox.UpkeepStats // duties of the upkeep
+	Live      bool                // the browser loads the page again and again
+
+	// Judged counts the consumers that should be working, and whose state is known.
+	Judged, Healthy int
+
+	// The totals also decide which columns are shown.
+	outcomes
+	Recorded, Unprocessed, Dead int64
+	AtLeast, Estimated          bool
+	Oldest                      time.Duration
+	HasSwitch                   bool // some consumer can be paused or resumed
+}
+
+func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
+	s, err := c.survey(ctx, "")
+	if err != nil {
 		return nil, err
 	}
 
-	p := consumersPage{Live: r.FormValue("live") != "", Unpublished: stats.Unpublished}
+	p := consumersPage{Live: r.FormValue("live") != "", Unprocessed: s.unprocessed()}
 
-	for _, s := range stats.Consumers {
-		p.Consumers = append(p.Consumers, consumer{ConsumerStats: s})
-		p.Unprocessed += s.Received + s.Leased + s.Waiting
-		p.Dead += s.Dead
-		p.AtLeast = p.AtLeast || s.AtLeast
-		p.Oldest = max(p.Oldest, s.OldestUnprocessed)
+	for _, name := range s.names() {
+		p.addConsumer(s.consumer(name))
 	}
 
-	for _, rate := range rates {
-		p.consumer(rate.Consumer).Rate = newChart(rate)
-	}
-
-	for _, a := range activity {
-		p.consumer(a.Consumer).Activity = newActivityChart(a)
-	}
-
-	p.addProcesses(processes)
-
-	for _, u := range stats.Unpublished {
-		p.consumer(u.Consumer) // or the page would say that there is no backlog
-	}
-
-	for _, name := range stats.Paused {
-		p.consumer(name).Paused = true
-		p.consumer(name).Pause = stats.Pauses[name]
-	}
-
-	slices.SortFunc(p.Consumers, func(a, b consumer) int { return strings.Compare(a.Consumer, b.Consumer) })
-
-	for _, u := range stats.Upkeep {
+	for _, u := range s.Stats.Upkeep {
 		if u.LastFailure.After(u.LastSuccess) {
 			p.Failing = append(p.Failing, u)
 		}
@@ -108,86 +168,25 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 	return p, nil
 }
 
-func (p *consumersPage) addProcesses(processes []inbox.Process) {
-	p.Reported, p.Stalls = len(processes) > 0, stallsOf(processes)
-
-	for _, process := range processes {
-		alive := process.State == inbox.ProcessAlive
-		if alive {
-			p.Alive++
-		} else if process.Replaced {
-			continue
-		}
-
-		for _, reported := range process.Consumers {
-			c := p.consumer(reported.Consumer)
-			if c.Reported = true; alive && !reported.Unsubscribed {
-				c.Alive, c.LongestAttempt = c.Alive+1, max(c.LongestAttempt, reported.LongestAttempt)
-				c.IgnoresPause, c.ObeysPause = c.IgnoresPause || process.IgnoresPause(c.Consumer), c.ObeysPause || reported.Subscribed
-			}
-		}
-	}
-}
-
-// IsSlow reports whether an attempt has been running for longer than attempts usually do.
-func (c consumer) IsSlow() bool { return c.LongestAttempt >= 5*time.Second }
-
-// Outcomes returns the chart of successes and failures, or nil if no heartbeat has counted an outcome. Only the ledger knows of
-// events that were handled by a process without heartbeats.
-func (c consumer) Outcomes() *activityChart {
-	if a := c.Activity; a != nil && a.MostAttempts+a.Duplicates > 0 {
-		return a
+func (p *consumersPage) addConsumer(c consumer) {
+	p.Consumers = append(p.Consumers, c)
+	if c.NeedsAttention() {
+		p.Alarms = append(p.Alarms, c)
 	}
 
-	return nil
-}
-
-// HasUnknownOutcomes reports whether a chart shows events whose outcomes no heartbeat has counted.
-func (p consumersPage) HasUnknownOutcomes() bool {
-	return slices.ContainsFunc(p.Consumers, func(c consumer) bool { return c.Outcomes() == nil && c.Rate.Total > 0 })
-}
-
-// consumer returns the consumer with a name, and adds it if it has no unfinished events.
-func (p *consumersPage) consumer(name string) *consumer {
-	i := slices.IndexFunc(p.Consumers, func(c consumer) bool { return c.Consumer == name })
-	if i < 0 {
-		i = len(p.Consumers)
-		p.Consumers = append(p.Consumers, consumer{ConsumerStats: inbox.ConsumerStats{Consumer: name}})
+	if !isNeutral(c.ConsumerHealth) {
+		p.Judged++
 	}
 
-	return &p.Consumers[i]
-}
-
-// chart has a bar for each minute of the last hour.
-type chart struct {
-	Bars  string // the path of an SVG image, which is barsWidth x barsHeight
-	Total int64
-	Most  int64 // of one minute
-
-	Estimated bool
-}
-
-const (
-	barsWidth  = 179 // 60 bars with a gap between them
-	barsHeight = 24
-)
-
-func newChart(rate inbox.Rate) chart {
-	var b strings.Builder
-
-	minutes := rate.Minutes
-	c := chart{Most: slices.Max(minutes), Estimated: rate.Estimated}
-
-	for i, n := range minutes {
-		c.Total += n
-
-		if n > 0 {
-			height := barHeight(n, c.Most)
-			fmt.Fprintf(&b, "M%d %dv-%.1fh2v%.1fz", 3*i, barsHeight, height, height)
-		}
+	if c.State == inbox.HealthOK {
+		p.Healthy++
 	}
 
-	c.Bars = b.String()
-
-	return c
+	p.add(c.outcomes)
+	p.Recorded += c.Recorded
+	p.Dead += c.Stored.Dead
+	p.AtLeast = p.AtLeast || c.Stored.AtLeast
+	p.Estimated = p.Estimated || c.Estimated
+	p.Oldest = max(p.Oldest, c.Stored.OldestUnprocessed)
+	p.HasSwitch = p.HasSwitch || c.Paused || c.CanPause
 }

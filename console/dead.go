@@ -38,10 +38,44 @@ type deadGroup struct {
 	Entries     []inbox.Entry
 }
 
+// add counts a dead letter that is older than the group's other letters.
+func (g *deadGroup) add(e inbox.Entry) {
+	g.Count++
+	g.First = e.DeadAt
+	g.Rejected = g.Rejected && e.Rejected
+
+	if e.Blocking {
+		g.Blocking++
+	}
+
+	if len(g.Entries) < maxListed {
+		g.Entries = append(g.Entries, e)
+	}
+}
+
 func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
+	p, err := c.groupDeadLetters(ctx, timeOf(r.FormValue("before")), "")
+	if err != nil {
+		return nil, err
+	}
+
+	if id := r.FormValue("group"); id != "" {
+		i := slices.IndexFunc(p.Groups, func(g *deadGroup) bool { return g.ID() == id })
+		if i < 0 {
+			return nil, problem{http.StatusNotFound, "This group has no dead letters", "They were requeued or discarded, or have moved to an older page."}
+		}
+
+		p.Group = p.Groups[i]
+	}
+
+	return p, nil
+}
+
+// groupDeadLetters reads the newest dead letters, from a time on if it is not zero. It groups the letters of a consumer, or all
+// letters if consumer is "". The largest group comes first.
+func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consumer string) (deadPage, error) {
 	var p deadPage
 
-	before := timeOf(r.FormValue("before"))
 	if !before.IsZero() {
 		p.Before = before.UnixMicro()
 	}
@@ -50,28 +84,17 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 
 	for e, err := range c.newest(ctx, before) {
 		if err != nil {
-			return nil, err
+			return p, err
 		}
 
-		id := groupOf(e)
-		g := groups[id]
+		if consumer == "" || e.Event.Consumer == consumer {
+			id := groupOf(e)
+			if groups[id] == nil {
+				groups[id] = &deadGroup{group: id, Last: e.DeadAt, Until: e.DeadAt.UnixMicro(), Rejected: true}
+				p.Groups = append(p.Groups, groups[id])
+			}
 
-		if g == nil {
-			g = &deadGroup{group: id, Last: e.DeadAt, Until: e.DeadAt.UnixMicro(), Rejected: true}
-			groups[id] = g
-			p.Groups = append(p.Groups, g)
-		}
-
-		g.Count++
-		g.First = e.DeadAt
-		g.Rejected = g.Rejected && e.Rejected
-
-		if e.Blocking {
-			g.Blocking++
-		}
-
-		if len(g.Entries) < maxListed {
-			g.Entries = append(g.Entries, e)
+			groups[id].add(e)
 		}
 
 		if p.Read++; p.Read == maxRead {
@@ -82,15 +105,6 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 	}
 
 	slices.SortStableFunc(p.Groups, func(a, b *deadGroup) int { return cmp.Compare(b.Count, a.Count) })
-
-	if id := r.FormValue("group"); id != "" {
-		i := slices.IndexFunc(p.Groups, func(g *deadGroup) bool { return g.ID() == id })
-		if i < 0 {
-			return nil, problem{http.StatusNotFound, "This group has no dead letters", "They were requeued or discarded, or have moved to an older page."}
-		}
-
-		p.Group = p.Groups[i]
-	}
 
 	return p, nil
 }

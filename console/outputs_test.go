@@ -58,6 +58,7 @@ func TestUnpublishedMessagesAreShownAndDiscarded(t *testing.T) {
 	key := inbox.KeyOf(inbox.Event{Consumer: "loyalty", Source: "orders", ID: "e1"}).String()
 
 	s.requireTexts(t, "", `<a href="unpublished?consumer=loyalty">1 event with unpublished messages</a>`, why)
+	s.requireTexts(t, "consumer?name=loyalty", `<a href="unpublished?consumer=loyalty">1 event with unpublished messages</a>`, why)
 	s.requireTexts(t, "unpublished?consumer=loyalty", `href="event?id=`+key, why)
 	s.requireTexts(t, "unpublished?consumer=mailer", "No messages wait")
 	s.requireTexts(t, "event?id=e1", "wait to be published", why, "<code>notice</code> to topic &lt;paid&gt; of publisher events")

@@ -16,21 +16,22 @@ const (
 	mayReadPayloads permission = "WithAuthorizePayloads"
 )
 
-// WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause and resume consumers,
-// if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console is read-only. fn must be
-// safe for concurrent use.
+// WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause, resume and mark
+// consumers, if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console is read-only. fn
+// must be safe for concurrent use.
 func WithAuthorize(fn func(r *http.Request) bool) Option { return grant(mayChange, fn) }
 
-// WithAuthorizeEdit lets a request edit a dead letter's payload and requeue it, if fn returns true and the request may read
-// payloads. Such a user can make a handler process any payload. Denied by default. fn must be safe for concurrent use.
+// WithAuthorizeEdit lets a request edit a dead letter's payload and requeue it, if fn returns true and the request may
+// read payloads. Such a user can make a handler process any payload. By default, no request may edit. fn must be safe
+// for concurrent use.
 func WithAuthorizeEdit(fn func(r *http.Request) bool) Option { return grant(mayEdit, fn) }
 
-// WithAuthorizeCancel lets a request cancel waiting and delayed events, if fn returns true for it. See [inbox.Inbox.Cancel].
-// Denied by default. fn must be safe for concurrent use.
+// WithAuthorizeCancel lets a request cancel waiting and delayed events, if fn returns true for it. See
+// [inbox.Inbox.Cancel]. By default, no request may cancel. fn must be safe for concurrent use.
 func WithAuthorizeCancel(fn func(r *http.Request) bool) Option { return grant(mayCancel, fn) }
 
-// WithAuthorizeErase lets a request erase the data of an event in any state, if fn returns true for it. See [inbox.Inbox.Erase].
-// Denied by default. fn must be safe for concurrent use.
+// WithAuthorizeErase lets a request erase the data of an event in any state, if fn returns true for it. See
+// [inbox.Inbox.Erase]. By default, no request may erase. fn must be safe for concurrent use.
 func WithAuthorizeErase(fn func(r *http.Request) bool) Option { return grant(mayErase, fn) }
 
 // WithAuthorizePayloads restricts payloads, metadata and the payload search to requests for which fn returns true. By default

@@ -3,9 +3,12 @@ package console
 import (
 	"fmt"
 	"html/template"
+	"math"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/bridge"
@@ -14,6 +17,7 @@ import (
 // functions are for the templates.
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
+	"rate": rate, "tone": tone, "sentence": sentence,
 	"single": func(l eventDetails) any {
 		return struct {
 			Key          inbox.Key
@@ -82,6 +86,36 @@ func number(n int64) string {
 	}
 
 	return digits
+}
+
+// rate formats events per minute, with a decimal only for a low rate.
+func rate(perMinute float64) string {
+	if perMinute > 0 && perMinute < 9.95 {
+		return strconv.FormatFloat(perMinute, 'f', 1, 64)
+	}
+
+	return number(int64(math.Round(perMinute)))
+}
+
+// sentence turns a clause into a sentence.
+func sentence(clause string) string {
+	first, size := utf8.DecodeRuneInString(clause)
+
+	return string(unicode.ToUpper(first)) + clause[size:] + "."
+}
+
+// tone returns the class that colours a consumer's state.
+func tone(h inbox.ConsumerHealth) string {
+	switch {
+	case h.Alarm:
+		return "dead"
+	case h.State == inbox.HealthOK:
+		return "processed"
+	case isNeutral(h):
+		return "ended"
+	default:
+		return "waiting"
+	}
 }
 
 func events(n int64) string {

@@ -104,6 +104,10 @@ func publish(broker message.Publisher, topic string, o order) error {
 	msg.Metadata.Set("customer", o.Customer)
 	msg.Metadata.Set("correlation_id", fmt.Sprintf("web-%x", o.Number*7919))
 
+	if o.Number%13 == 0 { // brokers deliver at least once
+		return broker.Publish(topic, msg, msg.Copy())
+	}
+
 	return broker.Publish(topic, msg)
 }
 

@@ -85,8 +85,10 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 		"billing":   {ordersTopic, s.charge, []inbox.SubscriberOption{onFailure, anyOrder, later}},
 		"mailer":    {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(3)}},
 		"warehouse": {ordersTopic, s.pick, []inbox.SubscriberOption{later, inbox.WithConcurrency(3)}},
-		"refunds":   {returnsTopic, s.refund, []inbox.SubscriberOption{inbox.WithOrderingKey(customerOf), inbox.WithStrictOrder(), soon, inbox.WithMaxAttempts(5)}},
-		"loyalty":   {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(2)}},
+		"refunds": {returnsTopic, s.refund, []inbox.SubscriberOption{
+			inbox.WithStoreOnFailure(), inbox.WithOrderingKey(customerOf), inbox.WithStrictOrder(), soon, inbox.WithMaxAttempts(5),
+		}},
+		"loyalty": {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(2)}},
 	} {
 		subscriber, err := s.inbox.Subscriber(consumer, broker, c.options...)
 		if err != nil {
