@@ -51,7 +51,7 @@ func settingsOf(path string) settings {
 	switch path {
 	case "docs/data-layers.md":
 		return settings{"_examples/datalayers", []string{"service.go", "datalayers.go"}}
-	case "docs/getting-started.md":
+	case "docs/getting-started.md", "docs/recipes.md":
 		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
 		return settings{"tests", []string{"service.go", "replies.go"}}

@@ -2,15 +2,20 @@ package docs_test
 
 import (
 	"fmt"
+	"go/parser"
+	"go/token"
 	"net/url"
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"unicode"
 
 	"github.com/yuin/goldmark/ast"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 func TestLinksWork(t *testing.T) {
@@ -110,4 +115,50 @@ func (p *page) anchors() map[string]bool {
 	})
 
 	return anchors
+}
+
+var (
+	manualURL  = regexp.MustCompile(`https://github\.com/watermill-inbox/inbox/blob/main/(\S+)`)
+	manualPath = regexp.MustCompile(`\sdocs/[\w-]+\.md`)
+)
+
+// A reader of pkg.go.dev cannot follow a path, so doc comments link to the manual by URL.
+func TestDocCommentsLinkToTheManual(t *testing.T) {
+	t.Parallel()
+
+	top := newPage("README.md", nil)
+
+	for _, file := range publicFiles(t) {
+		parsed, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, file), nil, parser.ParseComments)
+		require.OK(t, err)
+
+		for _, comment := range parsed.Comments {
+			for _, link := range manualURL.FindAllStringSubmatch(comment.Text(), -1) {
+				if err := top.follow(link[1]); err != nil {
+					t.Errorf("%s: link to %q: %v", file, link[1], err)
+				}
+			}
+
+			if mention := manualPath.FindString(" " + comment.Text()); mention != "" {
+				t.Errorf("%s: make %s a link", file, strings.TrimSpace(mention))
+			}
+		}
+	}
+}
+
+func TestModulesPageListsEveryPackage(t *testing.T) {
+	t.Parallel()
+
+	p := readPages(t, "docs/modules.md")[0]
+	linked := make(map[string]bool)
+
+	each(p, func(n *ast.Link) { linked[string(n.Destination)] = true })
+
+	for _, file := range publicFiles(t) {
+		if reference := referenceOf(path.Dir(file)); !linked[reference] {
+			linked[reference] = true // one error for each package
+
+			t.Errorf("docs/modules.md has no link to %s", reference)
+		}
+	}
 }

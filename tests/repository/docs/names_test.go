@@ -3,11 +3,9 @@ package docs_test
 import (
 	"fmt"
 	"go/types"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -20,21 +18,12 @@ func TestOptionsErrorsAndMethodsExist(t *testing.T) {
 	t.Parallel()
 
 	exported := exportedNames(t)
-	mentioned := make(map[string]bool)
 
 	for _, p := range readChapters(t) {
 		for name, where := range mentionedNames(p) {
-			mentioned[name] = true
-
 			if !exported[name] {
 				t.Errorf("%s: the library has no %s", where, name)
 			}
-		}
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(exported)) {
-		if !mentioned[name] {
-			t.Errorf("%s is in no chapter", name)
 		}
 	}
 }

@@ -1,29 +1,33 @@
 package docs
 
 import (
-	"context"
 	"database/sql"
 
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"gorm.io/gorm"
 )
 
 var poisonQueue message.HandlerMiddleware
 
 var retry middleware.Retry
 
-type repository interface {
-	AddCharge(ctx context.Context, orderID string) error
-}
+type repository struct{}
 
-func NewRepository(*sql.DB) repository { return nil }
+func NewRepository(*sql.DB) *repository { return nil }
 
 func NewEventBus(message.Publisher) *cqrs.EventBus { return nil }
+
+var events message.Publisher
+
+var busConfig cqrs.EventBusConfig
+
+type Charge struct{ OrderID string }
 
 type orderCharged struct{ OrderID string }
 
 type billingHandler struct {
-	repo repository
-	bus  *cqrs.EventBus
+	orm *gorm.DB
+	bus *cqrs.EventBus
 }
