@@ -68,6 +68,7 @@ func pages(ctx context.Context, b bench) error {
 
 	for _, page := range []struct{ name, path string }{
 		{"consumers", ""},
+		{"one consumer", "consumer?name=consumer-1"},
 		{"dead letters", "dead"},
 		{"older dead letters", older},
 		{"one error group", group},

@@ -94,6 +94,8 @@ func TestPagesFitEveryScreen(t *testing.T) {
 		return ask(ctx, t, chromedp.AttributeValue(selector, "href")).Value
 	}
 
+	awaitCharts(ctx, t, address)
+
 	group := first("dead", ".groups h2 a")
 	letter := first(group, "tbody a.id")
 
@@ -101,6 +103,7 @@ func TestPagesFitEveryScreen(t *testing.T) {
 		"consumers": "", "dead": "dead", "group": group, "waiting": "events?state=waiting", "received": "events?state=received",
 		"letter": letter, "payload": letter + "&payload=1", "event": first("events?state=waiting", "tbody a.id"), "upkeep": "upkeep", "processes": "processes",
 		"unknown": "event?id=order-4711", "search": "event", "problem": "nothing", "no-match": "search?payload=nothing", "matches": "search?payload=4821",
+		"consumer": "consumer?name=billing", "consumer-alarm": "consumer?name=refunds", "consumer-unknown": "consumer?name=nobody",
 		"blocked": "blocked", "blocking": first("blocked", "tbody a.id"), "panic": first("search?error=panic", "tbody a.id"),
 	}
 
@@ -119,6 +122,55 @@ func TestPagesFitEveryScreen(t *testing.T) {
 				checkLayout(ctx, t, fmt.Sprintf("%s-%d-%s", name, width, scheme))
 			}
 		}
+	}
+}
+
+// awaitCharts opens a consumer's page, and reloads it until the first heartbeat has counted duplicates.
+func awaitCharts(ctx context.Context, t *testing.T, address string) {
+	t.Helper()
+
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		do(ctx, t, chromedp.Navigate(address+"consumer?name=billing"))
+
+		if ask(ctx, t, chromedp.Evaluate[bool](`document.querySelector(".plot path.duplicates") !== null`)) {
+			return
+		} else if time.Now().After(deadline) {
+			t.Fatal("the chart shows no duplicates")
+		}
+	}
+}
+
+func TestAConsumersPage(t *testing.T) {
+	t.Parallel()
+
+	address, ctx := start(t), open(t)
+	awaitCharts(ctx, t, address)
+
+	// The chart fills every screen, and its labels do not shrink with it.
+	for _, width := range []int64{360, 768, 970, 1280} {
+		resize(ctx, t, width)
+		do(ctx, t, chromedp.Navigate(address))
+		checkLayout(ctx, t, fmt.Sprint("overview-", width))
+		do(ctx, t, chromedp.Click(`.consumers a[href="consumer?name=billing"]`), chromedp.WaitVisible(".plot"))
+
+		if plot := ask(ctx, t, chromedp.Evaluate[int64](`document.querySelector(".plot svg").clientWidth`)); plot < width*2/3 {
+			t.Errorf("the chart has %d of %d pixels", plot, width)
+		}
+
+		if label := ask(ctx, t, chromedp.Evaluate[int](`document.querySelector(".plot .x span").offsetHeight`)); label < 12 {
+			t.Errorf("a label is %d pixels high on a screen of %d", label, width)
+		}
+	}
+
+	do(ctx, t,
+		chromedp.Focus(`details:has([action="scale-to-zero"]) summary`), chromedp.KeyEvent(kb.Enter),
+		chromedp.WaitVisible("details[open] button"),
+		chromedp.KeyEvent(kb.Tab), chromedp.KeyEvent("runs on demand"), chromedp.KeyEvent(kb.Enter),
+		chromedp.WaitVisible(`[action="unmark"] button`),
+	)
+
+	if note := ask(ctx, t, chromedp.Text(".summary .note")); !strings.Contains(note, "by demo user: runs on demand") {
+		t.Errorf("the page says %q", note)
 	}
 }
 

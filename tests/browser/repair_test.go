@@ -61,7 +61,7 @@ func TestReleasingABlockedKey(t *testing.T) {
 
 	address, ctx := start(t), open(t)
 
-	do(ctx, t, chromedp.Navigate(address), chromedp.Click(`.alarm a[href^="blocked"]`))
+	do(ctx, t, chromedp.Navigate(address), chromedp.Click(`.alarms a[href^="blocked"]`))
 	waitForText(ctx, t, "Blocked ordering keys")
 	id := ask(ctx, t, chromedp.Text("tbody a.id"))
 

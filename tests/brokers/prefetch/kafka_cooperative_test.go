@@ -13,7 +13,6 @@ import (
 )
 
 // cooperative returns a configuration under which sarama 1.61 and later keep one session while partitions come and go.
-// make test_versions runs these tests with such a version.
 func (tp *topic) cooperative() wmkafka.SubscriberConfig {
 	config := tp.config()
 	rebalance := &config.OverwriteSaramaConfig.Consumer.Group.Rebalance

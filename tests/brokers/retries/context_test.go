@@ -57,7 +57,7 @@ func TestKafkasData_is_in_every_attempt(t *testing.T) {
 			)
 
 			start := func(sub message.Subscriber, result error) (*inbox.Inbox, *message.Router) {
-				ib, router := db.New(t, inbox.WithLogger(log)), message.NewDefaultRouter(nil)
+				ib, router := db.New(t, inbox.WithLogger(log), inbox.WithoutWarnings("ordering-key-stores-all")), message.NewDefaultRouter(nil)
 
 				_, err := ib.AddConsumerHandler(router, "billing", topic, sub, func(msg *message.Message) error {
 					if msg.UUID == "first" {

@@ -179,7 +179,7 @@ func TestMigration9(t *testing.T) {
 	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "locks nothing after the preparation in the manual", func(t *testing.T, db *testdb.DB) {
 		_, ib := startVersion8(t, db)
 
-		manual, err := os.ReadFile("../../../docs/upgrading.md")
+		manual, err := os.ReadFile("../../../docs/legacy.md")
 		require.OK(t, err)
 
 		_, script, _ := strings.Cut(string(manual), "```sql\n")

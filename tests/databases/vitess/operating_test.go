@@ -60,8 +60,8 @@ func TestOperatorSeesAllShards(t *testing.T) {
 
 	var found []inbox.Entry
 
-	for query := (inbox.DeadLetterQuery{Payload: "payload of", Limit: 9}); found == nil || query.Cursor != ""; {
-		page, next, err := s.ib.SearchDeadLetters(t.Context(), query)
+	for query := (inbox.DeadLetterQuery{Payload: "payload of", Limit: 9}); found == nil || query.Cursor != ""; { //nolint:staticcheck // still supported
+		page, next, err := s.ib.SearchDeadLetters(t.Context(), query) //nolint:staticcheck // still supported
 		require.OK(t, err)
 
 		found, query.Cursor = append(append([]inbox.Entry{}, found...), page...), next

@@ -50,9 +50,13 @@ func TestConflicts(t *testing.T) {
 		deploy(t, db, "billing", "orders")
 		require.Equal(t, "conflicts", len(conflicts(t, db)), 0)
 
-		deploy(t, db, "invoicing", "orders").awaitWarning(t, `"billing"`, "WithFormerIdentity")
+		renamed := deploy(t, db, "invoicing", "orders")
+		renamed.awaitWarning(t, `"billing"`, "WithFormerIdentity", "a guess")
+		require.Equal(t, "the warning's name", renamed.Log.Errors()[0].Fields["warning"], any("renamed-consumer"))
+
 		deploy(t, db, "invoicing", "orders") // the next replica keeps the finding
 		require.ErrorNames(t, errors.New(conflicts(t, db)[0].Problem), "invoicing", "renamed")
+		require.ErrorNames(t, errors.New(conflicts(t, db)[0].Fix), "docs/warnings.md#renamed-consumer")
 	})
 
 	postgres := []testdb.Engine{testdb.PQ}

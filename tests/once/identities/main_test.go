@@ -2,6 +2,7 @@
 package identities_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -26,7 +27,7 @@ type service struct{ *fixture.Service }
 func newService(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	return &service{fixture.New(t, db, opts...)}
+	return &service{fixture.New(t, db, append(slices.Clip(opts), fixture.StoringFirst)...)}
 }
 
 var withTime = inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return time.Unix(1_700_000_000, 0), true })

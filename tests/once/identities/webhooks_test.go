@@ -1,6 +1,7 @@
 package identities_test
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -55,4 +56,54 @@ func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 	require.Equal(t, "status of the delivery", post(body, signature), http.StatusOK)
 	require.Equal(t, "status of the redelivery", post(body, signature), http.StatusOK)
 	s.AwaitOnce(t, "delivery-1")
+}
+
+// docs/dead-letters.md lists this among the changes of step 2.
+func TestWebhooks_get_the_handlers_status_unless_failures_are_stored(t *testing.T) {
+	t.Parallel()
+
+	refuse := func(msg *message.Message) error {
+		wmhttp.SetResponseStatusCode(msg, http.StatusUnprocessableEntity)
+
+		return errors.New("unknown customer")
+	}
+
+	for name, test := range map[string]struct {
+		add            func(ib *inbox.Inbox, router *message.Router, sub message.Subscriber) error
+		status, stored int
+	}{
+		"plain Watermill": {status: http.StatusUnprocessableEntity, add: func(_ *inbox.Inbox, router *message.Router, sub message.Subscriber) error {
+			router.AddConsumerHandler("billing", "/orders", sub, refuse)
+
+			return nil
+		}},
+		"Middleware": {status: http.StatusUnprocessableEntity, add: func(ib *inbox.Inbox, router *message.Router, sub message.Subscriber) error {
+			router.AddConsumerHandler("billing", "/orders", sub, refuse).AddMiddleware(ib.Middleware)
+
+			return nil
+		}},
+		"AddConsumerHandler": {status: http.StatusOK, stored: 1, add: func(ib *inbox.Inbox, router *message.Router, sub message.Subscriber) error {
+			_, err := ib.AddConsumerHandler(router, "billing", "/orders", sub, refuse)
+
+			return err
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			db, mux, router := testdb.Open(t, testdb.Default()), chi.NewRouter(), message.NewDefaultRouter(nil)
+
+			sub, err := wmhttp.NewSubscriber("", wmhttp.SubscriberConfig{Router: mux}, nil)
+			require.OK(t, err)
+			require.OK(t, test.add(db.New(t), router, sub))
+			running.Run(t, router)
+
+			request, response := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/orders", strings.NewReader("{}")), httptest.NewRecorder()
+			request.Header.Set(wmhttp.HeaderUUID, "order-1")
+			mux.ServeHTTP(response, request)
+
+			require.Equal(t, "status", response.Code, test.status)
+			require.Equal(t, "recorded events", db.Count(t, "inbox"), test.stored)
+		})
+	}
 }

@@ -2,13 +2,17 @@ package joining_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
@@ -47,5 +51,53 @@ func TestEventBus(t *testing.T) {
 			s.requireAtomic(t, func(ctx context.Context) error { return bus.Publish(ctx, orderCharged{"4711"}) })
 			require.Equal(t, "published events", db.Count(t, "events"), before+1)
 		}
+	})
+}
+
+// countingSchema counts the polls of a subscriber of watermill-sql.
+type countingSchema struct {
+	wsql.SchemaAdapter
+
+	polls *atomic.Int64
+}
+
+func (s countingSchema) SelectQuery(params wsql.SelectQueryParams) (wsql.Query, error) {
+	s.polls.Add(1)
+
+	return s.SchemaAdapter.SelectQuery(params)
+}
+
+// docs/postgres.md describes this side effect of a handler's transaction.
+func TestOutboxOnTheSameDatabase(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.PQ}, "delivers a newer row only after the handler has ended", func(t *testing.T, db *testdb.DB) {
+		s := newService(t, db)
+		s.SetMaxOpenConns(0) // the publisher and the subscriber share the pool
+
+		schema := countingSchema{wsql.DefaultPostgreSQLSchema{GenerateMessagesTableName: db.Table}, new(atomic.Int64)}
+		offsets := wsql.DefaultPostgreSQLOffsetsAdapter{GenerateMessagesOffsetsTableName: func(string) string { return db.Table("offsets") }}
+
+		publisher, err := wsql.NewPublisher(wsql.BeginnerFromStdSQL(db.DB), wsql.PublisherConfig{SchemaAdapter: schema}, nil)
+		require.OK(t, err)
+
+		subscriber, err := wsql.NewSubscriber(wsql.BeginnerFromStdSQL(db.DB), wsql.SubscriberConfig{
+			SchemaAdapter: schema, OffsetsAdapter: offsets, InitializeSchema: true, PollInterval: 10 * time.Millisecond,
+		}, nil)
+		require.OK(t, err)
+		t.Cleanup(func() { require.OK(t, subscriber.Close()) })
+
+		arrived := running.Collect(t, subscriber, "outbox")
+
+		require.OK(t, s.handle(t, func(context.Context) error {
+			require.OK(t, publisher.Publish("outbox", message.NewMessage("newer", []byte("{}"))))
+
+			before := schema.polls.Load()
+			require.Eventually(t, "a whole poll after the row's commit", func() bool { return schema.polls.Load() >= before+2 })
+			require.Equal(t, "messages during the handler", len(arrived()), 0)
+
+			return nil
+		}))
+		require.Eventually(t, "the message", func() bool { return len(arrived()) == 1 })
 	})
 }

@@ -133,7 +133,7 @@ func TestStatus(t *testing.T) {
 		out, _ = s.run(t, done, "status", "--json")
 		got := object(t, out)
 		require.Equal(t, "fields", slices.Sorted(maps.Keys(got)), []string{
-			"activity", "bytes", "consumers", "partitions", "paused", "pauses", "processes", "stalls", "unpublished", "upkeep",
+			"activity", "bytes", "consumers", "health", "partitions", "paused", "pauses", "processes", "stalls", "unpublished", "upkeep",
 		})
 		require.Equal(t, "fields of a consumer", slices.Sorted(maps.Keys(got["consumers"].([]any)[0].(map[string]any))), []string{
 			"at_least", "blocked_keys", "consumer", "dead", "leased", "oldest_unprocessed_seconds", "received", "waiting",
@@ -147,7 +147,7 @@ func TestStatus(t *testing.T) {
 		s.Exec(t, "INSERT INTO "+s.Table("inbox_payloads")+" (key, queue, due_at, attempts, message) SELECT "+otherKey(db)+
 			", queue, "+now(db)+", 0, message FROM "+s.Table("inbox_payloads"))
 		_, complaint = s.run(t, negative, "status", "--fail-if-stale=10m")
-		requireLine(t, complaint, `"mailer"`, "10m")
+		requireLine(t, complaint, `"mailer" is behind`, "unprocessed event")
 
 		out, _ = s.run(t, done, "stale")
 		requireHas(t, out, "80000000-0000-0000-0000-000000000009", "received")

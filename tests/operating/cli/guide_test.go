@@ -15,7 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// section is a section of docs/operations.md, without its subsections.
+// section is a section of a page for operators, without its subsections.
 type section struct {
 	title    string
 	commands []string // lines of its shell blocks; a comment is something that people do without a command
@@ -27,10 +27,16 @@ var fence = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 func readGuide(t testing.TB) (sections []section) {
 	t.Helper()
 
-	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "operations.md"))
-	require.OK(t, err)
+	var parts []string
 
-	for _, part := range regexp.MustCompile(`(?m)^##+ `).Split(string(text), -1)[1:] {
+	for _, page := range []string{"troubleshooting.md", "operations.md", "maintenance.md"} {
+		text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", page))
+		require.OK(t, err)
+
+		parts = append(parts, regexp.MustCompile(`(?m)^##+ `).Split(string(text), -1)[1:]...)
+	}
+
+	for _, part := range parts {
 		title, body, _ := strings.Cut(part, "\n")
 		s := section{title: title}
 
@@ -49,7 +55,7 @@ func readGuide(t testing.TB) (sections []section) {
 	return sections
 }
 
-// TestTheGuide follows docs/operations.md: it runs each command exactly as it is written there, in the situation that
+// TestTheGuide follows the pages for operators: it runs each command exactly as it is written there, in the situation that
 // the section is about.
 func TestTheGuide(t *testing.T) {
 	t.Parallel()

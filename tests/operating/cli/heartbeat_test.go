@@ -43,6 +43,7 @@ func fallSilentSoon(d *timing.Durations) {
 type serviceSpec struct {
 	Driver, DSN, Table string
 	Dialect            inbox.Dialect
+	Role               role // of a service under the middleware alone; empty for an idle subscriber
 }
 
 // runService is an idle service in a process of its own.
@@ -57,6 +58,10 @@ func runService(spec serviceSpec) error {
 	ib, err := inbox.New(db, spec.Dialect, inbox.WithTable(spec.Table))
 	if err != nil {
 		return err
+	}
+
+	if spec.Role != "" {
+		return spec.Role.run(ib)
 	}
 
 	sub, err := ib.Subscriber("billing", gochannel.NewGoChannel(gochannel.Config{}, nil))
@@ -121,12 +126,12 @@ func TestAKilledService(t *testing.T) {
 
 	forEachDatabase(t, "is reported until another process takes over", func(t *testing.T, db *testdb.DB) {
 		s := newStation(t, db)
-		spec := serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect}
+		spec := serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect, ""}
 
 		s.awaitStatus(t, "1ms", done, "No process has reported")
 
 		first := process.Start(t, serviceVariable, spec)
-		s.awaitStatus(t, "1ms", done, " alive ", "billing 1 0 0 0")
+		s.awaitStatus(t, "1ms", done, " alive ", "billing healthy - 1 0 0 0")
 
 		_, complaint := s.run(t, negative, "pause", "biling")
 		requireLine(t, complaint, `no consumer "biling" is known`, `did you mean "billing"?`, "Nothing was paused")
@@ -136,20 +141,18 @@ func TestAKilledService(t *testing.T) {
 		s.run(t, done, "resume", "billing")
 
 		first.Kill(t)
-		s.awaitStatus(t, "1ms", negative, " silent ", "billing 0 0 0 0", "No process is alive", "(billing) is gone or stalled")
-		s.awaitStatus(t, "1h", done, "(billing) is gone or stalled")
-		requireHas(t, s.page(t, ""), "is gone or stalled", "not running")
-		requireHas(t, s.page(t, "processes"), `"state dead">silent`)
+		s.awaitStatus(t, "1ms", negative, " silent ", `"billing" is down`, "has exited, is frozen")
+		s.awaitStatus(t, "1h", done, "billing down ")
+		requireHas(t, s.page(t, ""), "No process runs it", "Show the processes")
+		requireHas(t, s.page(t, "processes"), `"state ended">silent`)
 
 		second := process.Start(t, serviceVariable, spec)
 		s.awaitStatus(t, "1ms", done, " alive ", " replaced ")
 
 		second.Stop(t)
-		s.awaitStatus(t, "1ms", done, " stopped ", "No process is alive")
+		s.awaitStatus(t, "1ms", negative, " stopped ", `"billing" is down`, "has stopped")
 
-		third := newStation(t, db)
-		third.deliver(t, "e1")
-		fixture.StartUpkeep(t, third.ib)
+		process.Start(t, serviceVariable, spec)
 		require.Eventually(t, "the stopped process is deleted", func() bool {
 			stopped := db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE last_error LIKE '%stopped%'")
 
@@ -188,18 +191,18 @@ func TestAHungFirstAttempt(t *testing.T) {
 			}
 
 			running.Run(t, router)
-			s.awaitStatus(t, "100ms", done, " alive ")
+			s.awaitStatus(t, "100ms", done, " healthy - 1 0 0 0")
 
 			broker <- message.NewMessage("e1", nil)
 
-			want := `"billing" has been handling event "e1" for`
+			want := `it has been handling event "e1" for`
 			if db.Engine.Dialect == inbox.SQLite { // the handler keeps all other writers out
-				want = "is gone or stalled"
+				want = "is frozen, or cannot write to the database"
 			}
 
 			s.awaitStatus(t, "100ms", negative, want)
 			release()
-			s.awaitStatus(t, "100ms", done, "billing 1 1 0 0")
+			s.awaitStatus(t, "100ms", done, "billing healthy - 1 1 0 0")
 		})
 	}
 }
@@ -214,7 +217,9 @@ func TestActivity(t *testing.T) {
 		s.failOnce(t, nil, message.NewMessage("waiting", nil))
 
 		stop := fixture.StartUpkeep(t, s.ib)
-		require.Eventually(t, "the backlog is measured", func() bool { return strings.Contains(s.page(t, ""), "backlog up to 1") })
+		require.Eventually(t, "the backlog is measured", func() bool {
+			return strings.Contains(s.page(t, "consumer?name=billing"), "unprocessed events, up to 1<")
+		})
 		s.deliver(t, "dead")
 
 		s.broken = false
@@ -222,16 +227,16 @@ func TestActivity(t *testing.T) {
 			s.deliver(t, id)
 		}
 
-		s.awaitStatus(t, "1h", done, "billing 0 3 2 1") // no subscription is left
+		s.awaitStatus(t, "1h", done, "billing unready ", " 0 3 2 1") // no subscription is left
 		stop()
 
 		other := newStation(t, db)
 		other.broken = false
 		fixture.StartUpkeep(t, other.ib)
 		other.deliver(t, "e4")
-		s.awaitStatus(t, "1h", done, "billing 1 4 2 1")
+		s.awaitStatus(t, "1h", done, "billing healthy - 1 4 2 1")
 
-		requireHas(t, s.page(t, ""), "4 handled", "2 failed", "1 duplicate<", `class="failed" d="M`)
+		requireHas(t, s.page(t, ""), "4 handled, 1 skipped, 2 failed", `class="failed" d="M`)
 
 		out, _ := s.run(t, done, "status", "--json")
 		requireHas(t, out, `"processes":[{"id":`, `"activity":[{"consumer":"billing"`, `"backlog":[null,`)
@@ -264,11 +269,11 @@ func TestAConsumerThatOnlyFails(t *testing.T) {
 			return c.FailingFor > 10*time.Millisecond
 		})
 	})
-	s.awaitStatus(t, "10ms", negative, `"billing" has failed every attempt`)
+	s.awaitStatus(t, "10ms", negative, `"billing" is failing`)
 
 	s.broken = false
 	s.deliver(t, "e1")
-	s.awaitStatus(t, "10ms", done, "billing 1 1")
+	s.awaitStatus(t, "10ms", done, "billing healthy - 1 1")
 
 	_, complaint := s.run(t, negative, "pause", "billing")
 	requireLine(t, complaint, "runs under the middleware alone")

@@ -64,7 +64,7 @@ func TestAnEventThatKeepsFailing(t *testing.T) {
 		s, _ := startMiddlewareAlone(t, db)
 		s.failUntilStalled(t, "e1", decline)
 
-		s.awaitStatus(t, "10ms", negative, `"billing" keeps failing on event "e1"`, "card <declined>")
+		s.awaitStatus(t, "10ms", negative, `"billing" is failing`, `keeps failing on event "e1"`, "card <declined>")
 		s.awaitStatus(t, "1h", done, `failing: event "e1" of "billing"`, "card <declined>")
 		requireHas(t, s.page(t, "processes"), ">e1</a>", "card &lt;declined&gt;")
 
@@ -207,15 +207,17 @@ func TestPausingTheMiddlewareAlone(t *testing.T) {
 
 	_, err = sub.Subscribe(t.Context(), "orders")
 	require.OK(t, err)
-	s.awaitStatus(t, "1h", done, "billing 2 ")
-	requireHas(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing")
+	require.Eventually(t, "the console offers the pause", func() bool {
+		return strings.Contains(request(http.MethodGet, "/", http.StatusOK), "Pause billing")
+	})
+	s.awaitStatus(t, "1h", done, "billing healthy - 2 ")
 
 	_, complaint = s.run(t, done, "pause", "billing")
 	requireLine(t, complaint, "warning", "ignore the pause")
 	require.OK(t, sub.Close())
 
 	stop()
-	s.awaitStatus(t, "1h", done, "billing 0 ")
+	s.awaitStatus(t, "1h", done, "billing unready ")
 	require.OK(t, s.ib.Pause(t.Context(), "billing"))
 	s.awaitStatus(t, "1h", done, "billing is paused")
 }

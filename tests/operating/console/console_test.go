@@ -70,6 +70,32 @@ func TestPagesReadLittle(t *testing.T) {
 	})
 }
 
+// No index finds one consumer's dead letters or retries, so its page must not search for them.
+func TestAConsumersPageSaysWhatItOmits(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.PGX)
+	handler, err := console.New(db.New(t))
+	require.OK(t, err)
+
+	// The oldest dead letter and the newest retry belong to billing, each beyond 1,000 of mailer.
+	db.Exec(t, `INSERT INTO `+db.Table("inbox")+` (key, received_at, consumer, source, event_id, event_type)
+		SELECT md5(i::text)::uuid, now() - (2200 - i) * interval '1 ms', CASE i % 1100 WHEN 0 THEN 'billing' ELSE 'mailer' END, 'orders', 'event-' || i, ''
+		FROM generate_series(1, 2200) AS i`)
+	db.Exec(t, `INSERT INTO `+db.Table("inbox_payloads")+` (key, queue, attempts, dead_at, due_at, last_error, message)
+		SELECT md5(i::text)::uuid, md5((i % 1100 = 0)::text)::uuid, 1, CASE WHEN i <= 1100 THEN now() - i * interval '1 second' END,
+			CASE WHEN i > 1100 THEN now() + interval '1 hour' END, 'timeout', '' FROM generate_series(1, 2200) AS i ORDER BY i`)
+
+	page := get(handler, "consumer?name=billing")
+	require.Equal(t, "listed errors", strings.Count(page, "timeout"), 0)
+
+	for _, link := range []string{"search?state=dead&amp;consumer=billing", "events?state=waiting&amp;consumer=billing"} {
+		require.Equal(t, "links to "+link, strings.Count(page, link), 1)
+	}
+
+	require.Equal(t, "mailer's groups", strings.Count(get(handler, "consumer?name=mailer"), "timeout"), 1)
+}
+
 func TestSearchesAndBlockedKeysReadLittle(t *testing.T) {
 	t.Parallel()
 

@@ -133,3 +133,48 @@ func TestRepartition(t *testing.T) {
 		require.ErrorNames(t, flat.Repartition(t.Context()), "cannot merge", "inbox copy")
 	})
 }
+
+func TestSearchDeadLetters(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "returns the same pages as SearchMessages", func(t *testing.T, db *testdb.DB) {
+		ib := populate(t, db)
+
+		for query, want := range map[inbox.DeadLetterQuery]int{
+			{}:                       2,
+			{Limit: 1}:               2,
+			{Consumer: "mailer"}:     0,
+			{Error: "Card DECLINED"}: 2,
+			{Error: "timeout"}:       0,
+			{Payload: "order dead1"}: 1,
+		} {
+			current := inbox.MessageQuery{
+				State: inbox.StateDead, Consumer: query.Consumer, Error: query.Error, Payload: query.Payload, Limit: query.Limit,
+			}
+			found := 0
+
+			for more := true; more; more = query.Cursor != "" {
+				entries, next, err := ib.SearchDeadLetters(t.Context(), query)
+				require.OK(t, err)
+
+				matches, currentNext, err := ib.SearchMessages(t.Context(), current)
+				require.OK(t, err)
+				require.Equal(t, "matches", len(matches), len(entries))
+				require.Equal(t, "has a next page", currentNext != "", next != "")
+
+				for i, entry := range entries {
+					require.Equal(t, "entry", matches[i].Entry, entry)
+				}
+
+				found, query.Cursor, current.Cursor = found+len(entries), next, currentNext
+			}
+
+			require.Equal(t, "dead letters", found, want)
+		}
+
+		for _, bad := range []inbox.DeadLetterQuery{{Limit: -1}, {Cursor: "1.2x"}, {Cursor: "-1.2"}} {
+			_, _, err := ib.SearchDeadLetters(t.Context(), bad)
+			require.ErrorNames(t, err, "DeadLetterQuery.")
+		}
+	})
+}

@@ -19,9 +19,11 @@ func TestAdvice_decides_nothing(t *testing.T) {
 	t.Parallel()
 
 	mayReturn := []string{
-		"With",      // formats a warning
-		"HasWarned", // lets a caller skip a check that could only repeat a warning
-		"Value",     // passes on the value of the parent context
+		"With",             // formats a warning
+		"HasWarned",        // lets a caller skip a check that could only repeat a warning
+		"Value",            // passes on the value of the parent context
+		"Link",             // formats an address
+		"CheckSilenceable", // validates an option
 	}
 
 	inspectAdvice(t, func(at token.Position, n ast.Node) {
@@ -72,7 +74,7 @@ func TestAdvice_makes_no_message_wait(t *testing.T) {
 	})
 }
 
-// The catalogue is the counterpart of TestErrorsInLogs_say_what_to_do, which sees only the line that joins the two texts.
+// A log line with level error says what happened, and after a semicolon what to do.
 func TestWarnings_are_in_the_catalogue_with_a_problem_and_a_fix(t *testing.T) {
 	t.Parallel()
 
@@ -86,9 +88,9 @@ func TestWarnings_are_in_the_catalogue_with_a_problem_and_a_fix(t *testing.T) {
 			}
 
 			switch problem, fix := textOf(warning, "Problem"), textOf(warning, "Fix"); {
-			case p.ImportPath != advicePackage || filepath.Base(at.Filename) != "warnings.go":
+			case p.ImportPath != advicePackage || !strings.HasPrefix(filepath.Base(at.Filename), "warnings_"):
 				if problem != "" || fix != "" {
-					t.Errorf("%s: this warning belongs in internal/advice/warnings.go", at)
+					t.Errorf("%s: this warning belongs in a file internal/advice/warnings_*.go", at)
 				}
 			case problem == "" || fix == "":
 				t.Errorf("%s: a warning needs a problem and a fix", at)
@@ -100,7 +102,7 @@ func TestWarnings_are_in_the_catalogue_with_a_problem_and_a_fix(t *testing.T) {
 		})
 	}
 
-	if len(problems) < 40 {
+	if len(problems) < 120 {
 		t.Errorf("only %d warnings were found", len(problems))
 	}
 }

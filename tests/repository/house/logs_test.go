@@ -2,48 +2,75 @@ package house_test
 
 import (
 	"go/ast"
-	"go/parser"
 	"go/token"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// A log line with level error says what happened, and after a semicolon what to do.
-func TestErrorsInLogs_say_what_to_do(t *testing.T) {
+// Only the catalogue gives a line its name, its link and its entry in docs/warnings.md.
+func TestErrorsInLogs_come_from_the_catalogue(t *testing.T) {
 	t.Parallel()
+
+	for _, p := range slices.Concat(packages(t), brokerPackages(t)) {
+		inspect(t, p, func(at token.Position, n ast.Node) {
+			if call, ok := n.(*ast.CallExpr); ok && isLogged(call) {
+				t.Errorf("%s: this line belongs in a file internal/advice/warnings_*.go", at)
+			}
+		})
+	}
+}
+
+// The broker modules name their lines in strings, which the compiler cannot check.
+func TestBrokers_log_only_known_names(t *testing.T) {
+	t.Parallel()
+
+	known, err := os.ReadFile("../../../internal/advice/testdata/names.txt")
+	require.OK(t, err)
 
 	found := 0
 
-	for _, p := range packages(t) {
-		if floorOf(p.ImportPath) < 0 {
-			continue
-		}
+	for _, p := range brokerPackages(t) {
+		inspect(t, p, func(at token.Position, n ast.Node) {
+			if call, ok := n.(*ast.CallExpr); ok && calledName(call) == "LogError" {
+				found++
 
-		for _, name := range p.GoFiles {
-			fset := token.NewFileSet()
-			file, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, 0)
-			require.OK(t, err)
-
-			ast.Inspect(file, func(n ast.Node) bool {
-				if call, ok := n.(*ast.CallExpr); ok && isLogged(call) {
-					found++
-
-					if !strings.Contains(literals(call.Args[0]), "; ") {
-						t.Errorf("%s: %q says only what happened", fset.Position(call.Pos()), literals(call.Args[0]))
-					}
+				if name := literals(call.Args[1]); !slices.Contains(strings.Fields(string(known)), name) {
+					t.Errorf("%s: the catalogue has no entry %q", at, name)
 				}
-
-				return true
-			})
-		}
+			}
+		})
 	}
 
-	if found < 10 {
+	if found < 25 {
 		t.Errorf("only %d lines were found", found)
 	}
+}
+
+// brokerPackages returns the broker modules, with only their folders and files.
+func brokerPackages(t *testing.T) (brokers []pkg) {
+	t.Helper()
+
+	for _, name := range []string{"amqp", "kafka", "nats"} {
+		p := pkg{Dir: filepath.Join("../../../brokers", name)}
+
+		files, err := os.ReadDir(p.Dir)
+		require.OK(t, err)
+
+		for _, file := range files {
+			if strings.HasSuffix(file.Name(), ".go") && !strings.HasSuffix(file.Name(), "_test.go") {
+				p.GoFiles = append(p.GoFiles, file.Name())
+			}
+		}
+
+		brokers = append(brokers, p)
+	}
+
+	return brokers
 }
 
 // isLogged reports whether a call is x.Logger.Error(...) or x.logger.Error(...).

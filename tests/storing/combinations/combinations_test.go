@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 // wirings has each entry with each mode, and each feature at least once.
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
-	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated),
+	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated, heartbeat),
 	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, broadcast, deadline),
 	wire(viaMiddleware, storeFirst, renamed, outputs, timeout, repository),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
@@ -41,8 +41,9 @@ var wirings = []wiring{
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions, breaker),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout, repository),
 	wire(viaInTx, holdKeys, publishing, sharedFormerID),
-	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions),
+	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat),
 	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker),
+	wire(viaAddHandler, storeOnFailure, keptCollisions, audit, lateEventID, silenced, heartbeat),
 }
 
 func TestHistories(t *testing.T) {

@@ -86,14 +86,14 @@ type feature struct {
 	subscriberOption inbox.SubscriberOption
 	middleware       message.HandlerMiddleware // of the router, outside the inbox
 	decorator        message.SubscriberDecorator
-	warning          string // a word of the warning that the feature must cause
+	warning          string // the name of the warning that the feature must cause
 }
 
 var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue,
-	repository,
+	repository, silenced, heartbeat,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -124,6 +124,10 @@ var (
 	publishing = &feature{name: "Publisher"}
 	// broadcast adds an excluded handler to the router, which must get every copy.
 	broadcast = &feature{name: "WithoutHandlers", option: inbox.WithoutHandlers(broadcastHandler)}
+	// silenced drops all warnings that a history can cause. The model ignores this feature, so it must change no result.
+	silenced = &feature{name: "WithoutWarnings", option: inbox.WithoutWarnings("id-collision", audit.warning, lateEventID.warning)}
+	// heartbeat calls Inbox.Run, and lets an operator mark the consumer and ask for its health at each restart. Marks must change no event.
+	heartbeat = &feature{name: "heartbeat"}
 )
 
 // Changes of identity. A process of the old version handles some events first.
@@ -157,7 +161,7 @@ type (
 // The user's middlewares and decorators. They may cause a warning, but must not change any result.
 var (
 	// audit tries to write a row of its own, and continues if InTx refuses that.
-	audit = &feature{name: "audit", fits: isAddHandler, warning: "outside the handler", middleware: before(func(msg *message.Message) {
+	audit = &feature{name: "audit", fits: isAddHandler, warning: "intx-outside-handler", middleware: before(func(msg *message.Message) {
 		_ = inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })
 	})}
 	// boundSession keeps its context for the handler's statements, as GORM's WithContext does.
@@ -181,7 +185,7 @@ var (
 	deadline = &feature{name: "deadline", middleware: middleware.Timeout(time.Hour)}
 	// lateEventID sets an id after the subscriber has identified the event. A copy with another id would be another event.
 	lateEventID = &feature{
-		name: "late event id", warning: "WithEventID",
+		name: "late event id", warning: "changed-identity",
 		fits:       func(w wiring) bool { return isAddHandler(w) && !w.has(copiedMessage) },
 		middleware: before(func(msg *message.Message) { msg.Metadata.Set("event_id", "late "+msg.UUID) }),
 	}

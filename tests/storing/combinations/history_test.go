@@ -180,7 +180,25 @@ func (h history) failPublishing() {
 func (h history) restart() {
 	h.t.Log("restart")
 	h.service.stopHandler()
+
+	if !h.model.has(heartbeat) {
+		h.service.startHandler(h.t)
+
+		return
+	}
+
+	mark := []inbox.ConsumerMark{inbox.MarkNone, inbox.MarkRetired, inbox.MarkScalesToZero}[h.random.IntN(3)]
+	h.t.Logf("mark %q", mark)
+	require.OK(h.t, h.service.inbox.MarkConsumer(h.t.Context(), consumer, mark, inbox.Attribution{}))
+
+	if mark == inbox.MarkRetired {
+		h.service.awaitHealth(h.t, 0, inbox.HealthRetired)
+	} else { // a live process that cannot receive messages has not scaled to zero
+		h.service.awaitHealth(h.t, 0, inbox.HealthUnready)
+	}
+
 	h.service.startHandler(h.t)
+	h.service.awaitHealth(h.t, 1, inbox.HealthOK, inbox.HealthFailing, inbox.HealthBehind) // scripts make events fail and wait
 }
 
 func (h history) shutDownWhileRunning() {

@@ -74,6 +74,26 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 	return lines
 }
 
+// awaitHealth waits until the consumer has that many ready processes, and one of the states.
+func (s *service) awaitHealth(t *testing.T, ready int, states ...inbox.HealthState) {
+	t.Helper()
+
+	var got inbox.ConsumerHealth
+
+	defer func() { t.Logf("health: %+v", got) }()
+
+	require.Eventually(t, fmt.Sprintf("%d ready processes and a state in %v", ready, states), func() bool {
+		health, err := s.inbox.Health(t.Context(), 0)
+		require.OK(t, err)
+
+		if i := slices.IndexFunc(health.Consumers, func(c inbox.ConsumerHealth) bool { return c.Consumer == consumer }); i >= 0 {
+			got = health.Consumers[i]
+		}
+
+		return got.Ready == ready && slices.Contains(states, got.State)
+	})
+}
+
 // requireErased fails if the output of an event is stored under any key.
 func (s *service) requireErased(t *testing.T, id string) {
 	t.Helper()
@@ -83,32 +103,44 @@ func (s *service) requireErased(t *testing.T, id string) {
 	}
 }
 
-// expectedLogs are parts of the errors that scripts and deliveries cause.
-var expectedLogs = []string{"dead letter", "timed out", "payload differs", "could not publish"}
+// expectedFailures are the names of the failures that scripts and deliveries cause.
+var expectedFailures = []string{"dead-letter", "blocking-dead-letter", "handler-timed-out", "unpublished-outputs", "resend-failed"}
 
 // checkWarnings fails unless the log has the warnings of the features, and no others.
 func (s *service) checkWarnings(t *testing.T) {
 	t.Helper()
 
 	logs := s.log.Errors()
-	removeLogs := func(word string) (found bool) {
+	removeLogs := func(name string) (found bool) {
 		n := len(logs)
-		logs = slices.DeleteFunc(logs, func(log watermill.CapturedMessage) bool { return strings.Contains(log.Msg, word) })
+		logs = slices.DeleteFunc(logs, func(log watermill.CapturedMessage) bool { return log.Fields["warning"] == name })
 
 		return len(logs) < n
 	}
 
-	for _, f := range s.features {
-		if f.warning != "" && !removeLogs(f.warning) {
-			t.Errorf("no warning names %s", f.warning)
+	if isAddHandler(s.wiring) && s.mode == storeOrdered && !removeLogs("ordering-key-stores-all") {
+		t.Error("no warning says that every message is stored")
+	}
+
+	if !s.has(silenced) {
+		removeLogs("id-collision")
+
+		for _, f := range s.features {
+			if f.warning != "" && !removeLogs(f.warning) {
+				t.Errorf("the warning %s is missing", f.warning)
+			}
 		}
 	}
 
-	for _, word := range expectedLogs {
-		removeLogs(word)
+	if s.has(renamed) || s.has(sharedFormerID) {
+		removeLogs("broadcast") // a process of the old version has just handled some events, which may be the latest duplicates
+	}
+
+	for _, name := range expectedFailures {
+		removeLogs(name)
 	}
 
 	if len(logs) > 0 {
-		t.Errorf("correct code caused %d errors in the log, such as %q: %v", len(logs), logs[0].Msg, logs[0].Err)
+		t.Errorf("the log has %d unexpected errors, such as %q: %v", len(logs), logs[0].Msg, logs[0].Err)
 	}
 }

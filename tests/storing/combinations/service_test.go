@@ -67,7 +67,8 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	db.SetTiming(t, func(d *timing.Durations) {
 		d.CloseGrace = time.Millisecond
 		// The history decides when published outputs are deleted, and no stall lets a duplicate repeat them.
-		d.Forget, d.Publish = time.Hour, time.Hour
+		d.Forget, d.Publish, d.Resend = time.Hour, time.Hour, time.Hour
+		d.Heartbeat = 100 * time.Millisecond
 	})
 	db.SetMaxOpenConns(0) // Once in a transaction needs a second connection
 
@@ -108,6 +109,10 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	running.Run(t, s.router)
 	t.Cleanup(s.releaseHanging)
 	s.startHandler(t)
+
+	if w.has(heartbeat) {
+		fixture.StartUpkeep(t, s.inbox)
+	}
 
 	return s
 }

@@ -5,6 +5,7 @@ package crash
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,6 +47,12 @@ func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 		published := make(chan error, 1)
 
 		go func() { published <- publisher.run(t.Context(), order) }()
+
+		defer func() {
+			if t.Failed() {
+				db.logState(t, publisher, events)
+			}
+		}()
 
 		var mishaps []func()
 
@@ -121,4 +128,29 @@ func TestEveryEventIsHandledWhateverIsKilled(t *testing.T) {
 			}
 		}
 	})
+}
+
+// logState shows where the events of a failed storm are: in the broker, in the table, or nowhere.
+func (db tables) logState(t *testing.T, publisher *producer, events int) {
+	t.Helper()
+
+	for _, consumer := range consumers {
+		var (
+			own         = " FROM " + db.Inbox() + " WHERE consumer = '" + consumer + "'"
+			unprocessed = db.Lines(t, "SELECT event_id"+own+" AND processed_at IS NULL")
+			recorded    = db.Lines(t, "SELECT event_id"+own)
+			missing     []string
+		)
+
+		for event := range events {
+			if !slices.Contains(recorded, eventName(event)) {
+				missing = append(missing, eventName(event))
+			}
+		}
+
+		waiting, err := publisher.waiting(consumer)
+		t.Logf("%s: %d messages wait in the broker (%v); unprocessed: %v; not on record: %v", consumer, waiting, err, unprocessed, missing)
+	}
+
+	t.Logf("%d messages are stored", db.Count(t, "inbox_payloads"))
 }

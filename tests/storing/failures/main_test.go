@@ -5,6 +5,7 @@ package failures_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -52,7 +53,7 @@ func newService(t *testing.T, opts ...inbox.Option) *service {
 func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
-	return &service{Service: fixture.New(t, db, opts...), router: message.NewDefaultRouter(nil), broker: running.NewBroker()}
+	return &service{Service: fixture.New(t, db, append(slices.Clip(opts), fixture.StoringFirst)...), router: message.NewDefaultRouter(nil), broker: running.NewBroker()}
 }
 
 // add adds h with AddConsumerHandler.

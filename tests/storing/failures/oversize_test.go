@@ -42,10 +42,13 @@ func TestMessageTooLargeToStore(t *testing.T) {
 		go func() { stopped <- s.Inbox.Run(running) }()
 
 		require.Eventually(t, "the heartbeat reports the message", func() bool {
-			processes, err := s.Inbox.Processes(t.Context())
+			health, err := s.Inbox.Health(t.Context(), 0)
 			require.OK(t, err)
 
-			return len(processes) == 1 && strings.Contains(strings.Join(processes[0].Stalls(0), ""), `is stuck on event "huge"`)
+			const cause = `is stuck on event "huge"`
+
+			return len(health.Consumers) == 1 && health.Consumers[0].Alarm && strings.Contains(health.Consumers[0].Cause, cause) &&
+				strings.Contains(strings.Join(health.Processes[0].Stalls(0), ""), cause) //nolint:staticcheck // deprecated, and must keep working
 		})
 		stop()
 		require.OK(t, require.Await(t, "the end of Run", stopped))

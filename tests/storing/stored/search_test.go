@@ -13,12 +13,14 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// search returns the event ids that each call finds, until the cursor ends.
-func search(t testing.TB, ib *inbox.Inbox, q inbox.DeadLetterQuery) (calls []string) {
+// search returns the ids of the dead letters that each call finds, until the cursor ends.
+func search(t testing.TB, ib *inbox.Inbox, q inbox.MessageQuery) (calls []string) {
 	t.Helper()
 
+	q.State = inbox.StateDead
+
 	for {
-		entries, next, err := ib.SearchDeadLetters(t.Context(), q)
+		entries, next, err := ib.SearchMessages(t.Context(), q)
 		require.OK(t, err)
 
 		var ids []string
@@ -36,7 +38,7 @@ func search(t testing.TB, ib *inbox.Inbox, q inbox.DeadLetterQuery) (calls []str
 	}
 }
 
-func TestSearchDeadLetters(t *testing.T) {
+func TestSearchAmongDeadLetters(t *testing.T) {
 	t.Parallel()
 
 	forEachEngine(t, "finds literal text in errors and payloads", func(t *testing.T, db *testdb.DB) {
@@ -44,7 +46,7 @@ func TestSearchDeadLetters(t *testing.T) {
 		testdb.Bury(t, ib, billing, orders, errors.New("No Such Host"), deliveries("e1", "e2")...)
 		testdb.Bury(t, ib, "mailer", orders, errBroken, message.NewMessage("e3", []byte("\xff\x00 Bär 100%_'")))
 
-		for q, want := range map[inbox.DeadLetterQuery][]string{
+		for q, want := range map[inbox.MessageQuery][]string{
 			{}:                                {"e3 e2 e1"},
 			{Limit: 2}:                        {"e3 e2", "e1"},
 			{Consumer: billing}:               {"e2 e1"},
@@ -57,9 +59,9 @@ func TestSearchDeadLetters(t *testing.T) {
 			require.Equal(t, fmt.Sprintf("%+v", q), search(t, ib, q), want)
 		}
 
-		for _, bad := range []inbox.DeadLetterQuery{{Limit: -1}, {Cursor: "1.2x"}, {Cursor: "-1.2"}} {
-			_, _, err := ib.SearchDeadLetters(t.Context(), bad)
-			require.ErrorNames(t, err, "DeadLetterQuery.")
+		for _, bad := range []inbox.MessageQuery{{Limit: -1}, {Cursor: "1.2x"}, {Cursor: "-1.2"}} {
+			_, _, err := ib.SearchMessages(t.Context(), bad)
+			require.ErrorNames(t, err, "MessageQuery.")
 		}
 	})
 
@@ -68,6 +70,6 @@ func TestSearchDeadLetters(t *testing.T) {
 		testdb.Bury(t, ib, billing, orders, errBroken, delivery("e1"))
 		db.Exec(t, `WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 5000)
 			INSERT INTO inbox_payloads (key, queue, attempts, dead_at, message) SELECT randomblob(16), queue, 1, dead_at, x'00' FROM n, inbox_payloads`)
-		require.Equal(t, "calls", search(t, ib, inbox.DeadLetterQuery{Payload: "of e1"}), []string{"", "e1"})
+		require.Equal(t, "calls", search(t, ib, inbox.MessageQuery{Payload: "of e1"}), []string{"", "e1"})
 	})
 }

@@ -11,27 +11,37 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-func withInbox() fx.Option {
-	var ib *inbox.Inbox
-
+// withInbox gives a service's modules the inbox's database and publisher.
+func withInbox(service ...fx.Option) fx.Option {
 	return fx.Options(
-		fx.Decorate(func(lc fx.Lifecycle, pool *sql.DB, pub message.Publisher) (_ *sql.DB, _ message.Publisher, err error) {
-			if ib, err = inbox.New(pool, inbox.Postgres, inbox.WithRetention(14*24*time.Hour)); err != nil {
-				return nil, nil, err
-			}
-
-			upkeep, stop := context.WithCancel(context.Background())
-			lc.Append(fx.StartStopHook(ib.Migrate, stop))
-			lc.Append(fx.StartHook(func() { go func() { _ = ib.Run(upkeep) }() }))
-
-			pub, err = ib.Publisher("events", pub)
-
-			return ib.DB(), pub, err
+		fx.Provide(func(pool *sql.DB) (*inbox.Inbox, error) {
+			return inbox.New(pool, inbox.Postgres, inbox.WithRetention(14*24*time.Hour))
 		}),
-		fx.Decorate(func(router *message.Router, _ *sql.DB) *message.Router { // asking for the *sql.DB creates ib first
-			router.AddMiddleware(ib.Middleware)
-
-			return router
-		}),
+		fx.Module("inbox", // fx allows one decorator per type and module
+			fx.Decorate((*inbox.Inbox).DB),
+			fx.Decorate(func(ib *inbox.Inbox, pub message.Publisher) (message.Publisher, error) {
+				return ib.Publisher("events", pub)
+			}),
+			fx.Module("upkeep", fx.Invoke(runInbox)), // starts before the service, and stops after it
+			fx.Module("service", service...),
+			fx.Invoke(func(ib *inbox.Inbox, router *message.Router) {
+				router.AddMiddleware(ib.Middleware) // after the service's middlewares
+			}),
+		),
 	)
+}
+
+func runInbox(lc fx.Lifecycle, ib *inbox.Inbox) {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+
+	lc.Append(fx.StartHook(ib.Migrate))
+	lc.Append(fx.StartHook(func() {
+		go func() { ended <- ib.Run(ctx) }()
+	}))
+	lc.Append(fx.StopHook(func() error {
+		cancel()
+
+		return <-ended
+	}))
 }

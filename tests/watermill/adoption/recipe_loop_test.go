@@ -9,14 +9,28 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-func newBillingInbox(db *sql.DB) (*inbox.Inbox, error) {
-	return inbox.New(db, inbox.Postgres,
-		inbox.WithConsumer(func(*message.Message) string { return "billing" }),
-		inbox.WithSource(func(*message.Message) string { return "orders" }))
+// loop has the names that a router would give to a handler and its topic.
+type loop struct{ name, topic string }
+
+type loopKey struct{}
+
+func loopOf(msg *message.Message) loop {
+	ctx := msg.Context()
+	if l, ok := ctx.Value(loopKey{}).(loop); ok {
+		return l
+	}
+
+	return loop{message.HandlerNameFromCtx(ctx), message.SubscribeTopicFromCtx(ctx)} // a router's handler
 }
 
-func consume(ctx context.Context, ib *inbox.Inbox, sub message.Subscriber, handle func(*message.Message) error) error {
-	messages, err := sub.Subscribe(ctx, "orders")
+func newInboxForLoops(db *sql.DB) (*inbox.Inbox, error) {
+	return inbox.New(db, inbox.Postgres,
+		inbox.WithConsumer(func(msg *message.Message) string { return loopOf(msg).name }),
+		inbox.WithSource(func(msg *message.Message) string { return loopOf(msg).topic }))
+}
+
+func (l loop) consume(ctx context.Context, ib *inbox.Inbox, sub message.Subscriber, handle message.NoPublishHandlerFunc) error {
+	messages, err := sub.Subscribe(ctx, l.topic)
 	if err != nil {
 		return err
 	}
@@ -26,6 +40,8 @@ func consume(ctx context.Context, ib *inbox.Inbox, sub message.Subscriber, handl
 	})
 
 	for msg := range messages {
+		msg.SetContext(context.WithValue(msg.Context(), loopKey{}, l))
+
 		if _, err := handleOnce(msg); err != nil {
 			msg.Nack()
 		} else {

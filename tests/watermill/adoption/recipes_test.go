@@ -10,12 +10,14 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/fx"
 	"go.uber.org/fx/fxtest"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
@@ -45,8 +47,8 @@ func failingOnce(work func(msg *message.Message) error) func(*message.Message) e
 	}
 }
 
-// requireOneCharge delivers an order until it is acked, and then its duplicate.
-func requireOneCharge(t *testing.T, db *testdb.DB, source running.Broker) {
+// deliverWithDuplicate delivers an order until it is acked, and then its duplicate.
+func deliverWithDuplicate(t *testing.T, source running.Broker) {
 	t.Helper()
 
 	failing := message.NewMessage("order-1", nil)
@@ -54,57 +56,87 @@ func requireOneCharge(t *testing.T, db *testdb.DB, source running.Broker) {
 
 	require.Await(t, "the nack", failing.Nacked())
 	source.DeliverIDs(t, "order-1", "order-1")
-	require.Equal(t, "charges", db.Int(t, "SELECT count(*) FROM charges"), 1)
 }
 
-func TestRecipe_for_a_Subscribe_loop(t *testing.T) {
+func countCharges(t *testing.T, db *testdb.DB) int {
+	t.Helper()
+
+	return db.Int(t, "SELECT count(*) FROM charges")
+}
+
+func TestRecipe_for_Subscribe_loops(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
 		return
 	}
 
-	db, source := newChargesDatabase(t), running.NewBroker()
+	db := newChargesDatabase(t)
 
-	ib, err := newBillingInbox(db.DB)
+	ib, err := newInboxForLoops(db.DB)
 	require.OK(t, err)
 	require.OK(t, ib.Migrate(t.Context()))
 
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
+	charge := func(msg *message.Message) error {
+		_, err := ib.DB().ExecContext(msg.Context(), insertCharge, msg.UUID)
 
-	go func() {
-		ended <- consume(ctx, ib, source, failingOnce(func(msg *message.Message) error {
-			_, err := ib.DB().ExecContext(msg.Context(), insertCharge, msg.UUID)
-
-			return err
-		}))
-	}()
-
-	requireOneCharge(t, db, source)
-	stop()
-	require.OK(t, require.Await(t, "the end of the loop", ended))
-}
-
-func TestRecipe_for_fx(t *testing.T) {
-	t.Parallel()
-
-	if !servers.Included(t, "postgres") {
-		return
+		return err
 	}
 
-	db, source := newChargesDatabase(t), running.NewBroker()
-	receipts := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
-	arrived := running.Collect(t, receipts, "receipts")
+	ctx, stop := context.WithCancel(t.Context())
+	loops := []loop{{"billing", "orders"}, {"shipping", "orders"}, {"billing", "refunds"}}
+	ended := make(chan error, len(loops))
 
-	service := fx.Module("billing", // knows nothing of the inbox
+	for i, l := range loops {
+		source := running.NewBroker()
+
+		go func() { ended <- l.consume(ctx, ib, source, failingOnce(charge)) }()
+
+		deliverWithDuplicate(t, source)
+		require.Equal(t, "charges after "+l.name+" on "+l.topic, countCharges(t, db), i+1)
+	}
+
+	stop()
+
+	for range loops {
+		require.OK(t, require.Await(t, "the end of a loop", ended))
+	}
+
+	source, router := running.NewBroker(), message.NewDefaultRouter(nil)
+	router.AddMiddleware(ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", source, charge)
+	running.Run(t, router)
+
+	source.DeliverIDs(t, "order-1")
+	require.Equal(t, "charges after a loop has moved to a router", countCharges(t, db), len(loops))
+}
+
+// fxService is a service that knows nothing of the inbox.
+type fxService struct {
+	db       *testdb.DB
+	source   running.Broker
+	receipts *gochannel.GoChannel
+}
+
+func newFxService(t *testing.T) fxService {
+	t.Helper()
+
+	receipts := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+
+	return fxService{db: newChargesDatabase(t), source: running.NewBroker(), receipts: receipts}
+}
+
+func (s fxService) module(t *testing.T) fx.Option {
+	t.Helper()
+
+	return fx.Module("billing",
 		fx.Provide(
-			func() *sql.DB { return db.DB },
-			func() message.Publisher { return receipts },
+			func() *sql.DB { return s.db.DB },
+			func() message.Publisher { return s.receipts },
 			func() *message.Router { return message.NewDefaultRouter(nil) },
 		),
 		fx.Invoke(func(lc fx.Lifecycle, router *message.Router, db *sql.DB, pub message.Publisher) {
-			router.AddConsumerHandler("billing", "orders", source, failingOnce(func(msg *message.Message) error {
+			router.AddConsumerHandler("billing", "orders", s.source, failingOnce(func(msg *message.Message) error {
 				_, err := db.ExecContext(msg.Context(), insertCharge, msg.UUID)
 
 				return errors.Join(err, pub.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)))
@@ -112,12 +144,81 @@ func TestRecipe_for_fx(t *testing.T) {
 			lc.Append(fx.StartHook(func() { running.Run(t, router) }))
 		}),
 	)
+}
 
-	app := fxtest.New(t, service, withInbox(), fx.NopLogger).RequireStart()
+func TestRecipe_for_fx_keeps_the_decorators_of_the_service(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	s := newFxService(t)
+	arrived := running.Collect(t, s.receipts, "receipts")
+
+	replacement, err := sql.Open("pgx", s.db.DSN)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, replacement.Close()) })
+
+	replacePool := fx.Decorate(func(*sql.DB) *sql.DB { return replacement })
+	nameHandler := fx.Decorate(func(pub message.Publisher) (message.Publisher, error) {
+		return message.MessageTransformPublisherDecorator(func(msg *message.Message) {
+			msg.Metadata.Set("handler", message.HandlerNameFromCtx(msg.Context()))
+		})(pub)
+	})
+
+	app := fxtest.New(t, replacePool, withInbox(s.module(t), nameHandler), fx.NopLogger).RequireStart()
 	defer app.RequireStop()
 
-	requireOneCharge(t, db, source)
-	require.Equal(t, "receipts", len(arrived()), 1)
+	deliverWithDuplicate(t, s.source)
+	require.Equal(t, "charges", countCharges(t, s.db), 1)
+	require.Equal(t, "the inbox uses the decorated pool", replacement.Stats().OpenConnections > 0, true)
+
+	receipts := arrived()
+	require.Equal(t, "receipts", len(receipts), 1)
+	require.Equal(t, "metadata from the handler's context", receipts[0].Metadata["handler"], "billing")
+}
+
+func TestRecipe_for_fx_adds_the_inbox_after_the_middlewares_of_the_service(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	s := newFxService(t)
+	retry := fx.Invoke(func(router *message.Router) { router.AddMiddleware(middleware.Retry{MaxRetries: 1}.Middleware) })
+
+	app := fxtest.New(t, withInbox(s.module(t), retry), fx.NopLogger).RequireStart()
+	defer app.RequireStop()
+
+	s.source.DeliverIDs(t, "order-1")
+	require.Equal(t, "charges after a failed attempt and its retry", countCharges(t, s.db), 1)
+}
+
+func TestRecipe_for_fx_waits_for_Run(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	s := newFxService(t)
+	app := fxtest.New(t, withInbox(s.module(t)), fx.NopLogger).RequireStart()
+
+	observer, err := inbox.New(s.db.DB, inbox.Postgres)
+	require.OK(t, err)
+
+	processes := func() []inbox.Process {
+		found, err := observer.Processes(t.Context())
+		require.OK(t, err)
+
+		return found
+	}
+
+	require.Eventually(t, "the first heartbeat", func() bool { return len(processes()) == 1 })
+	app.RequireStop()
+	require.Equal(t, "state of the process", processes()[0].State, inbox.ProcessStopped)
 }
 
 func (c *Charges) Add(ctx context.Context, reference string) error {
@@ -149,5 +250,6 @@ func TestRecipe_for_a_pgx_pool(t *testing.T) {
 	router.AddConsumerHandler("billing", "orders", source, failingOnce(func(msg *message.Message) error { return charges.Add(msg.Context(), msg.UUID) }))
 	running.Run(t, router)
 
-	requireOneCharge(t, db, source)
+	deliverWithDuplicate(t, source)
+	require.Equal(t, "charges", countCharges(t, db), 1)
 }

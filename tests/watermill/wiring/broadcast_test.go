@@ -69,7 +69,7 @@ func TestBroadcast_handler(t *testing.T) {
 			for _, s := range broadcast(t, db, start) {
 				require.Equal(t, "calls", s.calls.Load(), 10)
 				require.Eventually(t, "the lookup has ended", func() bool { return len(s.log.Captured()[watermill.ErrorLogLevel]) > 0 })
-				s.requireOneWarning(t, "WithoutHandlers")
+				s.requireOneWarning(t, "its own queue", "WithoutHandlers", "on a shared queue change nothing", "a guess")
 			}
 		})
 

@@ -49,7 +49,7 @@ func newServiceOn(t *testing.T, db *testdb.DB, opts ...inbox.Option) *service {
 	t.Helper()
 
 	s := &service{db: db, log: fixture.NewLog(), router: message.NewDefaultRouter(nil), pubsub: newPubSub(t)}
-	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log))...)
+	s.ib = db.New(t, append(opts, inbox.WithLogger(s.log), fixture.StoringFirst)...)
 	t.Cleanup(func() { require.OK(t, s.ib.DB().Close()) }) // a test may have replaced the inbox
 
 	return s

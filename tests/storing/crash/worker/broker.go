@@ -7,11 +7,14 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	inboxamqp "github.com/watermill-inbox/inbox/brokers/amqp"
 )
 
 // rabbitMQ returns a subscriber to a durable queue for this consumer, which receives every message of the topic.
 func rabbitMQ(addr, consumer string, log watermill.LoggerAdapter) (message.Subscriber, error) {
 	config := amqp.NewDurablePubSubConfig(addr, amqp.GenerateQueueNameTopicNameWithSuffix(consumer))
+	config.Marshaler = inboxamqp.Marshaler{} // or a lost connection can yield an empty message, which becomes a dead letter
 	config.Consume.Qos.PrefetchCount = 4
 	config.Connection.Reconnect = &amqp.ReconnectConfig{
 		BackoffInitialInterval: 50 * time.Millisecond,

@@ -54,7 +54,6 @@ type Conn interface {
 	driver.ConnPrepareContext
 	driver.ExecerContext
 	driver.QueryerContext
-	driver.NamedValueChecker
 	driver.SessionResetter
 }
 
@@ -74,4 +73,13 @@ func (c skewedConn) ExecContext(ctx context.Context, query string, args []driver
 
 func (c skewedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	return c.Conn.QueryContext(ctx, c.clocks.Replace(query), args)
+}
+
+// CheckNamedValue is optional, because lib/pq has it only since 1.11.
+func (c skewedConn) CheckNamedValue(v *driver.NamedValue) error {
+	if checker, ok := c.Conn.(driver.NamedValueChecker); ok {
+		return checker.CheckNamedValue(v)
+	}
+
+	return driver.ErrSkip
 }

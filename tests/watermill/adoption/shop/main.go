@@ -28,8 +28,9 @@ func main() {
 
 	ctx := context.Background()
 	publisher := must(b.Publisher())
-	poisonQueue := must(middleware.PoisonQueue(publisher, "poison"))
-	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}
+	poisonQueue := must(middleware.PoisonQueue(uncancelled(publisher), "poison"))
+	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
+	timeout := middleware.Timeout(time.Minute)
 	router := message.NewDefaultRouter(nil)
 
 	db := must(sql.Open("postgres", os.Getenv("DATABASE_URL")))
@@ -37,8 +38,8 @@ func main() {
 	check(ib.Migrate(ctx))
 	repo := NewRepository(ib.DB())
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
-	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware) // last
-	go ib.Run(ctx)                                                     //nolint:errcheck // Run logs its error
+	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware, timeout) // Timeout must follow the inbox
+	go ib.Run(ctx)                                                              //nolint:errcheck // Run logs its error
 
 	h := handlers{repo, buses}
 	addHandlers(router, b, h)
@@ -52,6 +53,14 @@ func main() {
 
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	check(server.Serve(listener))
+}
+
+// uncancelled publishes a message although Timeout has cancelled its context, which the AMQP publisher would refuse. Only
+// the shop without the diff needs this, because the inbox restores the context.
+func uncancelled(publisher message.Publisher) message.Publisher {
+	return must(message.MessageTransformPublisherDecorator(func(msg *message.Message) {
+		msg.SetContext(context.WithoutCancel(msg.Context()))
+	})(publisher))
 }
 
 func addHandlers(router *message.Router, b broker.Broker, h handlers) {

@@ -2,6 +2,8 @@
 //
 //	migrate    migrates the tables, and answers "ok"
 //	check      answers "ok" if Ready passes and the command line would accept the tables
+//	run        starts Inbox.Run, and answers "ok"
+//	processes  answers with the state and the consumers of each process
 //	send ID    delivers an event to a handler that publishes "old invoice of ID", and answers with the UUIDs that have gone out
 //	fail ID    the same while the broker is down
 //	return ID  delivers an event to a handler that returns "old receipt of ID", and answers with the returned UUIDs
@@ -18,6 +20,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -76,6 +79,12 @@ func (s *service) run(ctx context.Context, command, id string) (string, error) {
 	switch command {
 	case "migrate":
 		return "ok", s.ib.Migrate(ctx)
+	case "run":
+		go func() { log.Fatal(s.ib.Run(ctx)) }()
+
+		return "ok", nil
+	case "processes":
+		return s.describeProcesses(ctx)
 	case "check":
 		m, err := s.ib.Migrations(ctx)
 		if err == nil && (m.Applied != m.Known || m.Pending != "") {
@@ -96,6 +105,25 @@ func (s *service) run(ctx context.Context, command, id string) (string, error) {
 	})(message.NewMessage(id, nil))
 
 	return strings.Join(append(s.sent, returned...).IDs(), ", "), err
+}
+
+func (s *service) describeProcesses(ctx context.Context) (string, error) {
+	processes, err := s.ib.Processes(ctx)
+
+	var described []string
+
+	for _, p := range processes {
+		var names []string
+		for _, c := range p.Consumers {
+			names = append(names, c.Consumer)
+		}
+
+		described = append(described, fmt.Sprint(p.State, " ", names))
+	}
+
+	slices.Sort(described)
+
+	return strings.Join(described, ", "), err
 }
 
 func (s *service) Publish(_ string, messages ...*message.Message) error {

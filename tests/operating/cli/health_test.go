@@ -1,0 +1,184 @@
+package cli_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// role is what happens to a service under the middleware alone.
+type role string
+
+const (
+	getsNoEvent role = "idle"
+	getsAnEvent role = "event"
+	getsAKiller role = "killer"
+)
+
+// run does not wait for Inbox.Run, like a program with `go ib.Run(ctx)`.
+func (r role) run(ib *inbox.Inbox) error {
+	ctx := context.Background()
+	router, broker := message.NewDefaultRouter(nil), running.NewBroker()
+
+	router.AddMiddleware(ib.Middleware)
+	router.AddConsumerHandler("billing", "orders", broker, func(*message.Message) error {
+		if r == getsAKiller {
+			return syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		}
+
+		return nil
+	})
+
+	go func() { _ = router.Run(ctx) }()
+	go func() { _ = ib.Run(ctx) }()
+
+	if r != getsNoEvent {
+		for !isReported(ctx, ib) { // an event that comes earlier leaves no trace of the process
+			time.Sleep(10 * time.Millisecond)
+		}
+
+		broker <- message.NewMessage(watermill.NewUUID(), nil)
+	}
+
+	return process.UntilStopped()
+}
+
+// isReported reports whether the heartbeat of this process is later than the start of its router.
+func isReported(ctx context.Context, ib *inbox.Inbox) bool {
+	health, _ := ib.Health(ctx, 0)
+
+	for _, p := range health.Processes {
+		if p.PID == os.Getpid() && p.LastHeartbeat.Sub(p.StartedAt) > 200*time.Millisecond {
+			return true
+		}
+	}
+
+	return false
+}
+
+func startAs(t *testing.T, db *testdb.DB, r role) *process.Process {
+	t.Helper()
+
+	return process.Start(t, serviceVariable, serviceSpec{db.Engine.Driver, db.DSN, db.Inbox(), db.Engine.Dialect, r})
+}
+
+func TestAConsumerWithoutAProcess(t *testing.T) {
+	t.Parallel()
+
+	forEachDatabase(t, "is down until it is restarted or marked", func(t *testing.T, db *testdb.DB) {
+		s := newStation(t, db)
+
+		first := startAs(t, db, getsAnEvent)
+		s.awaitStatus(t, "1h", done, "billing healthy - 1 1 0 0")
+		first.Stop(t)
+		s.awaitStatus(t, "1ms", negative, `"billing" is down`, "inbox mark billing retired")
+
+		out, _ := s.run(t, negative, "doctor")
+		requireHas(t, out, "consumer\n", `"billing" is down`, "inbox mark billing scales-to-zero")
+
+		db.Exec(t, "DELETE FROM "+db.Table("inbox_upkeep")+" WHERE duty LIKE 'heartbeat of %'") // as after a day
+		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
+
+		_, complaint := s.run(t, negative, "mark", "biling", "retired")
+		requireLine(t, complaint, `did you mean "billing"?`)
+
+		s.run(t, done, "mark", "billing", "scales-to-zero", "--reason", "nightly job")
+		s.awaitStatus(t, "1ms", done, "billing idle ", "marked as scales-to-zero", "nightly job")
+		s.run(t, done, "mark", "billing", "none")
+		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
+
+		restarted := startAs(t, db, getsNoEvent)
+		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ")
+
+		_, complaint = s.run(t, negative, "pause", "billing") // before the first message of this process
+		requireLine(t, complaint, "runs under the middleware alone")
+
+		s.run(t, done, "mark", "billing", "retired")
+		restarted.Stop(t)
+		s.awaitStatus(t, "1ms", done, "billing retired ")
+
+		out, _ = s.run(t, done, "status", "--json")
+		requireHas(t, out, `"health":[{"consumer":"billing","state":"retired"`, `"alarm":false`, `"stalls":[]`)
+
+		revived := startAs(t, db, getsAnEvent)
+		s.awaitStatus(t, "1h", done, "billing healthy - 1 1 0 0")
+		revived.Kill(t)
+		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
+	})
+}
+
+func TestAnEventThatKillsEachProcess(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.SQLite)
+	s := newStation(t, db)
+
+	for range 3 {
+		require.Equal(t, "end", startAs(t, db, getsAKiller).AwaitEnd(t), "signal: killed")
+	}
+
+	s.awaitStatus(t, "1ms", negative, "is restarting", "3 processes in a row")
+
+	startAs(t, db, getsAnEvent)
+	s.awaitStatus(t, "1ms", done, "billing healthy - 1 1 0 0")
+}
+
+// unreliableBroker is a subscriber with a method Ready.
+type unreliableBroker struct {
+	running.Broker
+
+	isDown atomic.Bool
+}
+
+func (b *unreliableBroker) Ready(context.Context) error {
+	if b.isDown.Load() {
+		return errors.New("connection refused\x1b[2J")
+	}
+
+	return nil
+}
+
+func TestASubscriberThatIsNotReady(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.SQLite)
+	db.SetTiming(t, beatFast)
+
+	s := newStation(t, db)
+	fixture.StartUpkeep(t, s.ib)
+
+	router, broker := running.NewRouter(t), &unreliableBroker{Broker: running.NewBroker()}
+	_, err := s.ib.AddConsumerHandler(router, "billing", "orders", broker, func(*message.Message) error { return nil })
+	require.OK(t, err)
+
+	stop := running.Run(t, router)
+
+	for range 2 {
+		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ")
+		broker.isDown.Store(true)
+		requireLacks(t, s.awaitStatus(t, "1ms", negative, `"billing" is unready`, "connection refused"), "\x1b")
+		s.awaitStatus(t, "1h", done, "billing unready ")
+		broker.isDown.Store(false)
+	}
+
+	stop()
+	s.awaitStatus(t, "1ms", negative, `"billing" is unready`, "the subscription has ended")
+
+	require.ErrorNames(t, s.ib.MarkConsumer(t.Context(), "billing", "gone", inbox.Attribution{}), fmt.Sprintf("%q is not a mark", "gone"))
+	require.ErrorIs(t, s.ib.MarkConsumer(t.Context(), "", inbox.MarkRetired, inbox.Attribution{}), inbox.ErrNoConsumer)
+}

@@ -1,0 +1,127 @@
+package adoption_test
+
+import (
+	"context"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/servers"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+	"github.com/watermill-inbox/inbox/tests/internal/wire"
+)
+
+// The outage begins in a handler, and lasts until a second router, which has Timeout in front of the inbox, has poisoned
+// every event. It therefore outlasts the timeout.
+func TestReadmeDiff_poisons_nothing_during_an_outage(t *testing.T) {
+	t.Parallel()
+
+	if !servers.Included(t, "postgres") {
+		return
+	}
+
+	direct := testdb.OpenWithEffects(t, testdb.PQ)
+	db, line := reopenBehindWire(t, direct)
+	ib := db.New(t, inbox.WithLogger(fixture.NewLog()))
+	events := running.Numbered("e%d", 10)
+
+	var first sync.Once
+
+	unplugged := make(chan func(), 1)
+	handle := func(msg *message.Message) error {
+		ctx := context.WithoutCancel(msg.Context()) // a slow machine must not fail the later calls
+
+		first.Do(func() {
+			unplugged <- line.Unplug()
+
+			ctx = msg.Context()
+			<-ctx.Done()
+		})
+
+		return direct.WriteEffect(ctx, ib.DB(), msg.UUID)
+	}
+
+	poisoned := deliverThrough(t, ib, readmeMiddlewares(t), handle, events)
+	plugIn := require.Await(t, "the outage", unplugged)
+
+	inFront := deliverThrough(t, ib, []string{"poisonQueue", "retry.Middleware", "timeout", "ib.Middleware"}, handle, events)
+	require.Eventually(t, "Timeout in front has poisoned every event", func() bool { return len(inFront()) == len(events) })
+	plugIn()
+
+	require.Eventually(t, "each event is handled or poisoned", func() bool { return direct.Count(t, "effects")+len(poisoned()) >= len(events) })
+	require.Equal(t, "poisoned events", len(poisoned()), 0)
+	direct.RequireOnce(t, events...)
+}
+
+var addedMiddlewares = regexp.MustCompile(`(?m)^\+router\.AddMiddleware\((.*?)\)`)
+
+// readmeMiddlewares returns the arguments of AddMiddleware after the README's diff.
+func readmeMiddlewares(t *testing.T) []string {
+	t.Helper()
+
+	call := addedMiddlewares.FindStringSubmatch(readmeDiff(t))
+	if call == nil || !strings.Contains(call[1], "timeout") {
+		t.Fatal("the README's diff does not show where Timeout belongs")
+	}
+
+	return strings.Split(call[1], ", ")
+}
+
+func reopenBehindWire(t *testing.T, direct *testdb.DB) (*testdb.DB, *wire.Wire) {
+	t.Helper()
+
+	dsn, err := url.Parse(direct.DSN)
+	require.OK(t, err)
+
+	line, err := wire.New(dsn.Host)
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, line.Close()) })
+
+	dsn.Host = line.Addr()
+
+	return testdb.Reopen(t, testdb.PQ, dsn.String(), direct.Schema), line
+}
+
+// deliverThrough starts a router with the named middlewares, and publishes the events to it.
+func deliverThrough(t *testing.T, ib *inbox.Inbox, names []string, handle message.NoPublishHandlerFunc, events []string,
+) (poisoned func() []*message.Message) {
+	t.Helper()
+
+	broker := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	poisoned = running.Collect(t, broker, "poison")
+
+	poisonQueue, err := middleware.PoisonQueue(broker, "poison")
+	require.OK(t, err)
+
+	middlewares := map[string]message.HandlerMiddleware{
+		"poisonQueue":      poisonQueue,
+		"retry.Middleware": middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond}.Middleware,
+		"ib.Middleware":    ib.Middleware,
+		"timeout":          middleware.Timeout(100 * time.Millisecond),
+	}
+
+	router := message.NewDefaultRouter(nil)
+	for _, name := range names {
+		router.AddMiddleware(middlewares[name])
+	}
+
+	router.AddConsumerHandler("billing", "orders", broker, handle)
+	running.Run(t, router)
+
+	for _, id := range events {
+		require.OK(t, broker.Publish("orders", message.NewMessage(id, nil)))
+	}
+
+	return poisoned
+}

@@ -1,0 +1,1 @@
+../../../example_messages_test.go

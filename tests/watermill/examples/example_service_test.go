@@ -1,0 +1,1 @@
+../../../example_service_test.go
