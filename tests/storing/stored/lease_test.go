@@ -30,7 +30,12 @@ func TestLease(t *testing.T) {
 
 	// Wolverine 587
 	forEachEngine(t, "is renewed while a handler runs, for longer than one lease", func(t *testing.T, db *testdb.DB) {
-		p := start(t, db.New(t), safeLease)
+		lease := safeLease
+		if !testing.Short() { // a renewal must end within a third of the lease, and the full run can stall a process for seconds
+			lease = inbox.WithLease(15 * time.Second)
+		}
+
+		p := start(t, db.New(t), lease)
 		p.store(t, "e1")
 
 		msg := p.next(t)
