@@ -166,7 +166,7 @@ func (p *progress) noteFailure(text string, isRouted bool) {
 }
 
 // noteResult records what the router's publisher has reported. After a failure of a named publisher, the returned messages become its
-// publication, so that Inbox.Run can send them.
+// publication, so that Inbox.Run can send them. The publication must share a UUID with them, see [progress.dropPublished].
 func (p *progress) noteResult(result publish.Result) {
 	if p.handover != nil {
 		close(p.handover.reported)
@@ -182,7 +182,9 @@ func (p *progress) noteResult(result publish.Result) {
 		return
 	}
 
-	if p.noteFailure(identity.LastError(result.Err), true); result.Publisher != "" && p.left.Stamp != 0 && p.turn == nil {
+	p.noteFailure(identity.LastError(result.Err), true)
+
+	if result.Publisher != "" && p.left.Stamp != 0 && p.turn == nil && shareUUID(result.Messages, p.left.Returned) {
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
 		p.dropReturned()
 	}
@@ -216,14 +218,12 @@ func (p *progress) dropReturned() {
 	p.changes++
 }
 
-// dropPublished removes the messages that known lacks, because those are out. It compares only UUIDs, since returned messages may
-// have become a publication. Calls with equal UUIDs therefore all stay.
+// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: returned
+// messages may have become a publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
-		uuids := uuidsOf(messages)
-
-		return !slices.Equal(uuids, uuidsOf(known.Returned)) &&
-			!slices.ContainsFunc(known.Kept, func(k wire.Publication) bool { return slices.Equal(uuids, uuidsOf(k.Messages)) })
+		return !shareUUID(messages, known.Returned) &&
+			!slices.ContainsFunc(known.Kept, func(k wire.Publication) bool { return shareUUID(messages, k.Messages) })
 	}
 
 	if len(p.left.Returned) > 0 && isOut(p.left.Returned) {
@@ -235,6 +235,12 @@ func (p *progress) dropPublished(known wire.Outputs) {
 		p.left.Kept = kept
 		p.changes++
 	}
+}
+
+func shareUUID(a, b []*message.Message) bool {
+	uuids := uuidsOf(b)
+
+	return slices.ContainsFunc(a, func(msg *message.Message) bool { return slices.Contains(uuids, msg.UUID) })
 }
 
 // isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer saved may

@@ -3,6 +3,7 @@ package relay
 import (
 	"bytes"
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,20 +64,40 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 }
 
 // Two processes may each have published a part of the outputs.
+// callOf returns a publication that has one message for each letter of uuids.
+func callOf(uuids string) wire.Publication {
+	p := wire.Publication{Publisher: "events", Topic: uuids}
+	for _, uuid := range uuids {
+		p.Messages = append(p.Messages, message.NewMessage(string(uuid), nil))
+	}
+
+	return p
+}
+
+func TestReturnedMessagesBecomeOnlyAPublicationThatSharesAUUID(t *testing.T) {
+	t.Parallel()
+
+	for given, wantKept := range map[string]int{"r": 1, "rx": 1, "x": 0} {
+		p := newProgress(wire.Outputs{Stamp: 1, Returned: callOf("r").Messages})
+		p.noteResult(publish.Result{Publication: callOf(given), Err: io.EOF})
+
+		if kept, returned := len(p.left.Kept), len(p.left.Returned); kept != wantKept || returned != 1-wantKept {
+			t.Errorf("%s: %d publications and %d returned messages, want %d and %d", given, kept, returned, wantKept, 1-wantKept)
+		}
+	}
+}
+
 func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
 	t.Parallel()
 
-	call := func(id string) wire.Publication {
-		return wire.Publication{Publisher: "events", Topic: id, Messages: []*message.Message{message.NewMessage(id, nil)}}
-	}
 	outputs := func(returned string, kept ...string) wire.Outputs {
 		o := wire.Outputs{Stamp: 1}
 		for _, id := range kept {
-			o.Kept = append(o.Kept, call(id))
+			o.Kept = append(o.Kept, callOf(id))
 		}
 
 		if returned != "" {
-			o.Returned = call(returned).Messages
+			o.Returned = callOf(returned).Messages
 		}
 
 		return o
@@ -92,6 +113,9 @@ func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
 		"the returned messages are out":   {outputs("", "a", "b", "c"), outputs("r", "c"), outputs("", "c"), true},
 		"they have become a publication":  {outputs("r"), outputs("", "a", "r"), outputs("", "r"), true},
 		"they are a known publication":    {outputs("", "a", "r"), outputs("r"), outputs("r"), false},
+		"a middleware has added to them":  {outputs("r"), outputs("", "rx"), outputs("", "rx"), false},
+		"a middleware has filtered them":  {outputs("rs"), outputs("", "s"), outputs("", "s"), false},
+		"the known publication has more":  {outputs("", "a", "rx"), outputs("r"), outputs("r"), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
