@@ -34,3 +34,30 @@ func TestNoteUnstorable_backs_off_for_each_event(t *testing.T) {
 		}
 	}
 }
+
+// A message that is too large comes back until an operator acts, and each copy would need its memory again.
+func TestNoteUnstorable_does_not_copy_the_payload(t *testing.T) {
+	t.Parallel()
+
+	var identified *message.Message
+
+	s := &subscription{settings: Settings{InitialBackoff: time.Second, MaxBackoff: time.Hour}, receiver: receiver{routed: context.Background()}}
+	s.host.Activity = new(heartbeat.Tracker)
+	s.host.Identify = func(msg *message.Message, _ string) (identity.Event, error) {
+		identified = msg
+
+		return identity.Event{ID: msg.UUID}, nil
+	}
+
+	arrived := message.NewMessage("e1", []byte("too long"))
+	arrived.SetContext(t.Context())
+	s.noteUnstorable(arrived, sizeLimit{bytes: 1}.check(arrived))
+
+	if &identified.Payload[0] != &arrived.Payload[0] {
+		t.Error("the payload was copied")
+	}
+
+	if arrived.Context() != t.Context() {
+		t.Error("the context of the broker's message was replaced")
+	}
+}
