@@ -67,6 +67,9 @@ func TestOutputAboveTheBrokersLimit_becomes_a_dead_letter(t *testing.T) {
 	}
 }
 
+// aboveRabbitMQsLimit is a variable of the package, because so large an allocation can stop the parallel tests for seconds.
+var aboveRabbitMQsLimit [128<<20 + 1]byte
+
 // RabbitMQ 3 takes 128 MiB by default, so this test leaves out the database.
 func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
 	t.Parallel()
@@ -80,7 +83,7 @@ func TestOutputAboveRabbitMQsLimit_is_a_refusal(t *testing.T) {
 	t.Cleanup(func() { require.OK(t, pub.Close()) })
 
 	for cause, refused := range map[string]*message.Message{
-		"max size":     message.NewMessage("invoice", make([]byte, 128<<20+1)),
+		"max size":     message.NewMessage("invoice", aboveRabbitMQsLimit[:]),
 		"frame_max":    {UUID: "invoice", Metadata: message.Metadata{"note": strings.Repeat("x", 1<<20)}},
 		"metadata key": {UUID: "invoice", Metadata: message.Metadata{strings.Repeat("x", 256): ""}},
 	} {

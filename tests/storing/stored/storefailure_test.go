@@ -17,6 +17,10 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
+// huge is a payload above the limit. Nothing reads it, so as a variable of the package it needs no memory. Allocating or copying
+// as much can stop the whole process for seconds, in which the parallel tests lose their leases.
+var huge [257 << 20]byte
+
 func TestStoreFailure(t *testing.T) {
 	t.Parallel()
 
@@ -59,12 +63,10 @@ func TestStoreFailure(t *testing.T) {
 		requireLogged(t, logger, "no key")
 	})
 
-	huge := message.Payload(make([]byte, 257<<20)) // shared, because it is never looked at
-
 	forEachEngine(t, "a message that is too large is nacked alone, with the limit in the log", func(t *testing.T, db *testdb.DB) {
 		logger := watermill.NewCaptureLogger()
 		p := start(t, db.New(t, inbox.WithLogger(logger)), inbox.WithIngest(4))
-		good, bad := deliveries("e1", "e2"), message.NewMessage("bad", huge)
+		good, bad := deliveries("e1", "e2"), message.NewMessage("bad", huge[:])
 
 		sendTogether(t, db, p, good[0], bad, good[1])
 		requireAcked(t, good...)
@@ -78,7 +80,7 @@ func TestStoreFailure(t *testing.T) {
 			limit = db.Int(t, "SELECT @@max_allowed_packet") / 16 * 15
 		}
 
-		requireLogged(t, logger, "bad", fmt.Sprint(257<<20), fmt.Sprint(limit))
+		requireLogged(t, logger, "bad", fmt.Sprint(len(huge)), fmt.Sprint(limit))
 	})
 
 	forEachEngine(t, "a message that the database refuses is nacked alone, with the reason in the log", func(t *testing.T, db *testdb.DB) {
