@@ -30,12 +30,7 @@ func TestLease(t *testing.T) {
 
 	// Wolverine 587
 	forEachEngine(t, "is renewed while a handler runs, for longer than one lease", func(t *testing.T, db *testdb.DB) {
-		lease := safeLease
-		if !testing.Short() { // a renewal must end within a third of the lease, and the full run can stall a process for seconds
-			lease = inbox.WithLease(15 * time.Second)
-		}
-
-		p := start(t, db.New(t), lease)
+		p := start(t, db.New(t), safeLease)
 		p.store(t, "e1")
 
 		msg := p.next(t)
@@ -113,7 +108,10 @@ func TestLease(t *testing.T) {
 
 			return len(ends) == 3
 		})
-		p.requireDispatched(t, "e1")
+		p.close(t)
+
+		// With the default lease: a handler may get a message with only half of its lease left.
+		startBacklog(t, another(t, db).New(t), inbox.WithMaxAttempts(1)).requireDispatched(t, "e1")
 		awaitFinished(t, db, "e1")
 	})
 
