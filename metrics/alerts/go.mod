@@ -7,8 +7,8 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/common v0.72.1
 	github.com/prometheus/prometheus v0.316.0
-	github.com/watermill-inbox/inbox v0.0.0-20261228035551-114865c7e2af
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20261228035551-114865c7e2af
+	github.com/watermill-inbox/inbox v0.0.0-20261228064033-699b40592244
+	github.com/watermill-inbox/inbox/metrics v0.0.0-20261228064033-699b40592244
 	modernc.org/sqlite v1.62.0
 )
 
