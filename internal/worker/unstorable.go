@@ -71,7 +71,8 @@ func (u *unstorable) count(id unstorableID) int {
 
 // noteUnstorable returns how long to keep a message that could not be stored before it is nacked.
 func (s *subscription) noteUnstorable(arrived *message.Message, cause error) time.Duration {
-	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy()) // shares the payload, which may be huge
+	// Copy shares the payload, which may be huge.
+	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy())
 	ev.Time = time.Time{} // which == cannot compare
 
 	earlier, isOversize := s.unstorable.count(unstorableID{ev, sizeOf(arrived)}), errors.As(cause, new(oversizeError))
