@@ -116,7 +116,10 @@ func (s *station) page(t testing.TB, path string) string {
 
 	response := httptest.NewRecorder()
 	pages.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/"+path, nil))
-	require.Equal(t, "status of /"+path, response.Code, http.StatusOK)
+
+	if response.Code != http.StatusOK {
+		t.Fatalf("/%s has the status %d:\n%s", path, response.Code, response.Body)
+	}
 
 	return response.Body.String()
 }
