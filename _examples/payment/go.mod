@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261228064033-699b40592244
+	github.com/watermill-inbox/inbox v0.0.0-20261228072855-6cda417f6a0d
 	modernc.org/sqlite v1.62.0
 )
 
