@@ -63,7 +63,6 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 	}
 }
 
-// Two processes may each have published a part of the outputs.
 // callOf returns a publication that has one message for each letter of uuids.
 func callOf(uuids string) wire.Publication {
 	p := wire.Publication{Publisher: "events", Topic: uuids}
@@ -87,6 +86,7 @@ func TestReturnedMessagesBecomeOnlyAPublicationThatSharesAUUID(t *testing.T) {
 	}
 }
 
+// Two processes may each have published a part of the outputs.
 func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
 	t.Parallel()
 
