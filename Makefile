@@ -34,9 +34,11 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # without the calls that tell about locks there, races are reported that do not exist. The model's search is one goroutine, and
 # compression half of the time that the archive's tests take.
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false -gcflags=github.com/watermill-inbox/inbox/tests/storing/leasemodel=-race=false
+# Debug information costs time to compile and to link, and stack traces do not need it.
+NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
 # often saves the compiler and the tests about 15 % of their time.
-SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
+SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
 TEST      = $(SETTINGS) $(GO_TEST)
