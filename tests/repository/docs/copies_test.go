@@ -14,9 +14,9 @@ var copies = map[string]string{
 	"tests/brokers/foreign/googleid_test.go":  "docs/brokers.md",
 	"tests/once/identities/signature_test.go": "docs/webhooks.md",
 
-	"tests/watermill/adoption/recipe_loop_test.go": "docs/recipes.md",
-	"tests/watermill/adoption/recipe_fx_test.go":   "docs/recipes.md",
-	"tests/watermill/adoption/recipe_pgx_test.go":  "docs/recipes.md",
+	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
+	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",
+	"tests/ordinary/adoption/recipe_pgx_test.go":  "docs/recipes.md",
 }
 
 func TestCodeForCopyingIsTheTestedOne(t *testing.T) {

@@ -1,5 +1,5 @@
-// Package patterns_test runs repository code on the pool and under the inbox, and requires the same result.
-package patterns_test
+// Package ordinary_test runs repository code on the pool and under the inbox, and requires the same result.
+package ordinary_test
 
 import (
 	"cmp"

@@ -18,7 +18,7 @@ import (
 	_ "github.com/lib/pq"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/tests/watermill/adoption/shop/broker"
+	"github.com/watermill-inbox/inbox/tests/ordinary/adoption/shop/broker"
 )
 
 func main() {

@@ -26,7 +26,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/watermill/adoption/shop/broker"
+	"github.com/watermill-inbox/inbox/tests/ordinary/adoption/shop/broker"
 )
 
 // tables refuse an entry without an amount. They also refuse a payment's first two audit rows if a sequence has its name.

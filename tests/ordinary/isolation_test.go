@@ -1,4 +1,4 @@
-package patterns_test
+package ordinary_test
 
 import (
 	"cmp"
