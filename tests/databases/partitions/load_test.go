@@ -81,8 +81,18 @@ func startLoad(t *testing.T, db *testdb.DB, consumers ...*inbox.Inbox) *load {
 func (l *load) deliver(t *testing.T, ib *inbox.Inbox, id string) {
 	start := time.Now()
 
+	isRejectedBy := func(err error, constraint string) bool {
+		return err != nil && id > eventAt(time.Now()) && strings.Contains(err.Error(), constraint)
+	}
+
+	// An event from the future is rejected while its partition is being made, and a broker would redeliver it.
 	err := deliver(ib, l.db, id)
-	for err != nil && id > eventAt(time.Now()) && strings.Contains(err.Error(), "partitions_being_made") { // and a broker has patience
+	for isRejectedBy(err, "partitions_being_made") {
+		err = deliver(ib, l.db, id)
+	}
+
+	// These rejections use up the retries, and the last retry may wait for the ATTACH. Then the partition exists.
+	if isRejectedBy(err, `"inbox_p_default" violates partition constraint`) {
 		err = deliver(ib, l.db, id)
 	}
 
