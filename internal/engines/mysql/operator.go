@@ -171,21 +171,30 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
 }
 
+var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
+	FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e GROUP BY e.consumer
+	UNION ALL SELECT ?, false, e.consumer, COUNT(*), ` + micros("MAX(e.processed_at)") + `
+	FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
+		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + ` ORDER BY l.processed_at LIMIT ?) AS e GROUP BY e.consumer`
+
+// spansPerStatement balances round trips, two for each statement, against the server's temporary tables, four for each span.
+const spansPerStatement = 10
+
 // Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
 func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
-	for i, s := range spans {
-		from, to := identity.FirstKeyAt(s.From.Time()), identity.FirstKeyAt(s.To.Time())
+	for first := 0; first < len(spans); first += spansPerStatement {
+		chunk := spans[first:min(first+spansPerStatement, len(spans))]
+
+		var args []any
+
+		for i, s := range chunk {
+			from, to := identity.FirstKeyAt(s.From.Time()), identity.FirstKeyAt(s.To.Time())
+			args = append(args, first+i, from[:], to[:], limit, first+i, int64(s.From), int64(s.To), limit)
+		}
 
 		found, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
-			c.Span = i
-
-			return rows.Scan(&c.Timed, &c.Consumer, &c.Events, &c.Last)
-		}, `SELECT true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
-			FROM (SELECT l.consumer, l.key FROM {ledger} AS l WHERE l.key >= ? AND l.key < ? ORDER BY l.key LIMIT ?) AS e GROUP BY e.consumer
-			UNION ALL SELECT false, e.consumer, COUNT(*), `+micros("MAX(e.processed_at)")+`
-			FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
-				WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+` ORDER BY l.processed_at LIMIT ?) AS e GROUP BY e.consumer`,
-			from[:], to[:], limit, int64(s.From), int64(s.To), limit)
+			return rows.Scan(&c.Span, &c.Timed, &c.Consumer, &c.Events, &c.Last)
+		}, countSpan+strings.Repeat(" UNION ALL "+countSpan, len(chunk)-1), args...)
 		if err != nil {
 			return nil, err
 		}

@@ -13,7 +13,7 @@ import (
 func TestRates(t *testing.T) {
 	t.Parallel()
 
-	forEachEngine(t, "count the events of each minute, and all of a burst", func(t *testing.T, db *testdb.DB) {
+	testdb.ForEach(t, testdb.All, "count the events of each minute, and all of a burst", func(t *testing.T, db *testdb.DB) {
 		ib := db.New(t)
 		start := time.Now()
 		record := func(consumer string, n int, age, spread time.Duration) {
@@ -50,6 +50,23 @@ func TestRates(t *testing.T) {
 
 		require.Equal(t, "of the burst", sum(mailer.Minutes), 900)
 		require.Equal(t, "estimated", mailer.Estimated, false)
+	})
+
+	// The console's overview reads the rates within a time limit.
+	testdb.ForEach(t, []testdb.Engine{testdb.PGX, testdb.MySQL}, "do not cost a round trip for each minute", func(t *testing.T, db *testdb.DB) {
+		db, line := db.ThroughWire(t)
+		ib := db.New(t)
+
+		_, err := ib.Rates(t.Context()) // prepares statements
+		require.OK(t, err)
+
+		before := line.RoundTrips.Load()
+		_, err = ib.Rates(t.Context())
+		require.OK(t, err)
+
+		if n := line.RoundTrips.Load() - before; n >= 60 {
+			t.Errorf("%d round trips for 60 minutes", n)
+		}
 	})
 }
 
