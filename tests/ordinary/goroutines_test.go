@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -98,7 +97,7 @@ func TestGoroutinePausesUnderARowLock(t *testing.T) {
 		"a transaction": twoTransactions, "a statement": withStatement, "an InTx": twoInTx, "an InTx beside BeginTx": {inOwnTx, twoInTx.rival},
 	} {
 		testdb.ForEach(t, testdb.All, name+" waits under the inbox", func(t *testing.T, db *testdb.DB) {
-			db.SetTiming(t, func(d *timing.Durations) { d.Turn = time.Millisecond })
+			db.SetDuration(t, "Turn", time.Millisecond)
 
 			r, ib, log := newJoinedRepository(t, db)
 			require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error { return v.run(ctx, r, pause) }))
@@ -107,7 +106,8 @@ func TestGoroutinePausesUnderARowLock(t *testing.T) {
 		})
 
 		testdb.ForEach(t, testdb.All, name+" that gives up waiting fails the attempt", func(t *testing.T, db *testdb.DB) {
-			db.SetTiming(t, func(d *timing.Durations) { d.Turn, d.LongTurn = time.Millisecond, time.Millisecond })
+			db.SetDuration(t, "Turn", time.Millisecond)
+			db.SetDuration(t, "LongTurn", time.Millisecond)
 
 			r, ib, _ := newJoinedRepository(t, db)
 			err := deliver(t, ib, "billing", func(ctx context.Context) error { return v.run(ctx, r, require.Patience) })

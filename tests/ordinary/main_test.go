@@ -1,12 +1,11 @@
-// Package ordinary_test runs repository code on the pool and under the inbox, and requires the same result.
+// Package ordinary_test runs services that are correct on plain Watermill without and with the README's diff, and requires the same
+// outcome. It uses only the public API, so `make test_released` can run it on a release. To add a service, see [comparison].
 package ordinary_test
 
 import (
 	"cmp"
 	"context"
 	"database/sql"
-	"errors"
-	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -130,45 +129,29 @@ func TestPatterns(t *testing.T) {
 	t.Parallel()
 
 	for _, p := range patterns {
-		testdb.ForEach(t, p.engines, p.name+" on the pool", func(t *testing.T, db *testdb.DB) {
-			r := newRepository(t, db)
-			deliverAll(t, p.handlerOn(r))
-			require.Equal(t, "result", db.Int(t, r.sql(p.result)), p.want)
-		})
-
-		for mode, batching := range map[string]int{" under the inbox": 1, " in batches": events} {
-			testdb.ForEach(t, p.engines, p.name+mode, func(t *testing.T, db *testdb.DB) { p.testUnderInbox(t, db, batching) })
+		c := comparison{name: p.name, engines: p.engines, options: p.options, run: p.run, rows: p.result, want: outcome{Rows: []string{strconv.Itoa(p.want)}}}
+		if p.warning != "" {
+			c.rows, c.want, c.warnings = "", outcome{}, []string{p.warning}
 		}
+
+		compare(t, c)
 	}
 }
 
-func (p pattern) testUnderInbox(t *testing.T, db *testdb.DB, batching int) {
+func (p pattern) run(t *testing.T, s *service) {
 	t.Helper()
 
-	r := newRepository(t, db)
-	if batching > 1 {
-		db.SetMaxOpenConns(3) // two transactions, so that the other events form batches
+	// Without a backoff, deadlocks on the pool can recur for ever.
+	s.retry.MaxRetries, s.retry.Multiplier, s.retry.RandomizationFactor, s.retry.MaxInterval = 20, 2, 1, time.Second/2
+
+	if s.mode == batching {
+		s.pool.SetMaxOpenConns(3) // two transactions, so that the other events form batches
 	}
 
-	ib, log := newInbox(t, db, append([]inbox.Option{inbox.WithBatching(batching)}, p.options...)...)
-	r.DB = ib.DB()
-	deliverAll(t, ib.Middleware(p.handlerOn(r)))
+	s.start(t, func(ctx context.Context, in *instance, event int) error { return p.handle(ctx, in.repo, event) }).deliver(t, events, events)
 
-	warnings := log.Errors()
-	if p.warning != "" {
-		require.Equal(t, "warnings", len(warnings), 1)
-		require.ErrorNames(t, errors.New(warnings[0].Msg), p.warning)
-
-		return
-	}
-
-	require.Equal(t, "result", db.Int(t, r.sql(p.result)), p.want)
-	require.Equal(t, "warnings", fmt.Sprint(warnings), "[]")
-}
-
-func (p pattern) handlerOn(r *repository) message.HandlerFunc {
-	return func(msg *message.Message) ([]*message.Message, error) {
-		return nil, p.handle(msg.Context(), r, int(msg.Payload[0]))
+	if s.mode == plain { // also where the inbox can only warn
+		require.Equal(t, "result", s.pool.tables.Int(t, s.pool.sql(p.result)), p.want)
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -156,7 +155,7 @@ func (p pattern) testStorm(t *testing.T, db *testdb.DB, load stormLoad) {
 // newPatientRepository is newJoinedRepository with a throttle whose waits do not end by themselves.
 func newPatientRepository(t *testing.T, db *testdb.DB, opts ...inbox.Option) (*repository, *inbox.Inbox, fixture.Log) {
 	t.Helper()
-	db.SetTiming(t, func(d *timing.Durations) { d.Throttle = time.Hour })
+	db.SetDuration(t, "Throttle", time.Hour)
 
 	return newJoinedRepository(t, db, opts...)
 }
@@ -205,7 +204,7 @@ func TestThrottledConsumer(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.Servers, "finishes handlers that wait for each other", func(t *testing.T, db *testdb.DB) {
-		db.SetTiming(t, func(d *timing.Durations) { d.Throttle = 50 * time.Millisecond })
+		db.SetDuration(t, "Throttle", 50 * time.Millisecond)
 
 		r, ib, log := newJoinedRepository(t, db, inbox.WithBatching(1))
 		require.OK(t, deliver(t, ib, "billing", afterDeadlocks(r, 3, succeed)))

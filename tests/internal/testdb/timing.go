@@ -1,6 +1,8 @@
 package testdb
 
 import (
+	"os"
+	"reflect"
 	"testing"
 	"time"
 
@@ -15,4 +17,16 @@ func init() { timing.Set(nil, func(d *timing.Durations) { d.Settle = time.Hour }
 func (db *DB) SetTiming(t testing.TB, change func(d *timing.Durations)) {
 	t.Helper()
 	t.Cleanup(timing.Set(db.DB, change))
+}
+
+// SetDuration is SetTiming for suites that also run on releases, which may lack the named duration.
+func (db *DB) SetDuration(t testing.TB, name string, value time.Duration) {
+	t.Helper()
+	db.SetTiming(t, func(d *timing.Durations) {
+		if field := reflect.ValueOf(d).Elem().FieldByName(name); field.IsValid() {
+			field.SetInt(int64(value))
+		} else if os.Getenv("INBOX_TEST_RELEASE") == "" {
+			t.Fatalf("timing.Durations has no field %s", name)
+		}
+	})
 }

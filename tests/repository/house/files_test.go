@@ -31,3 +31,12 @@ func TestNo_large_files(t *testing.T) {
 		}
 	}
 }
+
+// An internal package may differ in a release, on which `make test_released` runs this suite.
+func TestOrdinary_services_use_only_the_public_API(t *testing.T) {
+	t.Parallel()
+
+	imports, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Imports}} {{.TestImports}} {{.XTestImports}}", "../../ordinary/...").Output()
+	require.OK(t, err)
+	require.Equal(t, "imports of internal packages", strings.Count(string(imports), root+"/internal/"), 0)
+}
