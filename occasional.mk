@@ -25,9 +25,20 @@ test_oldest_sarama: $(SERVERS) ## Run Kafka's delivery and rebalance tests with 
 test_release: $(SERVERS) ## Install every module of HEAD outside the checkout, from a git URL and from a trial release
 	@$(SERVERS) -with mariadb -- env $(TEST) -tags release ./tests/repository/release
 
+RELEASE ?= $(shell sed -n 's/^const Latest = "\(.*\)"/\1/p' tests/internal/released/revisions.go)
+.PHONY: test_released
+test_released: $(SERVERS) $(REPORT) ## Run today's SUITES (default ./tests/ordinary) on the last release or on RELEASE; WITH names the servers
+	@.ci/released $(RELEASE) bin/released/$(RELEASE)
+	@cd bin/released/$(RELEASE) && INBOX_TEST_RELEASE=$(RELEASE) $(CURDIR)/$(SERVERS) $(if $(WITH),-with $(WITH),$(if $(SUITES),,-with postgres,mariadb)) -- \
+		env $(SETTINGS) GOWORK="$$PWD/go.work" $(CURDIR)/$(REPORT) -- $(GO_TEST) -json $(or $(SUITES),./tests/ordinary)
+
 .PHONY: test_compat
-test_compat: ## Run apidiff against the released commits, and build their side modules against the current core
+test_compat: ## Run apidiff against the last release, and build the released side modules against the current core
 	@$(TEST) -tags release ./tests/repository/compatibility
+
+.PHONY: test_leases
+test_leases: ## Explore the model of the lease protocol, which runs no library code
+	@$(GO_TEST) -tags leases ./tests/storing/leasemodel
 
 .PHONY: test_batching
 test_batching: $(SERVERS) ## Run the handler and storage suites with batching enabled
@@ -145,8 +156,8 @@ tidy: ## Tidy every go.mod
 		.ci/standalone --save $$module go mod tidy || exit 1; done
 
 .PHONY: pin
-pin: ## Make the modules require each other at HEAD, which must be on main, and commit that; see RELEASING.md
-	@go run ./tests/repository/release pin
+pin: ## Make the published modules and the folders in EXAMPLES require HEAD, which must be on main, and commit that; see RELEASING.md
+	@go run ./tests/repository/release pin $(EXAMPLES)
 
 .PHONY: check_pins
 check_pins: ## Fail if a module requires an outdated or unknown commit of another module
@@ -170,8 +181,7 @@ vulncheck: ## Look for known vulnerabilities in the packages that the modules im
 	done; [ -z "$$failed" ]
 
 .PHONY: tools
-tools: $(LINT) ## Build the linter and Vitess ahead of the targets that use them (needs micromamba)
-	@GOFLAGS=-buildvcs=false go run ./tests/cmd/servers -with vitess -install
+tools: $(LINT) ## Build the linter ahead of the targets that use it
 
 .PHONY: settings
 settings:

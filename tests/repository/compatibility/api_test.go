@@ -35,7 +35,7 @@ func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
 
 	current := loadAPI(t, top, "auto", append(sideModules(t, "HEAD"), "."))
 
-	forEachRevision(t, releasedRevisions, func(t *testing.T, revision, tree string) {
+	forEachRevision(t, comparedRevisions(), func(t *testing.T, revision, tree string) {
 		folders := append(sideModules(t, revision), ".")
 		released := loadAPI(t, tree, workspaceWith(t, tree, folders), folders)
 		unseen := maps.Clone(acceptedFindings[revision])

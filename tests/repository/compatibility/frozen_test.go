@@ -5,12 +5,14 @@ package compatibility_test
 import (
 	"strings"
 	"testing"
+
+	"github.com/watermill-inbox/inbox/tests/internal/released"
 )
 
 func TestReleased_side_modules_compile_against_the_current_core(t *testing.T) {
 	t.Parallel()
 
-	forEachRevision(t, frozenRevisions, func(t *testing.T, revision, tree string) {
+	forEachRevision(t, released.Frozen, func(t *testing.T, revision, tree string) {
 		folders := sideModules(t, revision)
 		typeCheck(t, tree, workspaceWith(t, tree, folders), folders)
 	})

@@ -26,7 +26,7 @@ var declarations = []struct{ kind, folder, pattern string }{
 func TestCommands_flags_routes_and_metrics_keep_their_names(t *testing.T) {
 	t.Parallel()
 
-	forEachRevision(t, releasedRevisions, func(t *testing.T, _, tree string) {
+	forEachRevision(t, comparedRevisions(), func(t *testing.T, _, tree string) {
 		for _, d := range declarations {
 			current := findNames(t, filepath.Join(top, d.folder), d.pattern)
 			if len(current) == 0 {

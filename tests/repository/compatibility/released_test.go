@@ -12,7 +12,9 @@ import (
 
 	"golang.org/x/mod/modfile"
 
+	"github.com/watermill-inbox/inbox/tests/internal/released"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 const (
@@ -20,12 +22,15 @@ const (
 	top  = "../../.."
 )
 
-var (
-	// frozenRevisions are the releases whose side modules must compile against the current core. Add each new release.
-	frozenRevisions = []string{"97f9429", "4237ce7", "d86fa7f", "0a048f1", "58341f6", "cff2cab6", "5d67d093", "05e5a817", "f2ec35e7", "43e14983"}
-	// releasedRevisions are the releases whose users' programs must keep working.
-	releasedRevisions = append([]string{"ba85ce9", "035669b"}, frozenRevisions...)
-)
+// comparedRevisions returns the releases whose users' programs must keep working. The last release has the API and the names of
+// the earlier releases, so only a run with INBOX_TEST_ALL compares them all.
+func comparedRevisions() []string {
+	if running.All() {
+		return append([]string{"ba85ce9", "035669b"}, released.Frozen...)
+	}
+
+	return []string{released.Latest}
+}
 
 // forEachRevision runs fn in parallel subtests, each with a folder that has the files of one revision.
 func forEachRevision(t *testing.T, revisions []string, fn func(t *testing.T, revision, tree string)) {
