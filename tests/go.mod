@@ -26,15 +26,15 @@ require (
 	github.com/redis/go-redis/v9 v9.12.1
 	github.com/riverqueue/river v0.51.2
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.51.2
-	github.com/watermill-inbox/inbox v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/brokers/amqp v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/brokers/kafka v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/brokers/nats v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/cmd/inbox v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/console v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/metrics v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/otelinbox v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/pgxinbox v0.0.0-20261228072855-6cda417f6a0d
+	github.com/watermill-inbox/inbox v1.999.0
+	github.com/watermill-inbox/inbox/brokers/amqp v1.999.0
+	github.com/watermill-inbox/inbox/brokers/kafka v1.999.0
+	github.com/watermill-inbox/inbox/brokers/nats v1.999.0
+	github.com/watermill-inbox/inbox/cmd/inbox v1.999.0
+	github.com/watermill-inbox/inbox/console v1.999.0
+	github.com/watermill-inbox/inbox/metrics v1.999.0
+	github.com/watermill-inbox/inbox/otelinbox v1.999.0
+	github.com/watermill-inbox/inbox/pgxinbox v1.999.0
 	github.com/yuin/goldmark v1.8.7
 	go.uber.org/fx v1.24.0
 	go.uber.org/goleak v1.3.0
@@ -57,7 +57,7 @@ require (
 	github.com/modern-go/reflect2 v1.0.2 // indirect
 	github.com/spf13/cobra v1.10.2 // indirect
 	github.com/spf13/pflag v1.0.10 // indirect
-	github.com/watermill-inbox/inbox/archive v0.0.0-20261228072855-6cda417f6a0d // indirect
+	github.com/watermill-inbox/inbox/archive v1.999.0 // indirect
 	go.opentelemetry.io/otel/sdk/metric v1.47.0 // indirect
 	go.uber.org/dig v1.19.0 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
@@ -160,7 +160,7 @@ require (
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/sony/gobreaker v1.0.0
 	github.com/stretchr/testify v1.12.1 // indirect
-	github.com/watermill-inbox/inbox/inboxtest v0.0.0-20261228072855-6cda417f6a0d
+	github.com/watermill-inbox/inbox/inboxtest v1.999.0
 	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0 // indirect

@@ -13,8 +13,8 @@ require (
 	github.com/aws/aws-sdk-go-v2 v1.47.3
 	github.com/aws/aws-sdk-go-v2/credentials v1.20.9
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.114.3
-	github.com/watermill-inbox/inbox v0.0.0-20261228072855-6cda417f6a0d
-	github.com/watermill-inbox/inbox/archive v0.0.0-20261228072855-6cda417f6a0d
+	github.com/watermill-inbox/inbox v1.999.0
+	github.com/watermill-inbox/inbox/archive v1.999.0
 	go.uber.org/goleak v1.3.0
 	gocloud.dev v0.49.0
 )

@@ -51,10 +51,12 @@ func (m module) isForTests() bool {
 	return m.folder == "tests" || strings.HasPrefix(m.folder, "tests/")
 }
 
-// publishedPaths returns the paths of the modules that users import or install, without tests and examples.
+// isPublished reports whether users import or install the module, which excludes tests and examples.
+func (m module) isPublished() bool { return isOwn(m.Module.Mod.Path) && !m.isForTests() }
+
 func publishedPaths(modules []module) (paths []string) {
 	for _, m := range modules {
-		if isOwn(m.Module.Mod.Path) && !m.isForTests() {
+		if m.isPublished() {
 			paths = append(paths, m.Module.Mod.Path)
 		}
 	}
@@ -79,9 +81,13 @@ func tagOf(path, version string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(path, root)+"/"+version, "/")
 }
 
-// require sets the versions at which the module requires the repository's other modules. Only test modules keep their
-// replace directives; all other modules get checksums instead.
+// require sets the versions and checksums with which the module requires the repository's other modules. Test modules stay as they
+// are: they replace those modules, and require a placeholder version that is above every pin.
 func (m module) require(tree string, versions map[string]moduleVersion) error {
+	if m.isForTests() {
+		return nil
+	}
+
 	for _, path := range m.needs() {
 		v, ok := versions[path]
 		if !ok {
@@ -93,16 +99,14 @@ func (m module) require(tree string, versions map[string]moduleVersion) error {
 		}
 	}
 
-	if !m.isForTests() {
-		for path := range versions {
-			if err := m.DropReplace(path, ""); err != nil {
-				return err
-			}
-		}
-
-		if err := m.writeSums(tree, versions); err != nil {
+	for path := range versions {
+		if err := m.DropReplace(path, ""); err != nil {
 			return err
 		}
+	}
+
+	if err := m.writeSums(tree, versions); err != nil {
+		return err
 	}
 
 	m.Cleanup()

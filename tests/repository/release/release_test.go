@@ -53,7 +53,12 @@ func TestPins_follow_the_code_that_users_compile(t *testing.T) {
 	t.Parallel()
 
 	repository := cloneHead(t)
-	require.OK(t, pin(repository))
+	require.ErrorNames(t, pin(repository, "service"), "not a module's folder")
+	require.OK(t, pin(repository, "_examples/service"))
+
+	unpublished, err := git(repository, "diff", "--name-only", "HEAD~1", "_examples", "tests")
+	require.OK(t, err)
+	require.Equal(t, "other pinned files", strings.Fields(unpublished), []string{"_examples/service/go.mod", "_examples/service/go.sum"})
 
 	appendTo(t, repository, "README.md", "\n")
 	appendTo(t, repository, "key_test.go", "\n")
