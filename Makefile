@@ -15,11 +15,11 @@ MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
 REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox _examples/monitoring _examples/service
-# The packages of `make test`. They need neither git, nor a cloud SDK, nor Prometheus. The lease model runs no library code.
+# The packages of `make test`. They need neither git, nor a cloud SDK, nor Prometheus.
 # The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
 QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tests/once/conformance ./tests/storing/crash \
 	./tests/once/joining ./tests/storing/onfailure ./tests/watermill/wiring ./tests/storing/modes ./tests/brokers/delivery \
-	$(filter-out %/leasemodel,$(wildcard ./tests/storing/*)) ./tests/ordinary/... ./tests/watermill/... ./tests/once/... \
+	./tests/storing/... ./tests/ordinary/... ./tests/watermill/... ./tests/once/... \
 	./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which.
 COUNT ?= 1
@@ -31,9 +31,9 @@ WORKSPACE = $(CURDIR)/go.work
 TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 # SQLite is C that was translated to Go, in which looking for races takes most of the time of its tests, and finds nothing
 # of ours. Only this package of it can be left out: others have copies of generic code, which the linker may use for all, and
-# without the calls that tell about locks there, races are reported that do not exist. The model's search is one goroutine, and
-# compression half of the time that the archive's tests take.
-RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false -gcflags=github.com/watermill-inbox/inbox/tests/storing/leasemodel=-race=false
+# without the calls that tell about locks there, races are reported that do not exist. Compression is
+# half of the time that the archive's tests take.
+RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false
 # Debug information costs time to compile and to link, and stack traces do not need it.
 NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less

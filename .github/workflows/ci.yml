@@ -5,15 +5,31 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # new vulnerabilities are found without new commits
+    - cron: "17 4 * * 1" # runs all stages, and finds new vulnerabilities
 
 permissions:
   contents: read
 
 jobs:
-  test:
+  stages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "names=$(.ci/run --list ${{ github.event_name == 'schedule' && 'all' || '' }} | jq -cnR '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  stage:
+    name: ${{ matrix.stage }}
+    needs: stages
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.stages.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
@@ -34,10 +50,10 @@ jobs:
           git config user.email ci@example.com
           git checkout -B main
           make pin
-      - run: bash .ci/run # also runs make test on the oldest and the newest Go
+      - run: .ci/run ${{ matrix.stage }}
 
   # The core alone, on the exact Go version in its go.mod and with the race detector.
-  oldest-go:
+  core:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:

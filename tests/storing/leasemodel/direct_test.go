@@ -1,3 +1,5 @@
+//go:build leases
+
 package leasemodel
 
 import "testing"
