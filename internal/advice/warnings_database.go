@@ -28,11 +28,11 @@ var (
 	NoUpkeep = database.add(Warning{
 		Name:    "no-upkeep",
 		Problem: "Inbox is not deleting expired events, because no process runs the upkeep",
-		Fix:     "start `go ib.Run(ctx)` in every process",
+		Fix:     "add ib.Plugin to every router, or start `go ib.Run(ctx)`",
 
 		Why: "`WithRetention` is set, but a minute after `inbox.New` no process had done any upkeep within the last " +
 			"hour. The upkeep is the background work of `ib.Run`. Without it, the tables keep growing.",
-		Remedy:   "Call `ib.Run` in every process. The processes elect one of them to do the work.",
+		Remedy:   "Use `ib.Plugin` or `ib.Run` in every process. The processes elect one of them to do the work.",
 		Harmless: "if `ib.Run` starts later, or if a scheduled job deletes old events.",
 	})
 

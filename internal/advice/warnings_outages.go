@@ -33,6 +33,15 @@ var (
 		Remedy: "Remove the cause that the logged error names. `inbox doctor` checks the privileges.",
 	})
 
+	PendingMigration = databaseFailures.add(Warning{
+		Name:    "pending-migration",
+		Problem: "Inbox is holding messages and its background work until its tables are migrated",
+		Fix:     "run `inbox migrate` or Inbox.Migrate",
+
+		Why:    "The tables belong to an earlier release. Messages that need the new version wait, and use no attempts.",
+		Remedy: "Apply the logged [migration](upgrading.md). The process then continues by itself.",
+	})
+
 	StoreFailed = databaseFailures.add(Warning{
 		Name:    "store-failed",
 		Problem: "Inbox could not store messages and nacks them",
@@ -126,7 +135,7 @@ var (
 		Problem: "Inbox cannot run the upkeep in this process",
 		Fix:     "migrate the tables, then call Inbox.Run again",
 
-		Why: "`ib.Run` found the inbox's tables missing or outdated, and returned `ErrNotMigrated`. It does not " +
+		Why: "`ib.Run` found the inbox's tables missing or unusable, and returned `ErrNotMigrated`. It does not " +
 			"start again by itself.",
 		Remedy: "Call `ib.Migrate`, or apply [the migrations](tables.md), before `ib.Run`.",
 	})

@@ -31,6 +31,8 @@ type Outages struct {
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 
+	migrating chan struct{} // a lock that the goroutine holds which checks for a pending migration
+
 	probing     chan struct{} // a lock that the probing goroutine holds; it guards the fields below
 	lastSuccess time.Time     // when the last successful probe began
 	outageStart time.Time     // when the current outage began, or zero
@@ -45,7 +47,7 @@ const (
 )
 
 func newOutages(db *DB) *Outages {
-	return &Outages{db: db, probing: make(chan struct{}, 1), backoff: firstProbeBackoff}
+	return &Outages{db: db, migrating: make(chan struct{}, 1), probing: make(chan struct{}, 1), backoff: firstProbeBackoff}
 }
 
 // IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
@@ -197,14 +199,14 @@ func (o *Outages) markUnavailable(err error) {
 	}
 }
 
-// logRejectedStatements logs that the server keeps rejecting work although probes succeed.
-func (o *Outages) logRejectedStatements(err error) {
+// logHeld logs why work is held although probes succeed.
+func (o *Outages) logHeld(why advice.Failure, err error) {
 	select {
 	case o.probing <- struct{}{}:
 		defer o.unlockProbing()
 
 		if o.mayLog() {
-			advice.RejectedStatements.Log(o.db.Settings.Logger, err, o.db.logFields())
+			why.Log(o.db.Settings.Logger, err, o.db.logFields())
 		}
 	default: // a probe is running; a later call logs the problem
 	}

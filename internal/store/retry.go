@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // Work is repeated at two levels. [DB.Retry] repeats a transaction that has conflicted with another transaction.
@@ -175,6 +177,7 @@ type holdState struct {
 	outages    *Outages // of the shard on which the key was last found
 	deadline   time.Time
 	reruns     int           // how often the handler was repeated after its connection broke
+	migrated   bool          // the work has been repeated after a migration
 	backoff    time.Duration // the next pause, while probes succeed but the server rejects the work
 }
 
@@ -194,6 +197,8 @@ func (h *holdState) handleFailure(ctx context.Context, began time.Time, err erro
 		h.keyOutages.locate(ctx).needsProbe.Store(true)
 
 		return f.Err
+	case errors.Is(err, ErrNotMigrated) && e.ownStatement && !h.migrated:
+		return h.awaitMigration(ctx, f.Err)
 	case e.origin == FromHandler && errors.Is(err, errForbidden) && db.Settings.CheckTables(ctx, db) != nil:
 		e.origin = FromInbox // the inbox's own role lacks the privilege, so the handler is not responsible
 	}
@@ -231,6 +236,26 @@ func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err
 	return h.outages.awaitRecovery(ctx)
 }
 
+// awaitMigration follows an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the deadline of the hold.
+func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
+	ctx, cancel := context.WithDeadline(ctx, h.deadline)
+	defer cancel()
+
+	db := h.outages.db
+	err := h.outages.AwaitMigration(ctx, func(ctx context.Context) error { return db.Settings.CheckTables(ctx, db) })
+
+	switch {
+	case ctx.Err() != nil:
+		return excusedError{cause}
+	case LacksTables(err):
+		return cause
+	default:
+		h.migrated = true
+
+		return nil
+	}
+}
+
 // backOff waits before the work is repeated. It returns an error if the message cannot be held any longer.
 func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error {
 	if e.origin == FromHandler && e.broken {
@@ -244,7 +269,7 @@ func (h *holdState) backOff(ctx context.Context, e evidence, cause error) error 
 	}
 
 	if h.backoff == h.outages.db.Timing.MaxProbeBackoff {
-		h.outages.logRejectedStatements(cause)
+		h.outages.logHeld(advice.RejectedStatements, cause)
 	}
 
 	Sleep(ctx, h.backoff)

@@ -221,37 +221,51 @@ func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 
 // CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
 func (s *Schema) CheckMigrated(ctx context.Context) error {
-	return s.diagnose(ctx, s.db.Read(ctx, func(tx *store.Tx) error { return s.Probe(ctx, tx) }))
+	return s.diagnose(ctx, func(tx *store.Tx) error { return s.Probe(ctx, tx) })
 }
 
 // Ready is CheckMigrated, and also fails if the ledger cannot be written.
 func (s *Schema) Ready(ctx context.Context) error {
-	return s.diagnose(ctx, s.db.Read(ctx, func(tx *store.Tx) error {
+	return s.diagnose(ctx, func(tx *store.Tx) error {
 		if err := s.Probe(ctx, tx); err != nil {
 			return err
 		}
 
 		return s.ProbeWrites(ctx, tx)
-	}))
+	})
 }
 
-// diagnose replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the legacy format.
-func (s *Schema) diagnose(ctx context.Context, err error) error {
+// diagnose runs check, and replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the legacy format. It adds
+// [store.ErrPending] if they only lack a migration.
+func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) error {
+	err := s.db.Read(ctx, check)
 	if !errors.Is(err, store.ErrNotMigrated) {
 		return err
 	}
 
-	cause := s.db.Read(ctx, func(tx *store.Tx) error {
-		found, err := s.inspectTables(ctx, tx)
+	var found Catalog
+
+	cause := s.db.Read(ctx, func(tx *store.Tx) (err error) {
+		found, err = s.inspectTables(ctx, tx)
 		if err == nil && found.isLegacy() {
 			return store.ErrLegacy
 		}
 
 		return err
 	})
-	if errors.As(cause, new(store.SchemaError)) {
+
+	switch {
+	case errors.As(cause, new(store.SchemaError)):
 		return cause
+	case cause != nil || found.Version == 0 || !found.IsComplete():
+		return err
 	}
 
-	return err
+	for _, a := range slices.Backward(s.Additions()) {
+		if found.Version < a.Version {
+			return fmt.Errorf("%w, from version %d to %d: %w", store.ErrPending, found.Version, a.Version, err)
+		}
+	}
+
+	return s.db.Read(ctx, check) // the migration may have ended just now
 }
