@@ -169,7 +169,7 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 	b.waiting = append(b.waiting, m)
 	b.mu.Unlock()
 
-	if !c.MayHaveOutputs && !b.collects.Load() { // otherwise the next message could publish or write first
+	if !c.MayHaveOutputs && !c.HasPublished() && !b.collects.Load() { // otherwise the next message could publish or write first
 		c.Ticket.DispatchNext()
 	}
 
@@ -273,7 +273,7 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 // the database's lock. A message also waits for the previous message of its ordering key, unless both are in the same batch.
 func (b *Batches) take(size int) (members []*member) {
 	var (
-		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken members
+		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken members that a successor may join
 		last  bool                               // nothing more is taken
 		rest  []*member
 		i     int
@@ -292,7 +292,7 @@ func (b *Batches) take(size int) (members []*member) {
 		case len(members) > 0 && b.p.ConfiguredOptions(m.call) != b.p.ConfiguredOptions(members[0].call): // of another consumer
 			rest = append(rest, m)
 		default:
-			b.running[m.call.Event.Key], batch[ticket.Outcome()] = m, true
+			b.running[m.call.Event.Key], batch[ticket.Outcome()] = m, !m.call.HasPublished()
 			members = append(members, m)
 			last = m.alone || len(members) == size
 		}

@@ -128,6 +128,10 @@ func (r *batch) mayCommit(ctx context.Context, tx *process.Tx) error {
 
 var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others may have to wait for it")
 
+// errPublishes ends a batch in which a consumer publishes for the first time. If the publishing failed after the commit, the key's later
+// events would be committed already, and nothing would keep their messages in order.
+var errPublishes = errors.New("a handler publishes, so the events of an ordering key cannot share a transaction")
+
 // runHandlers runs the handler of each claimed event, and returns these members.
 func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Tx, err error) {
 	claimed = make([]*process.Tx, 0, len(r.Members))
@@ -152,6 +156,10 @@ func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Tx, err err
 		run := func() error { return r.withinLockTimeout(func() error { return r.runHandler(ctx, tx) }) }
 		if err := r.batches.measure(&r.usage, r.Session, run); err != nil {
 			return nil, err
+		}
+
+		if r.ordered && len(tx.Kept()) > 0 {
+			return nil, errPublishes
 		}
 
 		claimed = append(claimed, tx)

@@ -22,6 +22,7 @@ type consumer struct {
 	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot; then it also avoids batches
 	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
+	publishes           atomic.Bool  // the handler has used inbox.Publisher
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	hasDeadlocked       atomic.Bool  // see deadlockWatch
 	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
@@ -144,6 +145,9 @@ func (p *Processor) AvoidBatches(c *Call) { p.learnIsolation(c, sql.LevelDefault
 
 // AvoidsBatches reports whether the call's consumer has needed a newer snapshot than a batch can give it.
 func (c *Call) AvoidsBatches() bool { return c.consumer.isolation.Load() != nil }
+
+// HasPublished reports whether the call's consumer has given a message to inbox.Publisher.
+func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
 
 // learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
 // handler may take another path.
