@@ -38,7 +38,7 @@ func ExampleInbox_Middleware() {
 		return err
 	})
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	order := message.NewMessage("event-1", []byte("order-7"))
@@ -88,7 +88,7 @@ func ExampleInbox_DB() {
 		return nil
 	})
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7")))) // returns after the ack
@@ -138,7 +138,7 @@ func ExampleInbox_Publisher() {
 		return nil
 	})
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7")))) // returns after the ack
@@ -182,7 +182,7 @@ func ExampleInbox_AddHandler() {
 		inbox.WithoutOrder(), // other orders may overtake a failed order
 	))
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7"))))
@@ -225,7 +225,7 @@ func ExampleInbox_Subscriber() {
 		})
 	})
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	order := message.NewMessage("event-1", []byte("order-7"))
@@ -281,7 +281,7 @@ func ExampleOnce() {
 		})
 	})
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("4711", []byte("order-7"))))
@@ -318,7 +318,7 @@ func ExampleBatch() {
 
 	router.AddConsumerHandler("statistics", "views", subscriber, inbox.Batch(saveViews))
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	for i := range 20 {
@@ -359,7 +359,7 @@ func ExampleInbox_Requeue() {
 	router := must(message.NewRouter(message.RouterConfig{}, nil))
 	must(ib.AddConsumerHandler(router, "mailer", "orders", broker, mail, inbox.WithMaxAttempts(1), inbox.WithoutOrder()))
 
-	stop := runInBackground(router, ib) // router.Run and ib.Run
+	stop := runInBackground(router, ib) // router.Run with ib.Plugin
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7"))))

@@ -40,7 +40,7 @@ func runInBackground(router *message.Router, ib *inbox.Inbox) (stop func()) {
 
 	var running sync.WaitGroup
 
-	running.Go(func() { check(ib.Run(ctx)) })
+	router.AddPlugin(ib.Plugin)
 	running.Go(func() { check(router.Run(ctx)) })
 	<-router.Running()
 

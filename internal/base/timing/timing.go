@@ -53,11 +53,16 @@ type Durations struct {
 
 	// Forget is the pause between the writes that delete published outputs.
 	Forget time.Duration
-	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's outputs.
+	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's outputs, from
+	// that delivery's latest call of a publisher.
 	Publish time.Duration
 	// Resend is how long unpublished outputs wait for a redelivery before Inbox.Run publishes them. Run looks for them three times
 	// as often.
 	Resend time.Duration
+	// Send limits a publisher's call for one message.
+	Send time.Duration
+	// Overtake is how often Inbox.Run tries the outputs that wait behind a failed message with the same error.
+	Overtake time.Duration
 
 	// ProbeTimeout limits a probe of the database.
 	ProbeTimeout time.Duration
@@ -105,6 +110,8 @@ func Default() Durations {
 		Forget:          250 * time.Millisecond,
 		Publish:         2 * time.Second,
 		Resend:          30 * time.Second,
+		Send:            30 * time.Second,
+		Overtake:        2 * time.Minute,
 		ProbeTimeout:    10 * time.Second, // enough for a serverless database to wake up
 		MaxProbeBackoff: 3 * time.Second,
 		UpkeepLease:     10 * time.Second,

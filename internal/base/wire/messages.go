@@ -129,6 +129,9 @@ type Outputs struct {
 	Program uint32
 	// ReturnedFailed is set once a delivery has ended without publishing the returned messages.
 	ReturnedFailed bool
+	// Routed is the router's failed call of an inbox.Publisher, or nil. It has the returned messages as the router's middlewares and
+	// decorators have left them, so that Inbox.Run can repeat the call if no redelivery comes.
+	Routed *Publication
 }
 
 // IsEmpty reports whether there are no messages.
@@ -161,10 +164,27 @@ func AppendOutputs(b []byte, o Outputs) []byte {
 		flags = returnedFailed
 	}
 
-	return append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, uint64(o.Stamp)), o.Program), flags)
+	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, uint64(o.Stamp)), o.Program)
+	if o.Routed == nil {
+		return append(b, flags)
+	}
+
+	return appendPublication(append(b, flags|hasRouted), *o.Routed)
 }
 
-const returnedFailed = 1 // a flag
+// The flags of outputs.
+const (
+	returnedFailed = 1 << iota
+	hasRouted
+)
+
+func appendPublication(b []byte, p Publication) []byte {
+	return AppendMessages(identity.AppendPrefixed(identity.AppendPrefixed(b, p.Publisher), p.Topic), p.Messages...)
+}
+
+func (d *decoder) publication() Publication {
+	return Publication{Publisher: d.text(), Topic: d.text(), Messages: d.messages()}
+}
 
 func appendOutputMessages(b []byte, o Outputs) []byte {
 	if len(o.Kept) == 0 {
@@ -176,9 +196,7 @@ func appendOutputMessages(b []byte, o Outputs) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(o.Kept)))
 
 	for _, p := range o.Kept {
-		b = identity.AppendPrefixed(b, p.Publisher)
-		b = identity.AppendPrefixed(b, p.Topic)
-		b = AppendMessages(b, p.Messages...)
+		b = appendPublication(b, p)
 	}
 
 	return b
@@ -201,7 +219,7 @@ func DecodeOutputs(b []byte) (o Outputs, err error) {
 
 	if o.Returned = d.messages(); hasKept {
 		for n := d.number(); n > 0 && !d.failed; n-- {
-			o.Kept = append(o.Kept, Publication{Publisher: d.text(), Topic: d.text(), Messages: d.messages()})
+			o.Kept = append(o.Kept, d.publication())
 		}
 	}
 
@@ -214,6 +232,10 @@ func DecodeOutputs(b []byte) (o Outputs, err error) {
 	if end := d.take(flagsAt + 1); end != nil && binary.BigEndian.Uint64(end) != 0 {
 		o.Stamp, o.Program = int64(binary.BigEndian.Uint64(end)), binary.BigEndian.Uint32(end[programAt:])
 		o.ReturnedFailed = end[flagsAt]&returnedFailed != 0
+
+		if routed := d.publication(); end[flagsAt]&hasRouted != 0 && !d.failed {
+			o.Routed = &routed
+		}
 	}
 
 	return o, nil

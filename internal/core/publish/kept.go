@@ -21,35 +21,30 @@ var ErrUnpublished = errors.New("the event is committed, and its messages stay s
 // Failures has the error of each destination that has failed. Later messages for such a destination must wait, to keep their order.
 type Failures map[Destination]error
 
-// PublishKept publishes the publications of a committed event in their order, and does not change them. It skips the destinations in
-// failed, and adds each destination that fails. Messages that were read from the database get the values of ctx.
+// ErrBlocked marks a destination in [Failures] that has failed for an earlier event.
+var ErrBlocked = errors.New("an earlier event's message has failed")
+
+// PublishKept publishes one publication of a committed event, and does not change it. It skips the destinations in failed, and adds a
+// destination that fails. Messages that were read from the database get the values of ctx.
 //
-// It returns the publications that must stay saved: the unpublished ones, and the replies.
-func (ps *Publishers) PublishKept(
-	ctx context.Context, ev identity.Event, kept []wire.Publication, failed Failures,
-) (left []wire.Publication, err error) {
-	var reported []Destination
-
-	for _, p := range kept {
-		to := Destination{p.Publisher, p.Topic}
-
-		cause := failed[to]
-		if cause == nil {
-			p.Messages, cause = ps.publish(ctx, p)
-		}
-
-		if cause != nil || IsReply(p) {
-			left = append(left, p)
-		}
-
-		if cause != nil && !slices.Contains(reported, to) {
-			failed[to], reported = cause, append(reported, to)
-			err = errors.Join(err, fmt.Errorf("inbox: publishing the messages of event %s to topic %q of publisher %q: %w (%w)",
-				ev, identity.Printable(p.Topic), identity.Printable(p.Publisher), cause, ErrUnpublished))
-		}
+// It returns the publication for a later attempt, or nil if the messages are out and are no reply.
+func (ps *Publishers) PublishKept(ctx context.Context, ev identity.Event, p wire.Publication, failed Failures) (left *wire.Publication, err error) {
+	to := Destination{p.Publisher, p.Topic}
+	if failed[to] != nil {
+		return &p, nil
 	}
 
-	return left, err
+	switch p.Messages, err = ps.publish(ctx, p); {
+	case err != nil:
+		failed[to] = err
+
+		return &p, fmt.Errorf("inbox: publishing the messages of event %s to topic %q of publisher %q: %w (%w)",
+			ev, identity.Printable(p.Topic), identity.Printable(p.Publisher), err, ErrUnpublished)
+	case IsReply(p):
+		return &p, nil
+	default:
+		return nil, nil
+	}
 }
 
 // IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the reply again.
@@ -67,8 +62,29 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication) ([]*messa
 		return p.Messages, errors.New("this process has no publisher of that name; create it with Inbox.Publisher before handlers start")
 	}
 
-	given := Copy(p.Messages)
-	for _, msg := range given {
+	given, limit := ps.Detach(ctx, p.Messages), ps.Limit(p.Messages)
+	timer := CancelAfter(limit, given)
+
+	ps.observe(given, true)
+
+	err := call.Recover(func() error { return publisher.broker.Publish(p.Topic, given...) })
+	if !timer.Stop() && errors.Is(identity.Usable(err), context.Canceled) { // which a router would not log
+		err = limitError(limit)
+	}
+
+	if err = markRefusal(identity.Usable(err)); err != nil {
+		return WithAddedMetadata(p.Messages, given), err
+	}
+
+	return p.Messages, nil
+}
+
+// Detach returns copies of messages whose contexts have neither a transaction nor an end. Messages that were read from the database
+// get the values of ctx.
+func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) []*message.Message {
+	copies := Copy(messages)
+
+	for _, msg := range copies {
 		if msg.Context() == context.Background() {
 			msg.SetContext(ctx)
 		}
@@ -76,20 +92,13 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication) ([]*messa
 		msg.SetContext(ps.host.Detach(msg.Context()))
 	}
 
-	ps.observe(given, true)
-
-	err := call.Recover(func() error { return publisher.broker.Publish(p.Topic, given...) })
-	if err = markRefusal(identity.Usable(err)); err != nil {
-		return withAddedMetadata(p.Messages, given), err
-	}
-
-	return p.Messages, nil
+	return copies
 }
 
-// withAddedMetadata returns copies of messages with the metadata that a failed publisher has added to the given copies. A decorator
+// WithAddedMetadata returns copies of messages with the metadata that a failed publisher has added to the given copies. A decorator
 // may have taken it from the context, which is not saved. If a payload has changed, the metadata may describe that payload, and is
 // left out.
-func withAddedMetadata(messages, given []*message.Message) []*message.Message {
+func WithAddedMetadata(messages, given []*message.Message) []*message.Message {
 	copies := Copy(messages)
 
 	for i, msg := range copies {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -78,6 +79,35 @@ func messages(uuids ...string) (all []*message.Message) {
 	return all
 }
 
+func publishAll(ctx context.Context, ps *publish.Publishers, kept []wire.Publication) (left []wire.Publication, err error) {
+	failed := make(publish.Failures)
+
+	for _, p := range kept {
+		staying, failure := ps.PublishKept(ctx, identity.Event{}, p, failed)
+		if err = errors.Join(err, failure); staying != nil {
+			left = append(left, *staying)
+		}
+	}
+
+	return left, err
+}
+
+func TestTheLimitGrowsWithTheCallAndTheHandlersDeadline(t *testing.T) {
+	t.Parallel()
+
+	ps, call := publish.New(publish.Host{Timeout: 30 * time.Second}), messages("A", "B", "C")
+	if got := ps.Limit(call); got != 32*time.Second {
+		t.Errorf("three messages get %s", got)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+
+	if call[0].SetContext(ctx); ps.Limit(call) < time.Hour/2 {
+		t.Errorf("a handler with an hour gets %s", ps.Limit(call))
+	}
+}
+
 func TestEachMessageOfACallFollowsItsOwnContext(t *testing.T) {
 	t.Parallel()
 
@@ -89,7 +119,7 @@ func TestEachMessageOfACallFollowsItsOwnContext(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if left, err := ps.PublishKept(t.Context(), identity.Event{}, k.kept, publish.Failures{}); err != nil || len(left) > 0 {
+	if left, err := publishAll(t.Context(), ps, k.kept); err != nil || len(left) > 0 {
 		t.Fatalf("%d publications are left: %v", len(left), err)
 	}
 
@@ -123,12 +153,12 @@ func TestAFailureHoldsBackOnlyItsDestination(t *testing.T) {
 		add(t, ps, "events", b)
 		add(t, ps, "panicking", &broker{fail: func() { panic("broken") }})
 
-		left, err := ps.PublishKept(t.Context(), identity.Event{}, []wire.Publication{
+		left, err := publishAll(t.Context(), ps, []wire.Publication{
 			{Publisher: "events", Topic: "first", Messages: messages("A")},
 			{Publisher: publisher, Topic: "second", Messages: messages("B")},
 			{Publisher: "events", Topic: "third", Messages: messages("C")},
 			{Publisher: publisher, Topic: "second", Messages: messages("D")},
-		}, publish.Failures{})
+		})
 		if !errors.Is(err, publish.ErrUnpublished) || strings.Count(err.Error(), cause) != 1 || !slices.Equal(b.calls, []string{"first A", "third C"}) {
 			t.Errorf("%s: published %q: %v", publisher, b.calls, err)
 		}

@@ -50,7 +50,7 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 
 	err := broker.Publish(topic, messages...)
 	if err != nil {
-		result.Messages = withAddedMetadata(result.Messages, messages)
+		result.Messages = WithAddedMetadata(result.Messages, messages)
 		result.Err = fmt.Errorf("inbox: publishing the returned messages to topic %q: %w", identity.Printable(topic), markRefusal(identity.Usable(err)))
 	}
 

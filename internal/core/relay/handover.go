@@ -2,10 +2,12 @@ package relay
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/routed"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
 // handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing about them,
@@ -13,15 +15,22 @@ import (
 type handover struct {
 	msg      *message.Message // gets no answer if a middleware has given the inbox a copy
 	returned []*message.Message
-	reported chan struct{} // closed when the router's publisher has reported its result
+	ended    chan struct{} // also closed when the router's publisher has reported its result
+	limit    *time.Timer   // ends the contexts of the returned messages
+
+	// withError is set if the messages come with an error. They then reach the router only if a PoisonQueue passes them on.
+	withError bool
 }
 
-func newHandover(msg *message.Message, returned []*message.Message) *handover {
+func newHandover(msg *message.Message, returned []*message.Message, limit time.Duration) *handover {
 	for _, output := range returned {
 		routed.Offer(output)
 	}
 
-	return &handover{msg, slices.Clone(returned), make(chan struct{})} // a middleware may filter the slice in place
+	return &handover{
+		msg: msg, ended: make(chan struct{}), limit: publish.CancelAfter(limit, returned),
+		returned: slices.Clone(returned), // a middleware may filter the slice in place
+	}
 }
 
 // answer is the outcome of a handover.
@@ -51,7 +60,7 @@ func (h *handover) answer() answer {
 	switch {
 	case !slices.ContainsFunc(h.returned, func(msg *message.Message) bool { return !routed.IsTaken(msg) }):
 		return published
-	case h.msg.Metadata.Get(routed.PoisonReasonKey) != "":
+	case h.withError, h.msg.Metadata.Get(routed.PoisonReasonKey) != "":
 		return poisoned
 	default:
 		return unproven

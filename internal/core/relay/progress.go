@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -26,6 +27,10 @@ type progress struct {
 	handover *handover     // nil unless the router has the returned messages
 	withheld bool          // the last delivery was acked, but the router had not taken its returned messages
 
+	turnAt, calledAt time.Time // when the latest turn and the latest call of a publisher began
+	callLimit        time.Duration
+	isResending      bool // the latest turn is that of Inbox.Run
+
 	changes, saved int // the database lacks a change if these differ
 	usedAt         time.Time
 }
@@ -40,27 +45,23 @@ func newProgress(outputs wire.Outputs) *progress {
 }
 
 // takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of them. isFirst
-// reports that left consists of the messages of d.Outputs. If the other delivery takes too long, both publish.
+// reports that left consists of the messages of d.Outputs. If the other delivery makes no progress, both publish.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
-	var patience <-chan time.Time
-
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	for p = r.events[d.Event.Key]; p != nil && p.left.Stamp == d.Outputs.Stamp; p = r.events[d.Event.Key] {
-		if p.readAnswer(); p.handover != nil && p.handover.msg == d.Message { // Retry calls the middleware again
-			p.handover = nil
+		// Retry may be calling the middleware again.
+		if p.readAnswer(); p.handover != nil && (p.handover.msg == d.Message || p.handover.withError) {
+			p.endHandover()
 		}
 
 		if p.turn == nil && p.handover == nil {
 			break
 		}
 
-		if patience == nil {
-			patience = time.After(r.DB.Timing.Publish - time.Since(p.usedAt))
-		}
-
-		if !r.await(ctx, p, patience) {
+		patience := r.DB.Timing.Publish - time.Since(p.calledAt)
+		if patience <= 0 || !r.await(ctx, p, patience) {
 			p = nil
 
 			break
@@ -75,22 +76,27 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 
 		p, isFirst = newProgress(d.Outputs), true
 		p.dropPublished(known)
+	case p.left.Routed == nil && len(p.left.Returned) > 0:
+		p.left.Routed = d.Outputs.Routed
 	}
 
 	p.event, p.shard, p.turn, p.withheld = d.Event, d.shard, make(chan struct{}), false
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
+	p.noteCall(r.DB.Timing.Send)
+	p.turnAt, p.isResending = p.calledAt, d.Message == nil
 	r.remember(p)
 
 	return p, p.left, isFirst
 }
 
-// await releases r.mu until the delivery that has the turn or the handover has ended. It returns false if it has given up.
-func (r *Relay) await(ctx context.Context, p *progress, patience <-chan time.Time) bool {
-	var acked, nacked, reported <-chan struct{}
+// await releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It returns false
+// if ctx has ended.
+func (r *Relay) await(ctx context.Context, p *progress, patience time.Duration) bool {
+	var acked, nacked, ended <-chan struct{}
 
 	turn := p.turn
 	if h := p.handover; turn == nil {
-		acked, nacked, reported = h.msg.Acked(), h.msg.Nacked(), h.reported
+		acked, nacked, ended = h.msg.Acked(), h.msg.Nacked(), h.ended
 	}
 
 	r.mu.Unlock()
@@ -100,9 +106,8 @@ func (r *Relay) await(ctx context.Context, p *progress, patience <-chan time.Tim
 	case <-turn:
 	case <-acked:
 	case <-nacked:
-	case <-reported:
-	case <-patience:
-		return false
+	case <-ended:
+	case <-time.After(patience):
 	case <-ctx.Done():
 		return false
 	}
@@ -115,6 +120,13 @@ func (r *Relay) endTurn(p *progress) {
 		close(p.turn)
 		p.turn = nil
 	})
+}
+
+func (r *Relay) locked(fn func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	fn()
 }
 
 // update changes a progress, which may have been forgotten meanwhile.
@@ -141,8 +153,18 @@ func (r *Relay) remember(p *progress) {
 	}
 }
 
-// noteKept records the result of publishing the messages of inbox.Publisher.
-func (p *progress) noteKept(left []wire.Publication, err error, isRouted bool) {
+// noteCall records that a call of a publisher begins.
+func (p *progress) noteCall(limit time.Duration) { p.calledAt, p.callLimit = time.Now(), limit }
+
+// isPublishing reports whether a delivery is publishing the outputs. A publisher that ignores its limit does not count.
+func (p *progress) isPublishing() bool {
+	p.readAnswer()
+
+	return (p.turn != nil || p.handover != nil && !p.handover.withError) && time.Since(p.calledAt) < p.callLimit
+}
+
+// noteKept records which messages of inbox.Publisher are left.
+func (p *progress) noteKept(left []wire.Publication) {
 	if len(left) != len(p.left.Kept) {
 		p.changes++
 
@@ -151,9 +173,7 @@ func (p *progress) noteKept(left []wire.Publication, err error, isRouted bool) {
 		}
 	}
 
-	if p.left.Kept = left; err != nil {
-		p.noteFailure(identity.LastError(err), isRouted)
-	}
+	p.left.Kept = left
 }
 
 // noteFailure records that a delivery has not published everything. isRouted means that a router was to publish its returned messages.
@@ -165,14 +185,9 @@ func (p *progress) noteFailure(text string, isRouted bool) {
 	p.lastError, p.left.ReturnedFailed = text, p.left.ReturnedFailed || isRouted
 }
 
-// noteResult records what the router's publisher has reported. After a failure of a named publisher, the returned messages become its
-// publication, so that Inbox.Run can send them. The publication must share a UUID with them, see [progress.dropPublished].
+// noteResult records what the router's publisher has reported about the returned messages.
 func (p *progress) noteResult(result publish.Result) {
-	if p.handover != nil {
-		close(p.handover.reported)
-	}
-
-	if p.handover = nil; len(p.left.Returned) == 0 {
+	if p.endHandover(); len(p.left.Returned) == 0 {
 		return
 	}
 
@@ -184,10 +199,19 @@ func (p *progress) noteResult(result publish.Result) {
 
 	p.noteFailure(identity.LastError(result.Err), true)
 
-	if result.Publisher != "" && p.left.Stamp != 0 && p.turn == nil && shareUUID(result.Messages, p.left.Returned) {
-		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
-		p.dropReturned()
+	if result.Publisher != "" && p.left.Routed == nil && slices.Equal(uuidsOf(result.Messages), uuidsOf(p.left.Returned)) {
+		p.left.Routed, p.left.Returned = &result.Publication, publish.WithAddedMetadata(p.left.Returned, result.Messages)
+		p.changes++
 	}
+}
+
+func (p *progress) endHandover() {
+	if h := p.handover; h != nil {
+		h.limit.Stop()
+		close(h.ended)
+	}
+
+	p.handover = nil
 }
 
 // readAnswer ends the handover if the router has answered.
@@ -202,24 +226,27 @@ func (p *progress) readAnswer() {
 	case published:
 		p.dropReturned()
 	case nacked:
-		p.noteFailure(errNotReturned, true)
+		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
 	case poisoned:
 		p.withheld = true
-		p.noteFailure(errNotReturned, true)
+		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
 	case unproven:
-		p.withheld = true
+		if p.withheld = true; p.left.ReturnedFailed && p.left.Routed == nil { // they may be out now, so they no longer wait
+			p.left.ReturnedFailed = false
+			p.changes++
+		}
 	}
 
-	p.handover = nil
+	p.endHandover()
 }
 
 func (p *progress) dropReturned() {
-	p.left.Returned = nil
+	p.left.Returned, p.left.Routed = nil, nil
 	p.changes++
 }
 
-// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: returned
-// messages may have become a publication, and a middleware may have added or removed messages before that.
+// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: 831fe428
+// turns failed returned messages into a publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&

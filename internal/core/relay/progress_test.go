@@ -42,7 +42,7 @@ func TestDuplicateWaitsForTheRouterAfterTheFirstContextHasEnded(t *testing.T) {
 
 				first := message.NewMessageWithContext(ended, "e1", nil)
 				p, _, _ := r.takeTurn(t.Context(), Delivery{Outputs: outputs, Message: first})
-				p.handover = newHandover(first, nil)
+				p.handover = newHandover(first, nil, time.Hour)
 				r.endTurn(p)
 
 				left := make(chan wire.Outputs, 1)
@@ -73,15 +73,16 @@ func callOf(uuids string) wire.Publication {
 	return p
 }
 
-func TestReturnedMessagesBecomeOnlyAPublicationThatSharesAUUID(t *testing.T) {
+func TestTheRoutersFailedCallIsSavedBesideTheReturnedMessages(t *testing.T) {
 	t.Parallel()
 
-	for given, wantKept := range map[string]int{"r": 1, "rx": 1, "x": 0} {
+	for given, isSaved := range map[string]bool{"r": true, "x": false} {
 		p := newProgress(wire.Outputs{Stamp: 1, Returned: callOf("r").Messages})
 		p.noteResult(publish.Result{Publication: callOf(given), Err: io.EOF})
 
-		if kept, returned := len(p.left.Kept), len(p.left.Returned); kept != wantKept || returned != 1-wantKept {
-			t.Errorf("%s: %d publications and %d returned messages, want %d and %d", given, kept, returned, wantKept, 1-wantKept)
+		saved, err := wire.DecodeOutputs(Row(p.left).Encoded)
+		if err != nil || len(saved.Kept) != 0 || len(saved.Returned) != 1 || (saved.Routed != nil) != isSaved {
+			t.Errorf("%s: saved %+v: %v", given, saved, err)
 		}
 	}
 }

@@ -6,6 +6,8 @@
 //	handover.go  what the router's answer says about the returned messages
 //	save.go      writes that knowledge a few times a second, for all events at once
 //	resend.go    Inbox.Run publishes the messages for which no delivery comes
+//	owner.go     which process does that
+//	blocks.go    which messages wait behind a failed message
 //
 // The database always has a superset of the unpublished messages, and so does each process. Losing either side's progress therefore
 // repeats a message, and never loses it.
@@ -15,10 +17,9 @@ package relay
 
 import (
 	"context"
-	"hash/crc32"
+	"errors"
 	"math"
 	"math/rand/v2"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -37,6 +38,8 @@ type Relay struct {
 	Publishers *publish.Publishers
 	// Handles reports whether this process has a consumer with the given printable name.
 	Handles func(consumer string) bool
+	// HasPlugin reports whether a router has inbox.Plugin.
+	HasPlugin func() bool
 
 	mu        sync.Mutex
 	events    map[identity.Key]*progress
@@ -49,16 +52,6 @@ type Relay struct {
 
 // Stamp marks the outputs of a new commit.
 func Stamp(o *wire.Outputs) { o.Stamp, o.Program = 1+rand.Int64N(math.MaxInt64), program() }
-
-// program identifies this process's main package.
-var program = sync.OnceValue(func() uint32 {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return 0
-	}
-
-	return crc32.ChecksumIEEE([]byte(info.Path))
-})
 
 // Row returns the row that stores outputs.
 //
@@ -82,13 +75,13 @@ type Delivery struct {
 	Leased bool
 	// IsNested is set if another handler gets the returned messages, and may still fail.
 	IsNested bool
-	// IsRetried is set if the caller keeps an error of Publish from the router, because a subscriber of the inbox retries the event.
-	IsRetried bool
+	// IsDuplicate is set if Outputs were read from the database.
+	IsDuplicate bool
 	// NoteError gets the error of the router's publisher. It may be nil.
 	NoteError func(error)
 
 	shard  *store.DB        // that has the event, if the caller knows it
-	failed publish.Failures // shared by the deliveries of one pass of Inbox.Run
+	failed publish.Failures // Inbox.Run passes the blocked destinations, and reads the failed destinations
 }
 
 // Publish publishes the unpublished messages of inbox.Publisher. If d.Returns, it returns the handler's returned messages unless they
@@ -107,20 +100,72 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		d.failed = make(publish.Failures)
 	}
 
-	left.Kept, err = r.Publishers.PublishKept(ctx, d.Event.Event, left.Kept, d.failed)
-	r.update(p, func() { p.noteKept(left.Kept, err, d.routerTopic() != "") })
+	err = r.publishKept(ctx, p, d, left)
 
 	if !d.Returns || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
 		return nil, err
 	}
 
-	if returned = d.Outputs.Returned; !isFirst { // the remembered messages have their contexts
-		returned = publish.Copy(left.Returned)
+	if returned = d.Outputs.Returned; !isFirst || d.IsDuplicate {
+		returned = r.Publishers.Detach(ctx, left.Returned)
 	}
 
-	r.handOver(p, d, returned, !d.IsNested && (err == nil || d.IsRetried))
+	r.handOver(p, d, returned, err != nil)
 
 	return returned, err
+}
+
+// publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call. Inbox.Run also repeats
+// the router's failed call. A delivery leaves that call to its router, so that an error does not reach Retry or a PoisonQueue.
+func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs) (err error) {
+	call := func(publication wire.Publication) *wire.Publication {
+		r.locked(func() { p.noteCall(r.Publishers.Limit(publication.Messages)) })
+
+		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, d.failed)
+		if failure != nil {
+			err = errors.Join(err, failure)
+		}
+
+		return left
+	}
+
+	var staying []wire.Publication
+
+	for i, publication := range outputs.Kept {
+		if left := call(publication); left != nil {
+			staying = append(staying, *left)
+		} else if len(staying) == 0 {
+			r.locked(func() { p.noteKept(outputs.Kept[i+1:]) })
+		}
+	}
+
+	if d.Message == nil && outputs.Routed != nil && call(*outputs.Routed) == nil {
+		r.locked(p.dropReturned)
+	}
+
+	r.update(p, func() {
+		if p.noteKept(staying); err != nil {
+			p.noteFailure(identity.LastError(err), d.routerTopic() != "")
+		}
+	})
+
+	return err
+}
+
+// Publishing returns the events whose deliveries have been publishing for a while, which other processes must not resend.
+func (r *Relay) Publishing() (keys []identity.Key) {
+	const most = 256 // bounds a heartbeat
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for key, p := range r.events {
+		if p.turn != nil && !p.isResending && p.isPublishing() && time.Since(p.turnAt) > r.DB.Timing.Heartbeat && len(keys) < most {
+			keys = append(keys, key)
+		}
+	}
+
+	return keys
 }
 
 // IsWithheld reports whether an event's last delivery was acked although the router had not taken its returned messages, which must
@@ -166,9 +211,8 @@ func mayOvertake(d Delivery) bool {
 	return topic != ""
 }
 
-// handOver follows the returned messages to the router. ackIsProof is false if the router may get an error, because then an ack
-// comes from a middleware such as PoisonQueue, which may have dropped the messages.
-func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, ackIsProof bool) {
+// handOver follows the returned messages to the router.
+func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
 	topic := d.routerTopic()
 	if topic == "" && d.NoteError == nil { // nobody needs a result, so the caller's messages stay untouched
 		return
@@ -176,8 +220,15 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, a
 
 	uuids := uuidsOf(returned)
 
-	if topic != "" && ackIsProof && !isClosed(d.Message.Acked()) {
-		r.update(p, func() { p.handover = newHandover(d.Message, returned) })
+	if topic != "" && !d.IsNested && !isClosed(d.Message.Acked()) {
+		limit := r.Publishers.Limit(returned)
+		h := newHandover(d.Message, returned, limit)
+		h.withError = withError && d.NoteError == nil // a subscriber of the inbox keeps the error from the router
+
+		r.update(p, func() {
+			p.handover = h
+			p.noteCall(limit)
+		})
 	}
 
 	publish.OnResult(returned, func(result publish.Result) {

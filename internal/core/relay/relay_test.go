@@ -2,13 +2,15 @@ package relay
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
-	"github.com/watermill-inbox/inbox/internal/store"
 )
 
 func publications(metadata message.Metadata) []wire.Publication {
@@ -82,23 +84,33 @@ func (oneMessage) Subscribe(context.Context, string) (<-chan *message.Message, e
 
 func (oneMessage) Close() error { return nil }
 
-func TestRunLeavesTheOutputsOfAnotherServiceAlone(t *testing.T) {
+func TestAProgramFromAListOfFilesHasNoName(t *testing.T) {
 	t.Parallel()
 
-	p := pass{Relay: &Relay{Handles: func(consumer string) bool { return consumer == "billing" }}}
+	if hashProgram("command-line-arguments") != 0 || hashProgram("example.com/billing") == 0 {
+		t.Error("only the unnamed program must have the hash 0")
+	}
+}
+
+func TestWhichEventsWaitBehindAFailure(t *testing.T) {
+	t.Parallel()
+
+	to := publish.Destination{Publisher: "events", Topic: "paid"}
 
 	for name, c := range map[string]struct {
-		consumer string
-		program  uint32
-		isOwn    bool
+		before, laterEvent string
+		waits              bool
 	}{
-		"this program":    {"shipping", program(), true},
-		"this consumer":   {"billing", program() + 1, true},
-		"another service": {"shipping", program() + 1, false},
+		"an outage":                 {"e1: EOF", "e2: EOF", true},
+		"an error that is new":      {"e1: timeout", "e2: timeout", true},
+		"a rejected message":        {"e1: EOF", "e2: timeout", false},
+		"an event without an error": {"e1: EOF", "", false},
 	} {
-		encoded := wire.AppendOutputs(nil, wire.Outputs{Stamp: 1, Program: c.program, Kept: publications(nil)})
-		if _, got := p.decodeOwn(store.Waiting{Event: identity.Event{Consumer: c.consumer}}, encoded); got != c.isOwn {
-			t.Errorf("%s: own is %t", name, got)
+		b := make(blocks)
+		b.add(publish.Failures{to: fmt.Errorf("message 1: %w", io.EOF)}, c.before)
+
+		if waits := b.of(c.laterEvent)[to] != nil; waits != c.waits {
+			t.Errorf("%s: the later event waits: %t", name, waits)
 		}
 	}
 }

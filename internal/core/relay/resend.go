@@ -3,10 +3,7 @@ package relay
 import (
 	"context"
 	"errors"
-	"fmt"
-	"hash/crc32"
-	"maps"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -15,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -24,6 +22,8 @@ const (
 	// restPerWork is how many times longer a pass rests than it has worked on a page in vain. During an outage of the broker, each
 	// pass reads all outputs that wait.
 	restPerWork = 9
+	// overtakingTime limits a pass without [blocks]. A broker that recovers meanwhile gets later messages first.
+	overtakingTime = 2 * time.Second
 )
 
 // Run publishes the outputs that have waited in vain for a redelivery, until ctx ends. It runs in every process, because the process
@@ -31,15 +31,23 @@ const (
 func (r *Relay) Run(ctx context.Context) {
 	defer r.Save()
 
-	owner, failing := identity.Key(uuid.New()), false
+	owner, failing, blockingSince := identity.Key(uuid.New()), false, time.Now()
 
 	for {
 		if store.Sleep(ctx, r.DB.Timing.Resend/passesPerDelay); ctx.Err() != nil {
 			return
 		}
 
+		p := &pass{Relay: r, owner: owner, leasedUntil: make(map[string]time.Time), skipped: make(map[string]bool), blocks: make(blocks)}
+
+		if now := time.Now(); !failing {
+			blockingSince = now
+		} else if now.Sub(blockingSince) > r.DB.Timing.Overtake {
+			blockingSince, p.blocksFrom = now, now.Add(overtakingTime)
+		}
+
 		done := make(chan error, 1)
-		go func() { done <- r.resendAll(ctx, owner) }() // Run must be able to end while a publisher hangs
+		go func() { done <- p.resendAll(ctx) }() // Run must be able to end while a publisher hangs
 
 		select {
 		case <-ctx.Done():
@@ -59,27 +67,24 @@ func (r *Relay) Run(ctx context.Context) {
 type pass struct {
 	*Relay
 
-	lease       string // shared by the processes of one program that have the same publishers
 	owner       identity.Key
-	leasedUntil time.Time
+	leasedUntil map[string]time.Time // by consumer
+	skipped     map[string]bool      // the consumers that another process has leased
 
-	failed  publish.Failures
-	failure error // the first of a publisher
+	processes   []heartbeat.Process
+	processesAt time.Time
+
+	blocks     blocks
+	blocksFrom time.Time // earlier failures block nothing
+	failure    error     // the first of a publisher
 }
 
-var errOtherResends = errors.New("another process publishes the outputs")
-
-func (r *Relay) resendAll(ctx context.Context, owner identity.Key) error {
-	names := r.Publishers.Names()
-	if len(names) == 0 {
+func (p *pass) resendAll(ctx context.Context) error {
+	if len(p.Publishers.Names()) == 0 {
 		return nil
 	}
 
-	p := &pass{
-		Relay: r, owner: owner, failed: make(publish.Failures),
-		lease: fmt.Sprintf("resend %08x%08x", program(), crc32.ChecksumIEEE([]byte(strings.Join(names, "\n")))),
-	}
-	err := r.DB.EachShard(ctx, func(shard *store.DB) error { return p.resendShard(ctx, shard) })
+	err := p.DB.EachShard(ctx, func(shard *store.DB) error { return p.resendShard(ctx, shard) })
 
 	return errors.Join(p.failure, err)
 }
@@ -104,7 +109,7 @@ func (p *pass) resendShard(ctx context.Context, shard *store.DB) error {
 			return nil
 		}
 
-		if after = page[len(page)-1].Position(); len(p.failed) > 0 {
+		if after = page[len(page)-1].Position(); len(p.blocks) > 0 {
 			store.Sleep(ctx, min(restPerWork*time.Since(start), time.Second))
 		}
 	}
@@ -131,67 +136,58 @@ func readDue(ctx context.Context, shard *store.DB, after store.Position) (due []
 
 // resend publishes the outputs of one event. It returns only the database's errors.
 func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) error {
-	if w.IsStored {
+	consumer := w.Event.Consumer
+	if w.IsStored || p.skipped[consumer] {
 		return nil
 	}
 
-	if err := p.keepLease(ctx); err != nil {
+	if err := p.readProcesses(ctx); err != nil {
 		return err
 	}
 
-	event := store.Event{Event: w.Event, Key: w.Key}
+	isOwn := p.Handles(consumer)
+	if !isOwn && !p.mayAdopt(consumer) || p.isBeingPublished(w.Key) {
+		return nil
+	}
 
-	var record store.Record
+	var outputs wire.Outputs
 
-	err := shard.Read(ctx, func(tx *store.Tx) (err error) {
-		record, err = shard.Ledger.Record(ctx, tx, w.Key, true)
+	err := shard.Read(ctx, func(tx *store.Tx) error {
+		record, err := shard.Ledger.Record(ctx, tx, w.Key, true)
+		outputs, _ = wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
 
 		return err
 	})
-	if err != nil {
+	if err != nil || len(outputs.Kept) == 0 && outputs.Routed == nil || !isOwn && outputs.Program != program() {
 		return err
 	}
 
-	if outputs, ok := p.decodeOwn(w, record.Outputs); ok {
-		if _, err := p.Publish(ctx, Delivery{Event: event, Outputs: outputs, shard: shard, failed: p.failed}); p.failure == nil {
-			p.failure = err
-		}
+	if leads, err := p.keepLease(ctx, consumer); !leads {
+		return err
+	}
 
-		// A refusal concerns only its own event.
-		maps.DeleteFunc(p.failed, func(_ publish.Destination, err error) bool { return errors.Is(err, publish.ErrRefused) })
+	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard, failed: p.blocks.of(w.LastError)}
+	mayBlock := time.Now().After(p.blocksFrom)
+
+	if _, err := p.Publish(ctx, d); p.failure == nil {
+		p.failure = err
+	}
+
+	if mayBlock {
+		p.blocks.add(d.failed, w.LastError)
 	}
 
 	return nil
 }
 
-// decodeOwn returns the outputs if this process can publish any of them. Another service that shares the tables may use the name of
-// a publisher for another broker, so the outputs must come from this program or from one of its consumers.
-func (p *pass) decodeOwn(w store.Waiting, encoded []byte) (wire.Outputs, bool) {
-	outputs, err := wire.DecodeOutputs(encoded)
+// isBeingPublished reports whether this process or another live process is publishing an event's outputs.
+func (p *pass) isBeingPublished(key identity.Key) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	return outputs, err == nil && len(outputs.Kept) > 0 && (outputs.Program == program() || p.Handles(w.Event.Consumer))
-}
-
-// keepLease takes or renews the lease, which keeps several processes from publishing the same messages.
-func (p *pass) keepLease(ctx context.Context) error {
-	duration := p.DB.Timing.Resend
-	if time.Until(p.leasedUntil) > duration/2 {
-		return nil
+	if known := p.events[key]; known != nil && known.isPublishing() {
+		return true
 	}
 
-	until := time.Now().Add(duration)
-
-	err := p.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) error {
-		leads, err := p.DB.Upkeep.Lead(ctx, tx, p.lease, p.owner, duration)
-		if err == nil && !leads {
-			err = errOtherResends
-		}
-
-		return err
-	})
-	if err == nil {
-		p.leasedUntil = until
-	}
-
-	return err
+	return slices.ContainsFunc(p.processes, func(other heartbeat.Process) bool { return other.IsAlive() && slices.Contains(other.Publishing, key) })
 }

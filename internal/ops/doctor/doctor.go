@@ -251,13 +251,13 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 		findings = append(findings, Finding{
 			Name:    "retention",
 			Problem: "no process applies a retention, so the tables grow without limit",
-			Fix:     "set WithRetention to longer than any redelivery can take, and start `go ib.Run(ctx)` in every process",
+			Fix:     "set WithRetention to longer than any redelivery can take, and add ib.Plugin to every router, or start `go ib.Run(ctx)`",
 		})
 	case !running:
 		findings = append(findings, Finding{
 			Name:    "upkeep",
 			Problem: fmt.Sprintf("no process has run the upkeep in the last %.0f minutes, so the retention deletes nothing", upkeepSilence.Minutes()),
-			Fix:     "start `go ib.Run(ctx)` in every process",
+			Fix:     "add ib.Plugin to every router, or start `go ib.Run(ctx)`",
 		})
 	}
 

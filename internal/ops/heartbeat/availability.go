@@ -183,21 +183,27 @@ func describeLast(ended []run) string {
 	return "; " + last.Name() + " has exited, is frozen, or cannot write to the database"
 }
 
-// stateOf returns the consumer's state in the process, and whether the process runs the consumer. Under the middleware alone, a
-// process learns a consumer's name from its first message. Until all of its handlers have had a message, the process is assumed to
-// run the consumers that its program has run before, unless its subscriptions show otherwise.
+// stateOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin, the
+// middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a process is assumed
+// to run the consumers that its program has run before, unless its subscriptions show otherwise.
 func (b Beat) stateOf(e entry) (state ConsumerState, runs bool) {
-	if state, runs = b.Consumers[e.Consumer]; runs || !e.Middleware || b.ListsAll && !e.OnDemand || b.Program != e.Program {
+	state, runs = b.Consumers[e.Consumer]
+
+	announced, isAnnounced := b.Topics[e.Topic]
+	if isAnnounced && state.Topic == "" && !state.Subscribed && state.Unready == "" { // no message has shown its subscription
+		state.Readiness = announced
+	}
+
+	switch {
+	case runs || !e.Middleware:
 		return state, runs
+	case len(b.Handlers) > 0:
+		return state, slices.Contains(b.Handlers, e.Consumer)
+	case b.ListsAll && !e.OnDemand || b.Program != e.Program:
+		return state, false
+	default:
+		return state, isAnnounced || e.Topic == "" || len(b.Topics) == 0
 	}
-
-	if e.Topic == "" || len(b.Topics) == 0 {
-		return state, true
-	}
-
-	state.Readiness, runs = b.Topics[e.Topic]
-
-	return state, runs
 }
 
 // NotReady returns why the process cannot receive the consumer's messages, or "".

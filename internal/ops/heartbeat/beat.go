@@ -37,9 +37,13 @@ type Beat struct {
 	Failing   []FailingEvent           `json:"failing,omitempty"`
 
 	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
-	// ListsAll reports that every handler has had a message. Otherwise Topics has the announced subscriptions, see [Beat.stateOf].
+	// ListsAll reports that Consumers is complete. While some handler has had no message, Topics has the announced subscriptions,
+	// see [Beat.stateOf].
 	ListsAll bool                 `json:"lists_all,omitempty"`
 	Topics   map[string]Readiness `json:"topics,omitempty"` // by printable name
+
+	Handlers   []string       `json:"handlers,omitempty"`   // see [Tracker.HandlerNames]
+	Publishing []identity.Key `json:"publishing,omitempty"` // see [Tracker]
 }
 
 // Readiness says whether a subscription can receive messages. The zero value is ready.

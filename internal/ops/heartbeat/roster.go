@@ -43,6 +43,7 @@ const rosterInterval = time.Minute
 func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	for name, c := range b.Consumers {
 		written, known := w.rostered[name]
+		known = known && c.Topic == w.last.Consumers[name].Topic
 		isStale := b.Stopped || between(written, b.At) >= rosterInterval
 
 		if name != otherConsumers && (!known || isStale && b.isSteady(c) && b.readyUntil(c.Readiness) > written) {
@@ -79,6 +80,10 @@ func addToRoster(ctx context.Context, db *store.DB, tx *store.Tx, b Beat, consum
 
 		if before, known := roster[name]; known {
 			e.Started, e.Steady = max(e.Started, before.Started), before.Steady
+
+			if b.Consumers[name].Counts == (Counts{}) && e.Topic == "" { // only a message shows the topic
+				e.Topic = before.Topic
+			}
 		} else if len(roster) >= maxEntries {
 			continue
 		}

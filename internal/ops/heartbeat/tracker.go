@@ -37,6 +37,13 @@ type Tracker struct {
 	Unnamed atomic.Int64
 	// OnDemand reports that any message may bring a new consumer, as with WithConsumer or Pick.
 	OnDemand atomic.Bool
+
+	// Handlers returns the running handlers of the routers with inbox.Plugin, and whether each has had a message. It is nil if
+	// handlers do not name the consumers. Excluded has the handlers of inbox.WithoutHandlers.
+	Handlers func() map[string]bool
+	Excluded []string
+	// Publishing returns the events whose deliveries have been publishing for a while. It may be nil.
+	Publishing func() []identity.Key
 }
 
 // Of returns a consumer's counters.
@@ -77,7 +84,8 @@ func (t *Tracker) add(consumer string) *Consumer {
 		return known[consumer]
 	}
 
-	grown := map[string]*Consumer{consumer: new(Consumer)}
+	_, isHandler := t.handlers()[consumer]
+	grown := map[string]*Consumer{consumer: {isHandler: isHandler}}
 	maps.Copy(grown, known)
 	t.consumers.Store(&grown)
 
@@ -88,6 +96,8 @@ func (t *Tracker) add(consumer string) *Consumer {
 type Consumer struct {
 	Succeeded, Failed, Duplicates atomic.Int64
 	Failures                      Failures
+
+	isHandler bool // of a router with inbox.Plugin
 
 	probe    atomic.Pointer[readiness.Probe] // under the middleware alone
 	isProbed atomic.Bool                     // no message needs to be searched for a probe
@@ -187,9 +197,9 @@ func (c *Consumer) probes() []*readiness.Probe {
 }
 
 // ready returns why the consumer cannot receive the messages of some subscription, or nil.
-func (c *Consumer) ready() error {
+func (c *Consumer) ready(handlerRuns bool) error {
 	probes := c.probes()
-	if len(probes) == 0 {
+	if len(probes) == 0 || c.isHandler && !handlerRuns {
 		return readiness.ErrEnded
 	}
 

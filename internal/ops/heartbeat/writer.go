@@ -171,7 +171,14 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	next := w.last
 	next.At, next.Interval, next.Stopped = now, w.db.Timing.Silence/missedBeats, stopped
 	next.Consumers, next.Recent, next.Failing = make(map[string]ConsumerState), make(map[string]Series), nil
-	next.OnDemand, next.ListsAll, next.Topics = w.tracker.OnDemand.Load(), w.tracker.Unnamed.Load() == 0, make(map[string]Readiness)
+	next.OnDemand, next.Topics = w.tracker.OnDemand.Load(), make(map[string]Readiness)
+
+	handlers := w.tracker.handlers()
+	next.ListsAll, next.Handlers = w.tracker.addQuietHandlers(handlers), w.tracker.HandlerNames()
+
+	if w.tracker.Publishing != nil {
+		next.Publishing = w.tracker.Publishing()
+	}
 
 	for _, p := range w.announced() {
 		topic := identity.Printable(p.Topic)
@@ -189,7 +196,8 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 			added[minuteOf(now)] = Point{Counts: counts}
 		}
 
-		state.Readiness = readinessOf(counters.ready(), w.last.readyUntil(w.last.Consumers[name].Readiness))
+		_, handlerRuns := handlers[consumer]
+		state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(w.last.Consumers[name].Readiness))
 		next.Consumers[name] = state
 		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
 

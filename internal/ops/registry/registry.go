@@ -61,7 +61,7 @@ func New(db *store.DB, statements store.ConsumerStatements, s Settings) *Registr
 // Note notes the consumer of an event, without blocking. ctx is the message's context.
 func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 	name := identity.Printable(ev.Consumer)
-	if _, seen := r.seen.Load(name); seen {
+	if r.HasSeen(name) {
 		return
 	}
 
@@ -86,6 +86,13 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 	// With the message's values, a driver wrapper such as inboxtest's does not take these statements for a dropped context.
 	values := context.WithoutCancel(ctx)
 	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(values, s) })
+}
+
+// HasSeen reports whether Note has got an event of the consumer with this printable name.
+func (r *Registry) HasSeen(name string) bool {
+	_, seen := r.seen.Load(name)
+
+	return seen
 }
 
 // registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay has passed.
@@ -267,7 +274,7 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 
 	for _, otherName := range slices.Sorted(maps.Keys(stored)) {
 		other := stored[otherName]
-		if _, runsHere := r.seen.Load(otherName); runsHere || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
+		if r.HasSeen(otherName) || current.Recorded.Time().Sub(other.Recorded.Time()) > retiredAfter {
 			continue
 		}
 

@@ -1,0 +1,82 @@
+package relay
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Another service on the same tables may use a publisher's name for another broker. So a process resends only the outputs of its own
+// consumers. Without inbox.Plugin it does not know them before their first message, and the program's name is its last resort.
+
+// program identifies this process's main package. It is 0 if the package has no name of its own.
+var program = sync.OnceValue(func() uint32 {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return 0
+	}
+
+	return hashProgram(info.Path)
+})
+
+func hashProgram(path string) uint32 {
+	if path == "command-line-arguments" { // every binary from `go build main.go`
+		return 0
+	}
+
+	return crc32.ChecksumIEEE([]byte(path))
+}
+
+// mayAdopt reports whether this process may resend the outputs that its program has saved for a consumer which it does not know.
+// Just after a database outage, live processes have no recent heartbeat.
+func (p *pass) mayAdopt(consumer string) bool {
+	return !p.HasPlugin() && program() != 0 && !heartbeat.IsRun(p.processes, consumer) && p.DB.Outages.SinceOutage() > 0
+}
+
+// readProcesses renews p.processes if they are older than a heartbeat.
+func (p *pass) readProcesses(ctx context.Context) error {
+	if time.Since(p.processesAt) < p.DB.Timing.Heartbeat {
+		return nil
+	}
+
+	snapshot, err := heartbeat.Read(ctx, p.DB)
+	if err == nil {
+		p.processes, p.processesAt = snapshot.Processes(), time.Now()
+	}
+
+	return err
+}
+
+// keepLease takes or renews a consumer's lease, which keeps the processes that have the same publishers from sending the same
+// messages. If another process has the lease, the pass skips the consumer from now on.
+func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err error) {
+	duration := p.DB.Timing.Resend
+	if time.Until(p.leasedUntil[consumer]) > duration/2 {
+		return true, nil
+	}
+
+	until := time.Now().Add(duration)
+	lease := fmt.Sprintf("resend %08x%08x", crc32.ChecksumIEEE([]byte(consumer)), crc32.ChecksumIEEE([]byte(strings.Join(p.Publishers.Names(), "\n"))))
+
+	err = p.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) (err error) {
+		leads, err = p.DB.Upkeep.Lead(ctx, tx, lease, p.owner, duration)
+
+		return err
+	})
+	if err != nil || !leads {
+		p.skipped[consumer] = true
+
+		return false, err
+	}
+
+	p.leasedUntil[consumer] = until
+
+	return true, nil
+}

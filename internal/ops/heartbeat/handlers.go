@@ -1,0 +1,71 @@
+package heartbeat
+
+import (
+	"slices"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+)
+
+// handlers returns the result of [Tracker].Handlers, or nil.
+func (t *Tracker) handlers() map[string]bool {
+	if t.Handlers == nil {
+		return nil
+	}
+
+	return t.Handlers()
+}
+
+// HandlerNames returns the printable names of the running handlers that may be consumers, in order.
+func (t *Tracker) HandlerNames() (names []string) {
+	for name := range t.handlers() {
+		if !slices.Contains(t.Excluded, name) {
+			names = append(names, identity.Printable(name))
+		}
+	}
+
+	slices.Sort(names)
+
+	return names
+}
+
+// addQuietHandlers adds a consumer for each handler without a message, and reports whether no consumer is missing now.
+//
+// A router does not tell which handlers have the middleware. So it adds none unless the middleware wraps as many quiet handlers as
+// the routers have, and each subscriber of the inbox has its handler's name.
+func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
+	var quiet []string
+
+	for name, hasHadMessage := range handlers {
+		if !hasHadMessage {
+			quiet = append(quiet, name)
+		}
+	}
+
+	wrapped := int(t.Unnamed.Load())
+	if len(quiet) == 0 || wrapped < len(quiet) {
+		return wrapped == 0
+	}
+
+	for name, c := range t.all() {
+		if _, isHandler := handlers[name]; !isHandler && c.observe().Subscribed {
+			return false
+		}
+	}
+
+	for _, name := range quiet {
+		if !slices.Contains(t.Excluded, name) {
+			t.Of(name)
+		}
+	}
+
+	return wrapped == len(quiet)
+}
+
+// IsRun reports whether a live process is known to run the consumer with this printable name.
+func IsRun(processes []Process, consumer string) bool {
+	return slices.ContainsFunc(processes, func(p Process) bool {
+		_, listed := p.Consumers[consumer]
+
+		return p.IsAlive() && (listed || slices.Contains(p.Handlers, consumer))
+	})
+}

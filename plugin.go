@@ -1,0 +1,44 @@
+package inbox
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/core/plugin"
+	"github.com/watermill-inbox/inbox/internal/ops/schema"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// Plugin does the background work of [Inbox.Run] while a router runs any handler. Add it to every router that uses the inbox:
+//
+//	router.AddPlugin(ib.Plugin)
+//
+// When the router stops, the plugin waits for up to 10 s for running messages, and records which outputs have been published, all
+// before the router's Run returns. A clean shutdown therefore repeats no message. Close the database afterwards.
+//
+// The plugin also tells the inbox the names of the router's handlers, including handlers that are added later. The process then
+// reports these consumers before their first message, and publishes waiting messages only for its own consumers. A consumer that
+// [WithConsumer] names is known from its first message.
+//
+// If the inbox's tables do not exist, Plugin returns [ErrNotMigrated], and the router does not start. An unavailable database and a
+// pending migration are no errors. A program may also call Run.
+func (ib *Inbox) Plugin(r *message.Router) error {
+	ctx, cancel := context.WithTimeout(context.Background(), ib.db.Timing.ProbeTimeout)
+	defer cancel()
+
+	if err := schema.For(ib.db).CheckMigrated(ctx); store.LacksTables(err) {
+		return fmt.Errorf("inbox: Plugin: %s: %w", ib.tables.Ledger, err)
+	}
+
+	ib.routers.Add(r)
+
+	return nil
+}
+
+func (ib *Inbox) newRouters() *plugin.Routers {
+	return &plugin.Routers{Grace: ib.db.Timing.CloseGrace, Work: func(ctx context.Context) {
+		_ = ib.Run(ctx) // which logs its error
+	}}
+}
