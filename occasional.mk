@@ -29,7 +29,7 @@ RELEASE ?= $(shell sed -n 's/^const Latest = "\(.*\)"/\1/p' tests/internal/relea
 .PHONY: test_released
 test_released: $(SERVERS) $(REPORT) ## Run today's SUITES (default ./tests/ordinary) on the last release or on RELEASE; WITH names the servers
 	@.ci/released $(RELEASE) bin/released/$(RELEASE)
-	@cd bin/released/$(RELEASE) && INBOX_TEST_RELEASE=$(RELEASE) $(CURDIR)/$(SERVERS) $(if $(WITH),-with $(WITH),$(if $(SUITES),,-with postgres,mariadb)) -- \
+	@cd bin/released/$(RELEASE) && INBOX_TEST_RELEASE=$(RELEASE) $(CURDIR)/$(SERVERS) $(if $(WITH),-with $(WITH),$(if $(SUITES),,-with postgres,mariadb,nats)) -- \
 		env $(SETTINGS) GOWORK="$$PWD/go.work" $(CURDIR)/$(REPORT) -- $(GO_TEST) -json $(or $(SUITES),./tests/ordinary)
 
 .PHONY: test_compat

@@ -172,7 +172,7 @@ func (s *service) newInstance(t *testing.T) *instance {
 	require.OK(t, err)
 
 	in.router.AddMiddleware(poisonQueue, s.retry.Middleware, ib.Middleware, middleware.Timeout(s.timeout))
-	fixture.StartUpkeep(t, ib)
+	in.router.AddPlugin(ib.Plugin)
 
 	return in
 }
@@ -181,8 +181,14 @@ func (s *service) newInstance(t *testing.T) *instance {
 func (s *service) start(t *testing.T, handle func(ctx context.Context, in *instance, event int) error) *instance {
 	t.Helper()
 
+	return s.startAs(t, "billing", handle)
+}
+
+func (s *service) startAs(t *testing.T, handler string, handle func(ctx context.Context, in *instance, event int) error) *instance {
+	t.Helper()
+
 	in := s.newInstance(t)
-	in.router.AddConsumerHandler("billing", "orders", in.orders, func(msg *message.Message) error {
+	in.router.AddConsumerHandler(handler, "orders", in.orders, func(msg *message.Message) error {
 		return handle(msg.Context(), in, int(msg.Payload[0]))
 	})
 	in.stop = running.Run(t, in.router)

@@ -26,7 +26,9 @@ func TestShop(t *testing.T) {
 			})
 
 			in.deliver(t, 3, 1)
-			s.request(t.Context(), func(ctx context.Context) error { return cmp.Or(countUp(ctx, in.repo, 0), in.publish(ctx, "correction")) })
+			s.request(t.Context(), func(ctx context.Context) error {
+				return cmp.Or(countUp(ctx, in.repo, 0), in.publish(ctx, "correction"))
+			})
 			s.request(t.Context(), func(context.Context) error { return errStorage })
 		},
 		rows: balance,

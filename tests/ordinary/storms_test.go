@@ -204,7 +204,7 @@ func TestThrottledConsumer(t *testing.T) {
 	t.Parallel()
 
 	testdb.ForEach(t, testdb.Servers, "finishes handlers that wait for each other", func(t *testing.T, db *testdb.DB) {
-		db.SetDuration(t, "Throttle", 50 * time.Millisecond)
+		db.SetDuration(t, "Throttle", 50*time.Millisecond)
 
 		r, ib, log := newJoinedRepository(t, db, inbox.WithBatching(1))
 		require.OK(t, deliver(t, ib, "billing", afterDeadlocks(r, 3, succeed)))

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
@@ -52,25 +56,52 @@ func leaveUnsent(t *testing.T, old *released.Process, id string) {
 func TestTablesOfVersion8(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, publishingEngines, "are refused until they are migrated", func(t *testing.T, db *testdb.DB) {
-		old, ib := startVersion8(t, db)
-		invoicing := fixture.NewInvoicing(t, ib)
+	testdb.ForEach(t, publishingEngines, "hold messages and the background work until they are migrated", func(t *testing.T, db *testdb.DB) {
+		old, _ := startVersion8(t, db)
+		log, router, invoices := fixture.NewLog(), running.NewRouter(t), new(fixture.Invoicing)
+		ib := db.NewUnmigrated(t, inbox.WithLogger(log))
 
-		_, err := invoicing.Deliver("e1")
-		for _, err := range []error{err, ib.Ready(t.Context()), ib.Run(t.Context())} {
-			require.ErrorIs(t, err, inbox.ErrNotMigrated)
+		var calls atomic.Int32
+
+		invoice := func(msg *message.Message) ([]*message.Message, error) {
+			calls.Add(1)
+
+			return []*message.Message{message.NewMessage(message.HandlerNameFromCtx(msg.Context()), nil)}, nil
 		}
 
-		require.Equal(t, "events", db.Count(t, "inbox"), 0)
+		orders, refunds, views := running.NewBroker(), running.NewBroker(), running.NewBroker()
+		router.AddPlugin(ib.Plugin)
+		router.AddMiddleware(ib.Middleware)
+		router.AddHandler("billing", "orders", orders, "invoices", invoices, invoice)
+		router.AddConsumerHandler("analytics", "views", views, func(*message.Message) error { return nil })
+		_, err := ib.AddHandler(router, "refunding", "refunds", refunds, "invoices", invoices, invoice, inbox.WithoutOrder(), inbox.WithMaxAttempts(1))
+		require.OK(t, err)
+		running.Run(t, router)
+
+		order, refund := message.NewMessage("e1", nil), message.NewMessage("e2", nil)
+		orders <- order
+		refunds <- refund
+		require.Eventually(t, "the handlers and the log", func() bool { return calls.Load() == 2 && log.Count("from version 8 to 9") > 0 })
+
+		views.DeliverIDs(t, "a handler without outputs needs no migration")
+		require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
+		require.Equal(t, "events", db.Count(t, "inbox"), 1)
 
 		m, err := ib.Migrations(t.Context())
 		require.OK(t, err)
 		require.Equal(t, "version", m.Applied, 8)
 
-		require.OK(t, ib.Migrate(t.Context()))
+		require.OK(t, db.NewUnmigrated(t).Migrate(t.Context()))
+		require.Await(t, "the order's ack", order.Acked())
+		require.Await(t, "the refund's ack", refund.Acked())
 		require.OK(t, ib.Ready(t.Context()))
-		invoicing.Send(t, "e1")
-		require.Equal(t, "invoices", invoicing.Sent(), []string{"invoice of e1"})
+		require.Equal(t, "invoices", slices.Sorted(slices.Values(invoices.Sent())), []string{"billing", "refunding"})
+		require.Eventually(t, "a heartbeat", func() bool {
+			processes, err := ib.Processes(t.Context())
+
+			return err == nil && len(processes) == 1
+		})
+		log.RequireWarnings(t, "until its tables are migrated")
 
 		for _, command := range []string{"check", "migrate", "check"} { // as after a rollback
 			require.Equal(t, "the released version's "+command, old.Ask(t, command), "ok")
@@ -140,6 +171,38 @@ func TestVersion8BesideTheCurrentVersion(t *testing.T) {
 		returned, err := invoicing.Deliver("e4")
 		require.OK(t, err)
 		require.Equal(t, "returned again", running.UUIDs(returned), []string{"old receipt of e4"})
+	})
+}
+
+func TestMessagesThatTheLastReleaseHasLeftWaiting(t *testing.T) {
+	t.Parallel()
+
+	binary := filepath.Join(buildDir, "latest-publisher")
+	require.OK(t, released.Build(t.Context(), released.Latest, "tests/internal/released/testdata/publisher", binary))
+
+	testdb.ForEach(t, publishingEngines, "go out through their consumer's router, and through no other program", func(t *testing.T, db *testdb.DB) {
+		old := released.Launch(t, binary, db, "-table", db.Inbox())
+		require.Equal(t, "migration", old.Ask(t, "migrate"), "ok")
+		leaveUnsent(t, old, "e1")
+		old.Kill()
+
+		db.SetTiming(t, func(d *timing.Durations) { d.Resend = 100 * time.Millisecond })
+
+		other := db.New(t, fixture.Consumer("shipping"))
+		labels := fixture.NewInvoicing(t, other)
+		labels.LeaveUnsent(t, "e2")
+		labels.Down.Store(false)
+		fixture.StartUpkeep(t, other)
+		require.Eventually(t, "the other program's pass", func() bool { return len(labels.Sent()) > 0 })
+
+		ib, router := db.New(t), running.NewRouter(t)
+		invoicing := fixture.NewInvoicing(t, ib)
+		router.AddPlugin(ib.Plugin)
+		router.AddConsumerHandler("billing", "orders", running.NewBroker(), func(*message.Message) error { return nil })
+		running.Run(t, router)
+
+		require.Eventually(t, "the outputs are deleted", func() bool { return db.Count(t, "inbox_outputs") == 0 })
+		require.Equal(t, "invoices", invoicing.Sent(), []string{"old invoice of e1"})
 	})
 }
 

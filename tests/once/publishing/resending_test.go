@@ -185,3 +185,109 @@ func TestAFailingTopicHoldsBackOnlyItself(t *testing.T) {
 		s.broker.require(t, "paid:1", "invoices:invoice", "analytics:a1", "analytics:a2")
 	})
 }
+
+func TestAMessageThatIsAlwaysRejected(t *testing.T) {
+	t.Parallel()
+
+	for name, c := range map[string]struct {
+		rejection error
+		overtake  time.Duration
+	}{
+		"with an error of its own":    {errors.New("invalid input syntax for type json"), time.Hour},
+		"with the error of an outage": {errBrokerDown, time.Second},
+	} {
+		durations := func(d *timing.Durations) {
+			resendingSoon(d)
+			d.Overtake = c.overtake
+		}
+
+		withTiming(t, durations, name+" lets later messages go out in order", func(t *testing.T, s *service) {
+			accept := s.broker.refuseUntil("1", "2", "3")
+			outage := s.broker.before
+
+			s.broker.before = func(msg *message.Message) error {
+				if string(msg.Payload) == "bad" {
+					return c.rejection
+				}
+
+				return outage(msg)
+			}
+
+			for _, id := range []string{"bad", "1", "2", "3"} {
+				require.ErrorNames(t, s.Handle(id, func(ctx context.Context) error { return s.publish(ctx, id) }), "stay saved")
+				s.awaitNextMillisecond(t)
+			}
+
+			stop := fixture.StartUpkeep(t, s.Inbox)
+			require.Eventually(t, "failed passes", func() bool { return s.broker.refusals() >= 10 })
+			stop()
+
+			for _, w := range s.WaitingOutputs(t)[1:] {
+				require.ErrorNames(t, errors.New(w.LastError), errBrokerDown.Error())
+			}
+
+			accept()
+			fixture.StartUpkeep(t, s.Inbox)
+			require.Eventually(t, "the good messages", func() bool { return fixture.CountWaiting(t, s.DB) == 1 })
+			s.broker.require(t, "paid:1", "paid:2", "paid:3")
+		})
+	}
+}
+
+func TestWithoutThePlugin(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEachDialect(t, "the same program leaves the messages of a live consumer alone", func(t *testing.T, db *testdb.DB) {
+		db.SetTiming(t, func(d *timing.Durations) { d.Resend, d.Silence = time.Hour, time.Hour })
+
+		billing := newService(t, db)
+		billing.broker.refuse("invoice", 1)
+		require.ErrorIs(t, billing.Handle("e1", func(ctx context.Context) error { return billing.publish(ctx, "invoice") }), errBrokerDown)
+
+		fixture.StartUpkeep(t, billing.Inbox)
+		require.Eventually(t, "a heartbeat", func() bool {
+			processes, err := billing.Inbox.Processes(t.Context())
+
+			return err == nil && len(processes) == 1
+		})
+
+		db.SetTiming(t, resendingSoon)
+
+		shipping := newService(t, db, fixture.Consumer("shipping"))
+		shipping.broker.refuse("label", 1)
+		require.ErrorIs(t, shipping.Handle("e1", func(ctx context.Context) error { return shipping.publish(ctx, "label") }), errBrokerDown)
+
+		fixture.StartUpkeep(t, shipping.Inbox)
+		require.Eventually(t, "a message", func() bool { return len(shipping.broker.all()) > 0 })
+		shipping.broker.require(t, "paid:label")
+	})
+}
+
+func TestAMessageThatHasGoneOutDoesNotWait(t *testing.T) {
+	t.Parallel()
+
+	withTiming(t, resendingSoon, "after a PoisonQueue has passed it to the broker's own publisher", func(t *testing.T, s *service) {
+		s.broker.refuse("1", 1)
+		s.finish(t, s.route(t, s.broker, func(msg *message.Message) ([]*message.Message, error) {
+			return []*message.Message{newMessage(msg.Context(), "invoice")}, s.publish(msg.Context(), "1")
+		}, newPoisonQueue(t)), "e1")
+
+		fixture.StartUpkeep(t, s.Inbox)
+		s.awaitForgotten(t)
+		s.broker.require(t, "invoices:invoice", "paid:1")
+	})
+
+	onOneDialect(t, "after a failure behind a middleware that copies it", func(t *testing.T, s *service) {
+		s.broker.refuse("invoice", 1)
+		s.finish(t, s.route(t, s.broker, returnInvoice, func(h message.HandlerFunc) message.HandlerFunc {
+			return func(msg *message.Message) ([]*message.Message, error) {
+				outputs, err := h(msg)
+
+				return []*message.Message{outputs[0].Copy()}, err
+			}
+		}), "e1")
+
+		fixture.DeletePublished(t, s.Inbox)
+		require.Equal(t, "rows that wait", fixture.CountWaiting(t, s.DB), 0)
+	})
+}

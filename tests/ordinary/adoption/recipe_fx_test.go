@@ -1,7 +1,6 @@
 package adoption_test
 
 import (
-	"context"
 	"database/sql"
 	"time"
 
@@ -22,26 +21,16 @@ func withInbox(service ...fx.Option) fx.Option {
 			fx.Decorate(func(ib *inbox.Inbox, pub message.Publisher) (message.Publisher, error) {
 				return ib.Publisher("events", pub)
 			}),
-			fx.Module("upkeep", fx.Invoke(runInbox)), // starts before the service, and stops after it
+			fx.Module("upkeep", fx.Invoke(migrateInbox)), // starts before the service, and stops after it
 			fx.Module("service", service...),
 			fx.Invoke(func(ib *inbox.Inbox, router *message.Router) {
 				router.AddMiddleware(ib.Middleware) // after the service's middlewares
+				router.AddPlugin(ib.Plugin)
 			}),
 		),
 	)
 }
 
-func runInbox(lc fx.Lifecycle, ib *inbox.Inbox) {
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-
+func migrateInbox(lc fx.Lifecycle, ib *inbox.Inbox) {
 	lc.Append(fx.StartHook(ib.Migrate))
-	lc.Append(fx.StartHook(func() {
-		go func() { ended <- ib.Run(ctx) }()
-	}))
-	lc.Append(fx.StopHook(func() error {
-		cancel()
-
-		return <-ended
-	}))
 }

@@ -37,11 +37,11 @@ var wirings = []wiring{
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
 	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage, breaker),
 	wire(viaAddHandler, storeOrdered, audit, outputs, broadcast, deadline, idlePoisonQueue, repository),
-	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated),
+	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated, plugin),
 	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions, breaker),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout, repository),
 	wire(viaInTx, holdKeys, publishing, sharedFormerID),
-	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat),
+	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat, plugin),
 	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker),
 	wire(viaAddHandler, storeOnFailure, keptCollisions, audit, lateEventID, silenced, heartbeat),
 }

@@ -93,7 +93,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue,
-	repository, silenced, heartbeat,
+	repository, silenced, heartbeat, plugin,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -128,6 +128,8 @@ var (
 	silenced = &feature{name: "WithoutWarnings", option: inbox.WithoutWarnings("id-collision", audit.warning, lateEventID.warning)}
 	// heartbeat calls Inbox.Run, and lets an operator mark the consumer and ask for its health at each restart. Marks must change no event.
 	heartbeat = &feature{name: "heartbeat"}
+	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.
+	plugin = &feature{name: "Plugin"}
 )
 
 // Changes of identity. A process of the old version handles some events first.

@@ -106,6 +106,10 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 		s.addBroadcastHandler(t)
 	}
 
+	if w.has(plugin) {
+		s.router.AddPlugin(s.inbox.Plugin)
+	}
+
 	running.Run(t, s.router)
 	t.Cleanup(s.releaseHanging)
 	s.startHandler(t)

@@ -39,7 +39,7 @@ func main() {
 	repo := NewRepository(ib.DB())
 	buses := NewBuses(must(ib.Publisher("events", publisher)))
 	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware, timeout) // Timeout must follow the inbox
-	go ib.Run(ctx)                                                              //nolint:errcheck // Run logs its error
+	router.AddPlugin(ib.Plugin)
 
 	h := handlers{repo, buses}
 	addHandlers(router, b, h)
