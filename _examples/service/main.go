@@ -125,9 +125,10 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 		return err
 	}
 
+	router.AddPlugin(ib.Plugin)
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return consume(ctx, router) })
-	group.Go(func() error { return ib.Run(ctx) }) // deletes old events
 	group.Go(func() error { return serveHTTP(ctx, listener, readiness{ib, router, subscribers}, registry) })
 
 	return group.Wait()

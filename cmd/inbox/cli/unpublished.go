@@ -15,7 +15,7 @@ import (
 // whyUnpublished explains an empty last error.
 func whyUnpublished(lastError string) string {
 	return cmp.Or(lastError, "no error: the process stopped before it published the messages or recorded the result; "+
-		"Inbox.Run or a redelivery publishes them")
+		"a redelivery, or Inbox.Plugin on the consumer's router, publishes them")
 }
 
 func (a *app) unpublished() *cobra.Command {
@@ -26,7 +26,8 @@ func (a *app) unpublished() *cobra.Command {
 		Short: "List handled events whose messages wait to be published",
 		Long: `List handled events whose messages wait to be published, oldest first. Their
 publishing has failed, or has not finished within 30 seconds. A redelivery,
-Inbox.Run or the subscriber of a stored message tries again.
+Inbox.Plugin on the consumer's router, or the subscriber of a stored message
+tries again.
 
 To give the messages up, pass the events on:
   inbox unpublished --consumer billing --limit 0 --json | inbox discard -`,
