@@ -21,7 +21,8 @@ type tally struct {
 
 func (t tally) isRight() bool {
 	return t.handled == t.events && t.effects == t.events && t.unfinished == 0 && t.dead == t.poisoned &&
-		t.published.outputs == t.outputs && t.published.unexplained == 0 && t.waiting == 0
+		t.published.outputs == t.outputs && t.published.unexplained == 0 && t.waiting == 0 &&
+		t.published.misrouted == 0 && t.published.reordered == 0
 }
 
 // isAsFarAs ignores further copies of outputs, because a faulty inbox could send them for ever.
@@ -106,10 +107,19 @@ func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 	}
 
 	for _, s := range w.streams {
-		for _, mode := range modes {
+		used := modes
+		if w.neighbour != nil && w.neighbour.spec.Broker == s.Name() {
+			used = slices.Concat(modes, w.neighbour.spec.modes())
+		}
+
+		for _, mode := range used {
 			consumer := consumerOf(s.Name(), mode)
 			t := counts[consumer]
 			t.consumer, t.events, t.poisoned = consumer, s.published.Load(), s.poisoned.Load()
+
+			if mode == middlewareAlone {
+				t.poisoned = 0
+			}
 
 			if w.journal != nil {
 				t.outputs, t.published = t.events*outputsPerEvent[mode], w.journal.copies[consumer]

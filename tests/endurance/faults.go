@@ -22,7 +22,11 @@ type fault struct {
 // faults returns all that can happen to a service and to a server.
 func (w *world) faults(s *stream, n node) []fault {
 	all := []fault{
-		{"the service behind " + s.Name() + " is dead", s.service.kill, s.service.start},
+		{
+			"the service behind " + s.Name() + " and the neighbour are dead",
+			func() error { return errors.Join(s.service.kill(), w.neighbour.kill()) },
+			func() error { return errors.Join(s.service.start(), w.neighbour.start()) },
+		},
 		{"the service behind " + s.Name() + " stands still", s.service.freeze, s.service.wake},
 		{n.Name() + " is dead", n.Kill, n.restart},
 		{n.Name() + " cannot be reached", does(func() { n.line.LeadTo(nowhere); n.line.Cut() }), does(func() { n.line.LeadTo(hostPort.FindString(n.Addr())) })},

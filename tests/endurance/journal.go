@@ -13,7 +13,10 @@ import (
 )
 
 // output identifies a message that the handler of an event publishes.
-type output struct{ Consumer, Event, Topic string }
+type output struct {
+	Consumer, Event, Topic string
+	Call                   int // its position among the event's messages for this topic, from 0
+}
 
 // arrival is a line of the journal: a copy of an output that has been published.
 type arrival struct {
@@ -23,6 +26,8 @@ type arrival struct {
 	Process   uuid.UUID
 	Age       time.Duration // since the handler has created the message
 	Confirmed bool          // false if the publisher has returned an error
+
+	Intended, Reached string // the destinations of the handler's service and of the publishing service
 }
 
 // writeTo makes a single write, so that the lines of several processes do not mix.
@@ -40,20 +45,32 @@ type copies struct {
 	elsewhere    int64 // the first copy of another process: after a crash, or for a duplicate that came before the deletion
 	afterStall   int64 // see [memory]
 	unexplained  int64 // none of these causes, or another UUID
+
+	misrouted int64 // copies that another service has published
+	reordered int64 // see [journal.overtakes]
+	late      int64 // first copies that were old enough to be resent, which is no fault
 }
 
 func (c copies) String() string {
-	return fmt.Sprintf("%d copies after a failed publish, %d by another process, %d after a stall, %d without a cause",
-		c.afterFailure, c.elsewhere, c.afterStall, c.unexplained)
+	return fmt.Sprintf("%d copies after a failed publish, %d by another process, %d after a stall, %d without a cause; %d misrouted, %d out of order, %d late",
+		c.afterFailure, c.elsewhere, c.afterStall, c.unexplained, c.misrouted, c.reordered, c.late)
 }
 
 // add counts an arrival, given the earlier arrivals of its output.
 func (c *copies) add(a arrival, earlier []arrival) {
 	isOwn := func(e arrival) bool { return e.Process == a.Process }
 
+	if a.Reached != a.Intended {
+		c.misrouted++
+	}
+
 	switch {
 	case len(earlier) == 0:
 		c.outputs++
+
+		if a.Age >= resendAfter {
+			c.late++
+		}
 	case a.UUID != earlier[0].UUID:
 		c.unexplained++
 	case !slices.ContainsFunc(earlier, isOwn):
@@ -81,6 +98,15 @@ func createJournal(path string) (*journal, error) {
 	return &journal{file: file, arrivals: make(map[output][]arrival), copies: make(map[string]copies)}, err
 }
 
+// overtakes reports whether an output's first copy comes before the previous message of its event and topic. No other order is
+// promised here: a failure lets other topics go first, and the events have no ordering key.
+func (j *journal) overtakes(o output) bool {
+	previous := o
+	previous.Call--
+
+	return o.Call > 0 && len(j.arrivals[o]) == 0 && len(j.arrivals[previous]) == 0
+}
+
 // update counts the lines that have been added since the last call.
 func (j *journal) update() error {
 	added, err := io.ReadAll(j.file)
@@ -102,6 +128,10 @@ func (j *journal) update() error {
 		}
 
 		c := j.copies[a.Consumer]
+		if j.overtakes(a.output) {
+			c.reordered++
+		}
+
 		c.add(a, j.arrivals[a.output])
 		j.copies[a.Consumer], j.arrivals[a.output] = c, append(j.arrivals[a.output], a)
 	}

@@ -8,7 +8,8 @@
 // `make chaos` kills, freezes, disconnects and slows down everything, and fills the database's disk, in a random order that
 // -seed repeats. It also sends poison messages and messages that kill the process, and fails over to a synchronous standby.
 // Each service has a second process, which takes over what the first one loses. Its handlers also publish messages: none may be
-// lost or still wait at the end, and each further copy needs a cause.
+// lost or still wait at the end, and each further copy needs a cause. A neighbour on the same tables leaves messages waiting.
+// Each message must reach its own service's publisher, in the order of its handler's calls.
 package main
 
 import (
@@ -60,6 +61,8 @@ func main() {
 	flag.StringVar(&service.BrokerAddr, "broker-addr", "", "internal")
 	flag.StringVar(&service.DSN, "dsn", "", "internal")
 	flag.StringVar(&service.Journal, "journal", "", "internal")
+	flag.BoolVar(&service.IsNeighbour, "neighbour", false, "internal")
+	flag.Int64Var(&service.AcksUntil, "acks-until", 0, "internal")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -81,14 +84,15 @@ func main() {
 type world struct {
 	settings
 
-	dir      string
-	database node
-	disk     *disk    // of the database; nil: it has none of its own
-	cluster  *cluster // nil without a standby
-	journal  *journal // nil without -chaos
-	db       *database
-	streams  []*stream
-	ends     []func() error // stop what was started
+	dir       string
+	database  node
+	disk      *disk    // of the database; nil: it has none of its own
+	cluster   *cluster // nil without a standby
+	journal   *journal // nil without -chaos
+	db        *database
+	streams   []*stream
+	neighbour *service       // nil without -chaos
+	ends      []func() error // stop what was started
 }
 
 // node is a server, and the wire through which the services reach it, so that it can fail; nil without -chaos.
@@ -251,6 +255,10 @@ func (w *world) start(ctx context.Context) (err error) {
 				return err
 			}
 		}
+	}
+
+	if w.chaos {
+		return w.startNeighbour()
 	}
 
 	return nil

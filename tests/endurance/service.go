@@ -58,7 +58,29 @@ func openInbox(db *sql.DB, e engine, mode string, opts ...inbox.Option) (*inbox.
 func consumerOf(broker, mode string) string { return broker + " " + mode }
 
 // serviceSpec tells a process which service it is. Its handlers publish only if it has a journal.
-type serviceSpec struct{ Broker, BrokerAddr, Database, DSN, Journal string }
+type serviceSpec struct {
+	Broker, BrokerAddr, Database, DSN, Journal string
+
+	IsNeighbour bool
+	AcksUntil   int64 // the Unix time until which the neighbour acks an event after a failed publish
+}
+
+func (spec serviceSpec) modes() []string {
+	if spec.IsNeighbour {
+		return []string{middlewareAlone}
+	}
+
+	return modes
+}
+
+// destination names the broker that the service's publisher stands for.
+func (spec serviceSpec) destination() string {
+	if spec.IsNeighbour {
+		return "neighbour"
+	}
+
+	return spec.Broker
+}
 
 // run is a service with a handler for each mode.
 func (spec serviceSpec) run(ctx context.Context) error {
@@ -83,20 +105,20 @@ func (spec serviceSpec) run(ctx context.Context) error {
 	var journal *journalPublisher
 
 	if spec.Journal != "" {
-		if journal, err = openJournalPublisher(spec.Journal); err != nil {
+		if journal, err = openJournalPublisher(spec.Journal, spec.destination()); err != nil {
 			return err
 		}
 		defer journal.file.Close()
 		defer timing.Set(db, relayTiming)()
 	}
 
-	for _, mode := range modes {
+	for _, mode := range spec.modes() {
 		ib, err := openInbox(db, used, mode, inbox.WithLogger(log))
 		if err != nil {
 			return err
 		}
 
-		h := handler{engine: used, consumer: consumerOf(spec.Broker, mode)}
+		h := handler{engine: used, consumer: consumerOf(spec.Broker, mode), destination: spec.destination()}
 
 		if journal != nil {
 			if h.events, err = ib.Publisher("events", journal); err != nil {
@@ -104,11 +126,17 @@ func (spec serviceSpec) run(ctx context.Context) error {
 			}
 		}
 
-		go ib.Run(ctx) //nolint:errcheck // it logs its error
+		router.AddPlugin(ib.Plugin)
 
 		sub, err := spec.subscriber(mode, log)
 		if err != nil {
 			return err
+		}
+
+		if mode == middlewareAlone {
+			router.AddConsumerHandler(h.consumer, topic, sub, h.handleHarmless).AddMiddleware(spec.ackUnpublished, ib.Middleware)
+
+			continue
 		}
 
 		opts := []inbox.SubscriberOption{inbox.WithConcurrency(64), inbox.WithLease(lease), inbox.WithBackoff(time.Second, time.Second)}
@@ -143,9 +171,10 @@ func (spec serviceSpec) run(ctx context.Context) error {
 
 // handler writes the effect of an event.
 type handler struct {
-	engine   engine
-	consumer string
-	events   message.Publisher // nil: the handler publishes nothing
+	engine      engine
+	consumer    string
+	destination string
+	events      message.Publisher // nil: the handler publishes nothing
 }
 
 func (h handler) handle(msg *message.Message) error {
@@ -153,8 +182,8 @@ func (h handler) handle(msg *message.Message) error {
 
 	write := func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, h.engine.insert, h.consumer, msg.UUID)
-		if err == nil && h.events != nil {
-			err = h.events.Publish(sentTopic, newOutput(ctx, h.consumer, msg))
+		for call := 0; call < calls && err == nil && h.events != nil; call++ {
+			err = h.events.Publish(sentTopic, h.newOutput(msg, call))
 		}
 
 		if err != nil {
@@ -176,7 +205,7 @@ func (h handler) handleAndReturn(msg *message.Message) ([]*message.Message, erro
 		return nil, err
 	}
 
-	return []*message.Message{newOutput(msg.Context(), h.consumer, msg)}, nil
+	return []*message.Message{h.newOutput(msg, 0)}, nil
 }
 
 // service is a process that can be killed, frozen and started again.
@@ -202,7 +231,7 @@ func (s *service) start() error {
 	defer log.Close()
 
 	s.cmd = exec.Command(self, "-service", s.spec.Broker, "-broker-addr", s.spec.BrokerAddr, "-database", s.spec.Database, "-dsn", s.spec.DSN,
-		"-journal", s.spec.Journal)
+		"-journal", s.spec.Journal, fmt.Sprint("-neighbour=", s.spec.IsNeighbour), fmt.Sprint("-acks-until=", s.spec.AcksUntil))
 	s.cmd.Stderr = log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // which keeps the Ctrl-C of a terminal away
 
