@@ -15,8 +15,8 @@ import (
 //
 //	router.AddPlugin(ib.Plugin)
 //
-// When the router stops, the plugin waits for up to 10 s for running messages, and records which outputs have been published, all
-// before the router's Run returns. A clean shutdown therefore repeats no message. Close the database afterwards.
+// When the router stops, the plugin records which outputs have been published before the router's Run returns, so a clean shutdown
+// repeats no message. That delays the router by at most 4 s. Close the database afterwards.
 //
 // The plugin also tells the inbox the names of the router's handlers, including handlers that are added later. The process then
 // reports these consumers before their first message, and publishes waiting messages only for its own consumers. A consumer that
@@ -38,7 +38,7 @@ func (ib *Inbox) Plugin(r *message.Router) error {
 }
 
 func (ib *Inbox) newRouters() *plugin.Routers {
-	return &plugin.Routers{Grace: ib.db.Timing.CloseGrace, Work: func(ctx context.Context) {
+	return &plugin.Routers{Grace: ib.db.Timing.Resign, Work: func(ctx context.Context) {
 		_ = ib.Run(ctx) // which logs its error
 	}}
 }

@@ -26,6 +26,7 @@ func TestCleanDeployments(t *testing.T) {
 			for event := range 5 {
 				own := testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
 				own.SetDuration(t, "Forget", time.Hour)
+				own.SetDuration(t, "Resign", require.Patience)
 				s.pool = &repository{DB: own.DB, tables: own}
 
 				in := s.start(t, publishInvoice)

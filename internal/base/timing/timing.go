@@ -77,7 +77,7 @@ type Durations struct {
 	Silence time.Duration
 	// UpkeepRetry is the pause after the first failed pass of a duty. It doubles with each failure.
 	UpkeepRetry time.Duration
-	// Resign limits giving up the upkeep's lease. If that fails, the lease expires.
+	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. It is also the plugin's Grace.
 	Resign time.Duration
 	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.
 	UpkeepWarning time.Duration

@@ -19,7 +19,8 @@ import (
 type Routers struct {
 	// Work runs once for each running router.
 	Work func(ctx context.Context)
-	// Grace limits how long the work continues for messages that are still running after the router's last subscription has ended.
+	// Grace limits the wait for running messages after a router's last subscription has ended. It must be short, because a message
+	// may be waiting for the router to close its publisher. The work then gets three times as long to end.
 	Grace time.Duration
 
 	inUse atomic.Bool
@@ -38,6 +39,14 @@ func (rs *Routers) Add(r *message.Router) {
 
 // InUse reports whether any router has ever had the plugin.
 func (rs *Routers) InUse() bool { return rs.inUse.Load() }
+
+// HaveStopped reports whether routers have run, and none is running now.
+func (rs *Routers) HaveStopped() bool {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+
+	return rs.running != nil && len(rs.running) == 0
+}
 
 // Handlers returns the names of the running handlers, and for each handler whether it has had a message.
 //
@@ -118,9 +127,11 @@ func (r *router) begin() *subscription {
 func (r *router) startWork() {
 	ctx, cancel := context.WithCancel(context.Background())
 
-	var work sync.WaitGroup
+	ended := make(chan struct{})
 
-	work.Go(func() {
+	go func() {
+		defer close(ended)
+
 		select {
 		case <-r.Running():
 		case <-ctx.Done():
@@ -129,11 +140,15 @@ func (r *router) startWork() {
 		if r.IsRunning() {
 			r.all.Work(ctx)
 		}
-	})
+	}()
 
 	r.stopWork = func() {
 		cancel()
-		work.Wait()
+
+		select {
+		case <-ended:
+		case <-time.After(3 * r.all.Grace):
+		}
 	}
 
 	if r.all.running == nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -25,16 +26,18 @@ type Failures map[Destination]error
 var ErrBlocked = errors.New("an earlier event's message has failed")
 
 // PublishKept publishes one publication of a committed event, and does not change it. It skips the destinations in failed, and adds a
-// destination that fails. Messages that were read from the database get the values of ctx.
+// destination that fails. Messages that were read from the database get the values of ctx. For limit, see [CancelAfter].
 //
 // It returns the publication for a later attempt, or nil if the messages are out and are no reply.
-func (ps *Publishers) PublishKept(ctx context.Context, ev identity.Event, p wire.Publication, failed Failures) (left *wire.Publication, err error) {
+func (ps *Publishers) PublishKept(
+	ctx context.Context, ev identity.Event, p wire.Publication, limit time.Duration, failed Failures,
+) (left *wire.Publication, err error) {
 	to := Destination{p.Publisher, p.Topic}
 	if failed[to] != nil {
 		return &p, nil
 	}
 
-	switch p.Messages, err = ps.publish(ctx, p); {
+	switch p.Messages, err = ps.publish(ctx, p, limit); {
 	case err != nil:
 		failed[to] = err
 
@@ -53,7 +56,7 @@ func IsReply(p wire.Publication) bool {
 }
 
 // publish gives copies of the messages to the broker's publisher, and returns the messages for a later attempt.
-func (ps *Publishers) publish(ctx context.Context, p wire.Publication) ([]*message.Message, error) {
+func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit time.Duration) ([]*message.Message, error) {
 	ps.mu.RLock()
 	publisher := ps.byName[p.Publisher]
 	ps.mu.RUnlock()
@@ -62,13 +65,13 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication) ([]*messa
 		return p.Messages, errors.New("this process has no publisher of that name; create it with Inbox.Publisher before handlers start")
 	}
 
-	given, limit := ps.Detach(ctx, p.Messages), ps.Limit(p.Messages)
-	timer := CancelAfter(limit, given)
+	given := ps.Detach(ctx, p.Messages)
+	stop := CancelAfter(limit, given)
 
 	ps.observe(given, true)
 
 	err := call.Recover(func() error { return publisher.broker.Publish(p.Topic, given...) })
-	if !timer.Stop() && errors.Is(identity.Usable(err), context.Canceled) { // which a router would not log
+	if !stop() && errors.Is(identity.Usable(err), context.Canceled) { // which a router would not log
 		err = limitError(limit)
 	}
 

@@ -8,25 +8,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Limit returns how long a publisher may take for one call: [Host].Timeout, and a thirtieth of it for each further message. A later
-// deadline of the handler still applies.
-func (ps *Publishers) Limit(messages []*message.Message) time.Duration {
-	const share = 30
-
-	limit := ps.host.Timeout + time.Duration(len(messages)-1)*(ps.host.Timeout/share)
-
-	for _, msg := range messages {
-		if deadline, ok := msg.Context().Deadline(); ok {
-			limit = max(limit, time.Until(deadline))
-		}
+// CancelAfter ends the contexts of messages after limit, unless stop is called. A deadline would also end them after a
+// successful call, when a Pub/Sub may have passed them on. A limit of 0 ends nothing.
+func CancelAfter(limit time.Duration, messages []*message.Message) (stop func() (inTime bool)) {
+	if limit == 0 {
+		return func() bool { return true }
 	}
 
-	return limit
-}
-
-// CancelAfter ends the contexts of messages after limit, unless the timer is stopped. A deadline would also end them after a
-// successful call, when a Pub/Sub may have passed them on.
-func CancelAfter(limit time.Duration, messages []*message.Message) *time.Timer {
 	var cancels []context.CancelCauseFunc
 
 	for _, msg := range messages {
@@ -41,7 +29,7 @@ func CancelAfter(limit time.Duration, messages []*message.Message) *time.Timer {
 		for _, cancel := range cancels {
 			cancel(limitError(limit))
 		}
-	})
+	}).Stop
 }
 
 func limitError(limit time.Duration) error {

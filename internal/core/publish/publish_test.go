@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -83,29 +82,13 @@ func publishAll(ctx context.Context, ps *publish.Publishers, kept []wire.Publica
 	failed := make(publish.Failures)
 
 	for _, p := range kept {
-		staying, failure := ps.PublishKept(ctx, identity.Event{}, p, failed)
+		staying, failure := ps.PublishKept(ctx, identity.Event{}, p, 0, failed)
 		if err = errors.Join(err, failure); staying != nil {
 			left = append(left, *staying)
 		}
 	}
 
 	return left, err
-}
-
-func TestTheLimitGrowsWithTheCallAndTheHandlersDeadline(t *testing.T) {
-	t.Parallel()
-
-	ps, call := publish.New(publish.Host{Timeout: 30 * time.Second}), messages("A", "B", "C")
-	if got := ps.Limit(call); got != 32*time.Second {
-		t.Errorf("three messages get %s", got)
-	}
-
-	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-	defer cancel()
-
-	if call[0].SetContext(ctx); ps.Limit(call) < time.Hour/2 {
-		t.Errorf("a handler with an hour gets %s", ps.Limit(call))
-	}
 }
 
 func TestEachMessageOfACallFollowsItsOwnContext(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -24,8 +23,6 @@ type Host struct {
 	Closing func()
 	// Detach returns a context with the values of a handler's context, but without its transaction and cancellation.
 	Detach func(ctx context.Context) context.Context
-	// Timeout is the base of [Publishers.Limit].
-	Timeout time.Duration
 }
 
 // Publishers are the publishers of one inbox. It is safe for concurrent use.

@@ -13,10 +13,10 @@ import (
 // handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing about them,
 // because a Timeout middleware ends that context before the router publishes.
 type handover struct {
-	msg      *message.Message // gets no answer if a middleware has given the inbox a copy
-	returned []*message.Message
-	ended    chan struct{} // also closed when the router's publisher has reported its result
-	limit    *time.Timer   // ends the contexts of the returned messages
+	msg       *message.Message // gets no answer if a middleware has given the inbox a copy
+	returned  []*message.Message
+	ended     chan struct{} // also closed when the router's publisher has reported its result
+	stopLimit func() bool   // keeps the contexts of the returned messages from ending
 
 	// withError is set if the messages come with an error. They then reach the router only if a PoisonQueue passes them on.
 	withError bool
@@ -28,7 +28,7 @@ func newHandover(msg *message.Message, returned []*message.Message, limit time.D
 	}
 
 	return &handover{
-		msg: msg, ended: make(chan struct{}), limit: publish.CancelAfter(limit, returned),
+		msg: msg, ended: make(chan struct{}), stopLimit: publish.CancelAfter(limit, returned),
 		returned: slices.Clone(returned), // a middleware may filter the slice in place
 	}
 }

@@ -3,6 +3,7 @@ package relay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -30,6 +31,8 @@ type progress struct {
 	turnAt, calledAt time.Time // when the latest turn and the latest call of a publisher began
 	callLimit        time.Duration
 	isResending      bool // the latest turn is that of Inbox.Run
+
+	backoff time.Duration // before the router gets failed messages again; belongs to the turn
 
 	changes, saved int // the database lacks a change if these differ
 	usedAt         time.Time
@@ -199,7 +202,13 @@ func (p *progress) noteResult(result publish.Result) {
 
 	p.noteFailure(identity.LastError(result.Err), true)
 
-	if result.Publisher != "" && p.left.Routed == nil && slices.Equal(uuidsOf(result.Messages), uuidsOf(p.left.Returned)) {
+	switch {
+	case result.Publisher == "" || !slices.Equal(uuidsOf(result.Messages), uuidsOf(p.left.Returned)):
+	case errors.Is(result.Err, publish.ErrRefused) && p.left.Stamp != 0 && p.turn == nil:
+		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take the event.
+		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
+		p.dropReturned()
+	case p.left.Routed == nil:
 		p.left.Routed, p.left.Returned = &result.Publication, publish.WithAddedMetadata(p.left.Returned, result.Messages)
 		p.changes++
 	}
@@ -207,7 +216,7 @@ func (p *progress) noteResult(result publish.Result) {
 
 func (p *progress) endHandover() {
 	if h := p.handover; h != nil {
-		h.limit.Stop()
+		h.stopLimit()
 		close(h.ended)
 	}
 
@@ -245,8 +254,8 @@ func (p *progress) dropReturned() {
 	p.changes++
 }
 
-// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: 831fe428
-// turns failed returned messages into a publication, and a middleware may have added or removed messages before that.
+// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: returned
+// messages may have become a publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&

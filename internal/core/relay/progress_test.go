@@ -136,3 +136,33 @@ func TestProgressOfAnotherProcessIsAddedToTheKnownProgress(t *testing.T) {
 		})
 	}
 }
+
+func TestRefusedReturnedMessagesBecomeAPublication(t *testing.T) {
+	t.Parallel()
+
+	p := newProgress(wire.Outputs{Stamp: 1, Returned: callOf("r").Messages})
+	if p.noteResult(publish.Result{Publication: callOf("r"), Err: publish.ErrRefused}); len(p.left.Kept) != 1 || len(p.left.Returned) != 0 {
+		t.Errorf("left is %+v", p.left)
+	}
+}
+
+func TestTheLimitOfACall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &Relay{DB: &store.DB{Timing: timing.Default()}}
+		within := func(d time.Duration) context.Context {
+			ctx, cancel := context.WithTimeout(t.Context(), d)
+			t.Cleanup(cancel)
+
+			return ctx
+		}
+
+		for handler, want := range map[context.Context]time.Duration{
+			nil: 32 * time.Second, within(time.Second): 32 * time.Second, within(time.Hour): time.Hour, t.Context(): 0,
+		} {
+			if got := r.beginCall(new(progress), Delivery{HandlerContext: handler}, callOf("abc").Messages); got != want {
+				t.Errorf("%v: three messages get %s, want %s", handler, got, want)
+			}
+		}
+	})
+}

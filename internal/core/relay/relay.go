@@ -38,8 +38,8 @@ type Relay struct {
 	Publishers *publish.Publishers
 	// Handles reports whether this process has a consumer with the given printable name.
 	Handles func(consumer string) bool
-	// HasPlugin reports whether a router has inbox.Plugin.
-	HasPlugin func() bool
+	// HasPlugin reports whether a router has inbox.Plugin, and HasStopped whether all such routers have stopped.
+	HasPlugin, HasStopped func() bool
 
 	mu        sync.Mutex
 	events    map[identity.Key]*progress
@@ -75,8 +75,8 @@ type Delivery struct {
 	Leased bool
 	// IsNested is set if another handler gets the returned messages, and may still fail.
 	IsNested bool
-	// IsDuplicate is set if Outputs were read from the database.
-	IsDuplicate bool
+	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
+	HandlerContext context.Context
 	// NoteError gets the error of the router's publisher. It may be nil.
 	NoteError func(error)
 
@@ -90,7 +90,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	p, left, isFirst := r.takeTurn(ctx, d)
 
 	defer func() {
-		if d.Message != nil && ctx.Err() != nil { // the router is closing, and the process may exit before the next save
+		if d.Message != nil && (ctx.Err() != nil || r.HasStopped()) { // the router is closing, and the process may exit before the next save
 			r.Save()
 		}
 	}()
@@ -106,7 +106,12 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		return nil, err
 	}
 
-	if returned = d.Outputs.Returned; !isFirst || d.IsDuplicate {
+	if left.Routed != nil && d.NoteError == nil { // a broker may redeliver at once, and Retry does not see the router's failures
+		p.backoff = min(2*p.backoff+store.RetryPause, time.Second)
+		store.Sleep(ctx, p.backoff)
+	}
+
+	if returned = d.Outputs.Returned; !isFirst || d.HandlerContext == nil {
 		returned = r.Publishers.Detach(ctx, left.Returned)
 	}
 
@@ -119,9 +124,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 // the router's failed call. A delivery leaves that call to its router, so that an error does not reach Retry or a PoisonQueue.
 func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs) (err error) {
 	call := func(publication wire.Publication) *wire.Publication {
-		r.locked(func() { p.noteCall(r.Publishers.Limit(publication.Messages)) })
-
-		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, d.failed)
+		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, r.beginCall(p, d, publication.Messages), d.failed)
 		if failure != nil {
 			err = errors.Join(err, failure)
 		}
@@ -150,6 +153,27 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 	})
 
 	return err
+}
+
+// beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a thirtieth of it
+// for each further message, but not before the handler's deadline. It returns 0 for the first attempt of a handler without a deadline,
+// whose publisher may be waiting for a slow receiver.
+func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) time.Duration {
+	const share = 30
+
+	deadline, hasDeadline := messages[0].Context().Deadline()
+	if !hasDeadline && d.HandlerContext != nil {
+		deadline, hasDeadline = d.HandlerContext.Deadline()
+	}
+
+	limit := max(r.DB.Timing.Send+time.Duration(len(messages)-1)*(r.DB.Timing.Send/share), time.Until(deadline))
+	r.locked(func() { p.noteCall(limit) })
+
+	if !hasDeadline && d.HandlerContext != nil {
+		return 0
+	}
+
+	return limit
 }
 
 // Publishing returns the events whose deliveries have been publishing for a while, which other processes must not resend.
@@ -221,14 +245,10 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 	uuids := uuidsOf(returned)
 
 	if topic != "" && !d.IsNested && !isClosed(d.Message.Acked()) {
-		limit := r.Publishers.Limit(returned)
-		h := newHandover(d.Message, returned, limit)
+		h := newHandover(d.Message, returned, r.beginCall(p, d, returned))
 		h.withError = withError && d.NoteError == nil // a subscriber of the inbox keeps the error from the router
 
-		r.update(p, func() {
-			p.handover = h
-			p.noteCall(limit)
-		})
+		r.update(p, func() { p.handover = h })
 	}
 
 	publish.OnResult(returned, func(result publish.Result) {

@@ -85,6 +85,17 @@ func (withoutQueue) Subscribe(context.Context, string) (<-chan *message.Message,
 	return nil, errNoQueue
 }
 
+// closeSignal is a publisher that only tells when it is closed.
+type closeSignal chan struct{}
+
+func (closeSignal) Publish(string, ...*message.Message) error { return nil }
+
+func (c closeSignal) Close() error {
+	close(c)
+
+	return nil
+}
+
 func TestPlugin(t *testing.T) {
 	t.Parallel()
 
@@ -172,6 +183,30 @@ func TestPlugin(t *testing.T) {
 		// Watermill keeps a goroutine until every handler has run.
 		orders.Subscriber = running.NewBroker()
 		require.OK(t, router.RunHandlers(t.Context()))
+	})
+
+	testdb.ForEach(t, []testdb.Engine{testdb.Default()}, "lets a router stop while its handler hangs, and still records it", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Forget", time.Hour)
+		db.SetDuration(t, "Resign", time.Millisecond)
+
+		s, orders, closed := plugged{fixture.New(t, db)}, running.NewBroker(), make(closeSignal)
+		events, err := s.Inbox.Publisher("events", new(fixture.Invoicing))
+		require.OK(t, err)
+
+		router, began := s.newRouter(t), make(chan struct{})
+		router.AddHandler("billing", "orders", orders, "invoices", closed, func(msg *message.Message) ([]*message.Message, error) {
+			close(began)
+			<-closed
+
+			return nil, events.Publish("paid", message.NewMessageWithContext(msg.Context(), "invoice", nil))
+		})
+
+		stop := running.Run(t, router)
+		orders <- message.NewMessage("e1", nil)
+		require.Await(t, "the handler", began)
+		stop()
+
+		require.Equal(t, "events and saved outputs", []int{s.Count(t, "inbox"), s.Count(t, "inbox_outputs")}, []int{1, 0})
 	})
 
 	testdb.ForEachDialect(t, "fails the router if the tables do not exist", func(t *testing.T, db *testdb.DB) {
