@@ -67,6 +67,17 @@ var (
 		Harmless: "if the lock does not protect those writes.",
 	})
 
+	Serializable = poolCode.add(Warning{
+		Name:    "serializable-handler",
+		Problem: "Inbox now runs a handler at SERIALIZABLE, where its reads lock their rows, so other requests can wait or deadlock",
+		Fix:     "move its reads before its first write or lock, or choose a level with WithConsumerTxOptions",
+		Guess:   true,
+
+		Why:      "On MySQL or MariaDB, a handler needs both current rows and gap locks or a stable view. The field `call_site` names the statement.",
+		Remedy:   "See [isolation levels](mysql.md#isolation-levels).",
+		Harmless: "if nothing else writes the rows that the handler reads.",
+	})
+
 	Polling = poolCode.add(Warning{
 		Name:    "serializable-polling",
 		Problem: "Inbox runs a handler at SERIALIZABLE, where a read that it keeps repeating blocks changes of its rows",

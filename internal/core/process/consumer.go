@@ -1,12 +1,9 @@
 package process
 
 import (
-	"context"
 	"database/sql"
 	"sync/atomic"
 	"time"
-
-	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
@@ -19,9 +16,12 @@ import (
 // trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
 	guarded         atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
-	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot; then it also avoids batches
+	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
 	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
+	needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
+
+	longTurns           atomic.Bool  // the handler's goroutines wait longer for each other's transactions
 	publishes           atomic.Bool  // the handler has used inbox.Publisher
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	hasDeadlocked       atomic.Bool  // see deadlockWatch
@@ -34,7 +34,6 @@ type consumer struct {
 
 // settings are the transaction settings that the inbox has chosen for one event.
 type settings struct {
-	longTurns bool               // the handler's goroutines wait longer for each other's transactions
 	guarded   bool               // each statement gets a savepoint
 	isolation sql.IsolationLevel // sql.LevelDefault if none was chosen
 	patience  time.Duration      // see [session.Session.Patience]
@@ -67,8 +66,11 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 
 	s := &c.settings
 
-	if t.Session.NeedsLongerTurns() && !s.longTurns {
-		s.longTurns = true
+	if t.Session.NeedsLongerTurns() && !t.hasLongTurns {
+		if !c.consumer.longTurns.Swap(true) {
+			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, and now runs "+
+				"these transactions one after another", c.Event.LogFields())
+		}
 
 		return true
 	}
@@ -103,96 +105,8 @@ func (p *Processor) learnGuards(c *Call) {
 	}
 }
 
-// chooseBatchIsolation raises a batch from the server's REPEATABLE READ to SERIALIZABLE, because its later members would read from
-// the snapshot of the first. It asks for the server's level once per consumer.
-func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
-	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
-	if len(t.Members) == 1 || !ok || t.options != nil && t.options.Isolation != sql.LevelDefault {
-		return nil
-	}
-
-	known := &t.Members[0].Call.consumer.serverIsolation
-	if known.Load() == nil {
-		tx, err := t.p.DB.Begin(ctx, nil)
-		if err != nil {
-			return err
-		}
-
-		level, err := keeper.DefaultIsolation(ctx, tx)
-		if tx.End(err); err != nil {
-			return err
-		}
-
-		known.Store(&level)
-	}
-
-	if *known.Load() == sql.LevelRepeatableRead {
-		t.options, t.isolation = &sql.TxOptions{Isolation: sql.LevelSerializable}, sql.LevelSerializable
-	}
-
-	return nil
-}
-
-// learnFromBatch follows a transaction. A handler that has needed another level in a batch may need no other level alone.
-func (t *Transaction) learnFromBatch(cause error) {
-	if cause != nil && t.Store.Batch && t.Session.NeededIsolation() != sql.LevelDefault {
-		t.p.AvoidBatches(t.running.Load().Call)
-	}
-}
-
-// AvoidBatches makes the consumer of a call run its events alone, at their usual isolation level.
-func (p *Processor) AvoidBatches(c *Call) { p.learnIsolation(c, sql.LevelDefault) }
-
-// AvoidsBatches reports whether the call's consumer has needed a newer snapshot than a batch can give it.
-func (c *Call) AvoidsBatches() bool { return c.consumer.isolation.Load() != nil }
-
 // HasPublished reports whether the call's consumer has given a message to inbox.Publisher.
 func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
-
-// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
-// handler may take another path.
-func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
-	if before := c.consumer.isolation.Load(); before != nil && level <= *before || !c.consumer.isolation.CompareAndSwap(before, &level) {
-		return
-	}
-
-	p.DB.Settings.Logger.Info("Inbox now runs a handler without batches and at this isolation level, because it could read from an outdated "+
-		"snapshot; WithConsumerTxOptions sets a level from the start", c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
-}
-
-// NoteUnfitIsolation implements [session.Handler].
-func (tx *Tx) NoteUnfitIsolation(kept sql.IsolationLevel) {
-	warning := advice.OutdatedSnapshot
-	if kept == sql.LevelSerializable {
-		warning = advice.Polling
-	}
-
-	tx.transaction.p.Advice.WarnAt(warning, tx.Call.Event.Event, nil)
-}
-
-// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and
-// otherwise sql.LevelDefault.
-func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
-	chosen = c.settings.isolation
-	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
-		chosen = *learned
-	}
-
-	if chosen != sql.LevelDefault {
-		return &sql.TxOptions{Isolation: chosen}, chosen
-	}
-
-	return p.ConfiguredOptions(c), chosen
-}
-
-// ConfiguredOptions returns the transaction options that the user has set for a call's consumer, or nil.
-func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
-	if opts, ok := p.ConsumerOptions[c.Event.Consumer]; ok {
-		return opts
-	}
-
-	return p.Options
-}
 
 // cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a savepoint.
 // Omitting savepoints again risks one failed batch, which wastes far fewer calls.

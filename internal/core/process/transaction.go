@@ -31,6 +31,7 @@ type Transaction struct {
 	running    atomic.Pointer[Tx] // the member whose handler was called last; nil if no user code has run
 	unfinished *Tx                // the member whose handler is running or has failed, or nil
 
+	hasLongTurns    bool // see consumer
 	idleLimitLifted bool // see learnIdleLimit
 	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
 	deadlocked      bool // see deadlockWatch
@@ -78,7 +79,9 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	t.Store.Batch, t.Store.ShardKey = len(t.Members) > 1, first.Event.ShardKey
 	t.Session = session.New(ctx, t.Store, t.p.DB.Engine, t.options)
 
-	if t.Session.SetTurnLimit(t.p.DB.Timing.Turn); first.settings.longTurns {
+	t.Session.SetTurnLimit(t.p.DB.Timing.Turn)
+
+	if t.hasLongTurns = first.consumer.longTurns.Load(); t.hasLongTurns {
 		t.Session.SetTurnLimit(t.p.DB.Timing.LongTurn)
 	}
 
@@ -146,7 +149,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 
 	t.Stop(cause)
 	t.learnIdleLimit()
-	t.learnFromBatch(cause)
+	t.learnForBatches()
 
 	if mayHaveCommitted || cause != nil && t.mayHideCommit(ctx) {
 		t.RescueOutputs()

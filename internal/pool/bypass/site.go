@@ -19,14 +19,14 @@ func (h *Handler) WarnOfCallSite(w advice.Warning) {
 		return
 	}
 
-	if site := callSite(); !h.Advice.HasWarned(w, site) {
+	if site := CallSite(); !h.Advice.HasWarned(w, site) {
 		h.Advice.WarnIn(site, w, errors.New("the context was dropped at or before "+site), h.Fields().Add(watermill.LogFields{"call_site": site}))
 	}
 }
 
-// callSite returns the file and line of the innermost call in the service's own code. It skips dependencies, such as an
+// CallSite returns the file and line of the innermost call in the service's own code. It skips dependencies, such as an
 // ORM, unless the whole handler is in a dependency.
-func callSite() string {
+func CallSite() string {
 	var (
 		stack        [128]uintptr
 		inDependency string

@@ -38,7 +38,7 @@ func (s *Statement) Report(query *sqltext.Statement) {
 // it counts as the handler's failure and not as an outage. A handler may ignore the failure of a deliberate statement,
 // except in a batch, where the batch's other handlers may be the cause.
 func (s *Statement) fail(problem, fix string) error {
-	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s", callSite(), problem, fix)
+	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s", CallSite(), problem, fix)
 	if !s.Deliberate || s.Tx.Batch {
 		s.Session.Fail(err)
 	}
@@ -112,7 +112,7 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 // giveWay makes the inbox repeat the handler. That is no warning, because correct code can need a second connection too.
 func (s *Statement) giveWay(size int) error {
-	site := callSite()
+	site := CallSite()
 	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and gets no connection "+
 		"of the pool of %d", site, size)
 

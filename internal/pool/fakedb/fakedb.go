@@ -100,6 +100,9 @@ func (h *Handler) GuardsStatements() bool { return h.Guards.Load() }
 // NoteEarlyUnlock sets UnlockedEarly.
 func (h *Handler) NoteEarlyUnlock() { h.UnlockedEarly.Store(true) }
 
+// NoteSerializable does nothing.
+func (*Handler) NoteSerializable() {}
+
 // NoteUnfitIsolation sets UnfitIsolation.
 func (h *Handler) NoteUnfitIsolation(sql.IsolationLevel) { h.UnfitIsolation.Store(true) }
 

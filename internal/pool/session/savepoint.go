@@ -36,6 +36,7 @@ type savepoint struct {
 	ended         bool
 	overtakenBy   []string // see Scope.overtake
 	abortedBy     error    // after this error the server accepts only a rollback; kept until Commit or Rollback
+	accesses      accesses
 }
 
 // InTxPrefix begins the name of an inbox.InTx's savepoint. A number follows, which is 1 for the outermost savepoint.

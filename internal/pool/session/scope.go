@@ -23,6 +23,8 @@ type Handler interface {
 	NoteEarlyUnlock()
 	// NoteUnfitIsolation is called when the handler needs another isolation level, but must keep the given level.
 	NoteUnfitIsolation(kept sql.IsolationLevel)
+	// NoteSerializable is called by the statement for which the handler is repeated at SERIALIZABLE.
+	NoteSerializable()
 }
 
 // Scope is a handler's access to a session, either directly or inside a savepoint. It is safe for concurrent use.

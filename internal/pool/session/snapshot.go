@@ -13,10 +13,10 @@ import (
 // all plain reads from the snapshot of the first read. So the session admits only what is known to give the pool's result:
 //
 //	REPEATABLE READ  one unbroken run of reads, with any writes and locks before and after it
-//	READ COMMITTED   reads outside the user's transactions, and inserts of given values
+//	READ COMMITTED   whatever needs neither gap locks nor a stable view, see [accesses.admit]
 //
-// Anything else needs SERIALIZABLE. Only a handler that may be waiting for another commit gets READ COMMITTED, because a snapshot
-// hides that commit, and the locks of SERIALIZABLE block it.
+// Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that seems to wait for
+// another commit returns from there to READ COMMITTED. tests/ordinary/levels_test.go runs the known cases at each level.
 
 // SnapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
 type SnapshotKeeper interface {
@@ -35,7 +35,40 @@ func (e *IsolationError) Error() string {
 type snapshot struct {
 	taken    bool // a statement may have taken it
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
+
+	hasRead, needsGapLocks bool // at any level; see [Session.LocksAndReads]
 }
+
+// accesses follows the statements of a transaction of the user. On a pool, any other statement is a transaction of its own.
+type accesses struct{ hasRead, hasLockedRange bool }
+
+// admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the view of the
+// first read, and a statement after a write by key may expect that nobody has added a row with that key.
+func (a *accesses) admit(access sqltext.Access) (ok bool) {
+	switch access {
+	case sqltext.NoAccess:
+		ok = true
+	case sqltext.SnapshotRead:
+		ok, a.hasRead = !a.hasRead && !a.hasLockedRange, true
+	case sqltext.ValuesInsert, sqltext.RowWrite:
+		ok = !a.hasLockedRange
+	case sqltext.KeyedWrite:
+		ok, a.hasLockedRange = !a.hasLockedRange, true
+	}
+
+	return ok
+}
+
+// LocksAndReads reports whether READ COMMITTED could have falsified a statement of the handlers, and whether they have sent a read
+// that takes locks only at SERIALIZABLE.
+func (s *Session) LocksAndReads() (needsGapLocks, hasRead bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.needsGapLocks(), s.snapshot.hasRead
+}
+
+func (s *Session) needsGapLocks() bool { return s.snapshot.needsGapLocks || s.exposed.Load() }
 
 // admit records an access, and reports whether REPEATABLE READ gives the pool's result for it.
 func (s *snapshot) admit(access sqltext.Access) (ok bool) {
@@ -46,7 +79,7 @@ func (s *snapshot) admit(access sqltext.Access) (ok bool) {
 		s.taken = true
 
 		return !s.outdated
-	case sqltext.ValuesInsert, sqltext.CurrentAccess:
+	case sqltext.ValuesInsert, sqltext.RowWrite, sqltext.KeyedWrite, sqltext.CurrentAccess:
 		s.outdated = s.taken
 
 		return true
@@ -89,12 +122,20 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 		return nil
 	}
 
+	own := new(accesses)
+	if sc.savepoint != nil {
+		own = &sc.savepoint.accesses
+	}
+
+	s.snapshot.needsGapLocks = !own.admit(query.Access) || s.snapshot.needsGapLocks
+	s.snapshot.hasRead = s.snapshot.hasRead || query.Access == sqltext.SnapshotRead
+
 	repeated, polling := s.polling.note(query, args)
 
-	switch {
-	case !s.admits(query.Access, sc.savepoint != nil):
+	switch outdated := !s.admits(query.Access) || repeated && !s.adapted; {
+	case outdated && s.needsGapLocks():
 		return s.requireIsolation(sql.LevelSerializable)
-	case repeated && !s.adapted, polling && s.isolation == sql.LevelSerializable:
+	case outdated, polling && s.isolation == sql.LevelSerializable:
 		return s.requireIsolation(sql.LevelReadCommitted)
 	default:
 		return nil
@@ -115,7 +156,7 @@ func (s *Session) admitExposure() error {
 // checkExposure is checkSnapshot for the statements that user code sends unseen, on the sql.Tx itself.
 func (s *Session) checkExposure() error {
 	inUse := s.exposed.Load() && s.failure == nil
-	if !inUse || !s.followsSnapshot() || s.admits(sqltext.NoAccess, false) {
+	if !inUse || !s.followsSnapshot() || s.admits(sqltext.NoAccess) {
 		return nil
 	}
 
@@ -133,15 +174,15 @@ func (s *Session) followsSnapshot() bool {
 
 // admits records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its own at the
 // default level, so it must be alone with the snapshot.
-func (s *Session) admits(access sqltext.Access, nested bool) bool {
+func (s *Session) admits(access sqltext.Access) bool {
 	switch s.isolation {
 	case sql.LevelSerializable:
 		return true
 	case sql.LevelReadCommitted:
-		return !s.exposed.Load() && (access == sqltext.NoAccess || access == sqltext.ValuesInsert || access == sqltext.SnapshotRead && !nested)
+		return !s.needsGapLocks()
 	default:
 		if s.tx.HasRead.Load() {
-			s.snapshot = snapshot{taken: true, outdated: true}
+			s.snapshot.taken, s.snapshot.outdated = true, true
 		}
 
 		return s.snapshot.admit(access) && (!s.snapshot.taken || !s.exposed.Load())
@@ -162,6 +203,10 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 	case s.requested && !s.adapted && !s.tx.Batch, s.isolation == sql.LevelSerializable && s.mayHaveCommitted.Load():
 		s.handler.NoteUnfitIsolation(s.isolation)
 	default:
+		if needed == sql.LevelSerializable && !s.tx.Batch {
+			s.handler.NoteSerializable()
+		}
+
 		s.failForRetry(&IsolationError{Needed: needed})
 
 		return ErrMustRetry

@@ -15,6 +15,7 @@ const (
 	readA     = "SELECT n FROM a"
 	readB     = "SELECT n FROM b"
 	update    = "UPDATE a SET n = 1"
+	updateRow = "UPDATE a SET n = 1 WHERE id = 1"
 	addValues = "INSERT INTO a VALUES (1)"
 	lockRow   = "SELECT n FROM a FOR UPDATE"
 	copyRows  = "INSERT INTO a SELECT n FROM b"
@@ -93,29 +94,32 @@ func TestIsolation(t *testing.T) {
 		level, needed sql.IsolationLevel
 		steps         []string
 	}{
-		"writes around one run of reads":  {repeatable, same, []string{update, lockRow, readA, selectOne, readB, addValues, update}},
-		"a subquery takes the snapshot":   {repeatable, same, []string{update, copyRows, update}},
-		"handlers that only write":        {repeatable, same, []string{update, nextHandler, update, nextHandler, readA}},
-		"only the transaction itself":     {repeatable, same, []string{update, expose, update, expose}},
-		"a read after a write":            {repeatable, serializable, []string{readA, update, readB}},
-		"a read after an insert":          {repeatable, serializable, []string{readA, addValues, readA}},
-		"a read after a lock":             {repeatable, serializable, []string{readA, lockRow, readB}},
-		"a subquery after a read":         {repeatable, serializable, []string{readA, copyRows}},
-		"a read after a subquery":         {repeatable, serializable, []string{copyRows, readA}},
-		"a procedure":                     {repeatable, serializable, []string{procedure}},
-		"a read of an earlier handler":    {repeatable, serializable, []string{readA, nextHandler, readB}},
-		"a query of the inbox":            {repeatable, serializable, []string{ownQuery, readA}},
-		"a read and then exposure":        {repeatable, serializable, []string{readA, expose}},
-		"exposure and then a read":        {repeatable, serializable, []string{expose, readA}},
-		"exposure to two handlers":        {repeatable, serializable, []string{expose, nextHandler, expose}},
-		"a repeated read":                 {repeatable, committed, []string{readA, readA}},
-		"reads and inserts when lowered":  {committed, same, []string{readA, addValues, readA, begin, addValues}},
-		"an update when lowered":          {committed, serializable, []string{update}},
-		"a lock when lowered":             {committed, serializable, []string{lockRow}},
-		"a subquery when lowered":         {committed, serializable, []string{copyRows}},
-		"a nested read when lowered":      {committed, serializable, []string{begin, readA}},
-		"exposure when lowered":           {committed, serializable, []string{expose}},
-		"anything at the strictest level": {serializable, same, []string{readA, update, readA, procedure, expose, nextHandler, copyRows}},
+		"writes around one run of reads":   {repeatable, same, []string{update, lockRow, readA, selectOne, readB, addValues, update}},
+		"a subquery takes the snapshot":    {repeatable, same, []string{update, copyRows, update}},
+		"handlers that only write":         {repeatable, same, []string{update, nextHandler, update, nextHandler, readA}},
+		"only the transaction itself":      {repeatable, same, []string{update, expose, update, expose}},
+		"a read after a write":             {repeatable, committed, []string{readA, update, readB}},
+		"a read after an insert":           {repeatable, committed, []string{readA, addValues, readA}},
+		"a read after a lock":              {repeatable, serializable, []string{readA, lockRow, readB}},
+		"a subquery after a read":          {repeatable, serializable, []string{readA, copyRows}},
+		"a read after a subquery":          {repeatable, serializable, []string{copyRows, readA}},
+		"a procedure":                      {repeatable, serializable, []string{procedure}},
+		"a read of an earlier handler":     {repeatable, committed, []string{readA, nextHandler, readB}},
+		"a query of the inbox":             {repeatable, committed, []string{ownQuery, readA}},
+		"a read and then exposure":         {repeatable, serializable, []string{readA, expose}},
+		"exposure and then a read":         {repeatable, serializable, []string{expose, readA}},
+		"exposure to two handlers":         {repeatable, serializable, []string{expose, nextHandler, expose}},
+		"a repeated read":                  {repeatable, committed, []string{readA, readA}},
+		"reads and inserts when lowered":   {committed, same, []string{readA, addValues, readA, begin, addValues}},
+		"single updates when lowered":      {committed, same, []string{update, readA, begin, update}},
+		"a row's update and reload":        {committed, same, []string{begin, updateRow, addValues, readA, updateRow}},
+		"a read after a range's update":    {committed, serializable, []string{begin, update, readA}},
+		"an insert after a range's update": {committed, serializable, []string{begin, update, addValues}},
+		"a lock when lowered":              {committed, serializable, []string{lockRow}},
+		"a subquery when lowered":          {committed, serializable, []string{copyRows}},
+		"two nested reads when lowered":    {committed, serializable, []string{begin, readA, readB}},
+		"exposure when lowered":            {committed, serializable, []string{expose}},
+		"anything at the strictest level":  {serializable, same, []string{readA, update, readA, procedure, expose, nextHandler, copyRows}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

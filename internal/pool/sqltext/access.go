@@ -12,7 +12,9 @@ const (
 	NoAccess                    // such as SET, SAVEPOINT or SELECT 1
 	SnapshotRead                // a query without locks
 	ValuesInsert                // an INSERT or REPLACE of given values
-	CurrentAccess               // an UPDATE, a DELETE, a locking read, or the call of a session lock
+	RowWrite                    // an UPDATE or DELETE by the column "id", or the call of a session lock
+	KeyedWrite                  // another UPDATE or DELETE of one table, see [searchCheck]
+	CurrentAccess               // a locking read, or any other UPDATE or DELETE
 	MixedAccess                 // one statement that may both read the snapshot and lock, through a subquery or a stored function
 )
 
@@ -21,6 +23,7 @@ var rowlessVerbs = strings.Fields(`do release savepoint select set show signal u
 // accessCheck finds the [Access].
 type accessCheck struct {
 	verb, second, previous token
+	search                 searchCheck
 
 	queries   int  // SELECT and TABLE clauses
 	hasValues bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
@@ -40,6 +43,10 @@ func (c *accessCheck) add(t token) {
 		c.verb = t
 	case c.second == "" && c.verb != "":
 		c.second = t
+	}
+
+	if c.verb.is("update") || c.verb.is("delete") {
+		c.search.add(t)
 	}
 
 	switch {
@@ -91,8 +98,12 @@ func (c *accessCheck) result(e Effects) Access {
 		return MixedAccess
 	case c.inserts():
 		return ValuesInsert
-	case current:
+	case c.verb.is("update"), c.verb.is("delete"):
+		return c.search.result()
+	case c.writes, e.LocksRows:
 		return CurrentAccess
+	case current:
+		return RowWrite
 	default:
 		return NoAccess
 	}

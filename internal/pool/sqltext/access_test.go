@@ -18,9 +18,18 @@ func TestAccess(t *testing.T) {
 			"INSERT INTO t (a) VALUES (?), (NOW())", "insert ignore into `d`.`t`(a) value (1)", "REPLACE INTO t SET a = 1",
 			"INSERT INTO t (a) VALUES (1) ON DUPLICATE KEY UPDATE a = VALUES(a)",
 		},
+		RowWrite: {
+			"UPDATE `t` SET `a`=?,`id`=? WHERE `t`.`deleted_at` IS NULL AND `t`.`id` = ?", "UPDATE t SET a = 1 WHERE t.ID IN (1, 2) AND a = 0",
+			"DELETE FROM t WHERE id = 1 AND a IS NOT NULL", "SELECT GET_LOCK('a', 1)", "DO RELEASE_LOCK('a')",
+		},
+		KeyedWrite: {
+			"UPDATE t SET a = COALESCE(a, 0) + 1", "UPDATE t SET a = 1 WHERE u_id = ? AND a = 0", "UPDATE t SET a = 1 WHERE id = 1 OR b = 2",
+			"DELETE FROM t WHERE a IN (1, 2)", "DELETE FROM t WHERE id <= 2", "DELETE FROM t WHERE id NOT IN (1)",
+		},
 		CurrentAccess: {
-			"UPDATE t SET a = COALESCE(a, 0) + 1", "UPDATE t JOIN u USING (a) SET t.b = u.b", "DELETE FROM t WHERE a IN (1, 2)",
-			"SELECT a FROM t FOR UPDATE", "SELECT a FROM t LOCK IN SHARE MODE", "SELECT GET_LOCK('a', 1)", "DO RELEASE_LOCK('a')",
+			"UPDATE t SET a = 1 WHERE `A` = 0", "UPDATE t SET a = 1 WHERE id >= 5", "UPDATE t JOIN u USING (a) SET t.b = u.b",
+			"UPDATE t, u SET a = b WHERE t.id = u.id", "DELETE t FROM t JOIN u ON t.id = u.id",
+			"SELECT a FROM t FOR UPDATE", "SELECT a FROM t LOCK IN SHARE MODE",
 		},
 		MixedAccess: {
 			"INSERT INTO t SELECT a FROM u", "INSERT INTO t (SELECT a FROM u)", "INSERT INTO t TABLE u", "INSERT INTO t VALUES (f())",

@@ -1,0 +1,140 @@
+package process
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"slices"
+
+	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
+	"github.com/watermill-inbox/inbox/internal/pool/session"
+)
+
+// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the snapshot of the
+// first. It asks for the server's level once per consumer.
+func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
+	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
+	if len(t.Members) == 1 || !ok || t.options != nil && t.options.Isolation != sql.LevelDefault {
+		return nil
+	}
+
+	known := &t.Members[0].Call.consumer.serverIsolation
+	if known.Load() == nil {
+		tx, err := t.p.DB.Begin(ctx, nil)
+		if err != nil {
+			return err
+		}
+
+		level, err := keeper.DefaultIsolation(ctx, tx)
+		if tx.End(err); err != nil {
+			return err
+		}
+
+		known.Store(&level)
+	}
+
+	if *known.Load() != sql.LevelRepeatableRead {
+		return nil
+	}
+
+	t.isolation = sql.LevelReadCommitted
+	if slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
+		t.isolation = sql.LevelSerializable
+	}
+
+	t.options = &sql.TxOptions{Isolation: t.isolation}
+
+	return nil
+}
+
+// learnForBatches follows a transaction. SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps its batches
+// unless it also reads. Alone, it may need no other level than the server's.
+func (t *Transaction) learnForBatches() {
+	tx := t.running.Load()
+	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || tx == nil {
+		return
+	}
+
+	c, logger := tx.Call, t.p.DB.Settings.Logger
+
+	needsGapLocks, hasRead := t.Session.LocksAndReads()
+	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
+		c.consumer.needsGapLocks.Store(true)
+	}
+
+	switch {
+	case !t.Store.Batch:
+	case t.isolation == sql.LevelDefault && t.Session.NeededIsolation() != sql.LevelDefault,
+		t.isolation != sql.LevelDefault && hasRead && c.consumer.needsGapLocks.Load():
+		if !c.consumer.avoidsBatches.Swap(true) {
+			logger.Info("Inbox now runs a handler without batches, in which its reads would be outdated or take locks; "+
+				"WithConsumerTxOptions with READ COMMITTED or SERIALIZABLE keeps the batches", c.Event.LogFields())
+		}
+	case t.isolation == sql.LevelSerializable && t.Session.IsExposed() && !c.consumer.hasUnseenBatches.Swap(true):
+		logger.Info("Inbox runs a handler's batches at SERIALIZABLE, because it cannot see the statements on a sql.Tx; "+
+			"any reads block other requests' writes, unless WithConsumerTxOptions sets another level", c.Event.LogFields())
+	}
+}
+
+// AvoidsBatches reports whether no isolation level gives a batch of the call's consumer current rows without further locks.
+func (c *Call) AvoidsBatches() bool {
+	learned := c.consumer.isolation.Load()
+
+	return c.consumer.avoidsBatches.Load() || learned != nil && *learned == sql.LevelSerializable
+}
+
+// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
+// handler may take another path.
+func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
+	if before := c.consumer.isolation.Load(); before != nil && level <= *before || !c.consumer.isolation.CompareAndSwap(before, &level) {
+		return
+	}
+
+	p.DB.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, because it could read from an outdated "+
+		"snapshot; WithConsumerTxOptions sets a level from the start", c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
+}
+
+// NoteSerializable implements [session.Handler].
+func (tx *Tx) NoteSerializable() {
+	site := bypass.CallSite()
+
+	tx.transaction.p.Advice.WarnIn(tx.Call.Event.Consumer, advice.Serializable, errors.New("the statement at "+site+" needs this level"),
+		tx.Call.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
+}
+
+// NoteUnfitIsolation implements [session.Handler].
+func (tx *Tx) NoteUnfitIsolation(kept sql.IsolationLevel) {
+	warning := advice.OutdatedSnapshot
+	if kept == sql.LevelSerializable {
+		warning = advice.Polling
+	}
+
+	tx.transaction.p.Advice.WarnAt(warning, tx.Call.Event.Event, nil)
+}
+
+// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and
+// otherwise sql.LevelDefault.
+func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
+	chosen = c.settings.isolation
+	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {
+		chosen = *learned
+	}
+
+	if chosen != sql.LevelDefault {
+		return &sql.TxOptions{Isolation: chosen}, chosen
+	}
+
+	return p.ConfiguredOptions(c), chosen
+}
+
+// ConfiguredOptions returns the transaction options that the user has set for a call's consumer, or nil.
+func (p *Processor) ConfiguredOptions(c *Call) *sql.TxOptions {
+	if opts, ok := p.ConsumerOptions[c.Event.Consumer]; ok {
+		return opts
+	}
+
+	return p.Options
+}

@@ -1,0 +1,53 @@
+package sqltext
+
+import (
+	"slices"
+	"strings"
+)
+
+// searchCheck finds out how an UPDATE or DELETE without subqueries selects its rows.
+type searchCheck struct {
+	previous token
+	clause   token // SET or WHERE; "" before both
+
+	changed []string // the columns that SET assigns
+	joins   bool     // it names several tables
+	hasKey  bool     // WHERE compares a column that SET leaves alone with given values
+	hasID   bool     // that column is "id"
+	widens  bool     // WHERE has OR or NOT
+}
+
+func (c *searchCheck) add(t token) {
+	previous := c.previous
+	c.previous = t
+
+	switch {
+	case t.is("set"), t.is("where"):
+		c.clause = t
+	case c.clause == "":
+		c.joins = c.joins || t == "," || t.is("join") || t.is("straight_join")
+	case t.is("or"), t == "|", t.is("not") && !previous.is("is"):
+		c.widens = c.widens || c.clause.is("where")
+	case (t == "=" || t.is("in")) && previous.isName():
+		column := strings.ToLower(strings.Trim(string(previous.unqualified()), "`\""))
+
+		if c.clause.is("set") {
+			c.changed = append(c.changed, column)
+		} else {
+			c.hasID, c.hasKey = c.hasID || column == "id", c.hasKey || !slices.Contains(c.changed, column)
+		}
+	}
+}
+
+func (c *searchCheck) result() Access {
+	switch {
+	case c.joins:
+		return CurrentAccess
+	case c.hasID && !c.widens:
+		return RowWrite
+	case c.hasKey, !c.clause.is("where"), len(c.changed) == 0:
+		return KeyedWrite
+	default: // at READ COMMITTED, such an UPDATE skips the rows that an open transaction is changing to match
+		return CurrentAccess
+	}
+}
