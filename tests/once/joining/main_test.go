@@ -116,7 +116,8 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 			return nil, fn(msg.Context())
 		}
 
-		return nil, s.read(msg.Context())
+		// On MySQL, reading a table after TxFromContext would make the consumer leave its batches.
+		return nil, s.joined.QueryRowContext(msg.Context(), "SELECT 1").Scan(new(int))
 	})
 
 	for role := range errs {
@@ -142,7 +143,7 @@ func (s *service) handleInBatch(ctx context.Context, t *testing.T, fn func(ctx c
 
 // hasLeftBatches reports whether an earlier event would have read from an outdated snapshot, which only happens on MySQL.
 func (s *service) hasLeftBatches() bool {
-	return len(s.log.Lines(watermill.InfoLogLevel, "without batches")) > 0
+	return len(s.log.Lines(watermill.InfoLogLevel, "without batches")) > 0 || len(s.log.Warnings("SERIALIZABLE")) > 0
 }
 
 // requireAtomic requires that fn leaves nothing if the handler then fails, and these effects if it succeeds.
