@@ -71,8 +71,7 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 			requireOK(t, s.together(t, inLine("e3", "e1", "e2")...))
 		}
 
-		s.requireShared(t, "e3", "e1")
-		s.requireRuns(t, times(1, "e1", "e2", "e3"))
+		s.requireRuns(t, map[string]int{"e3": 2, "e1": 1, "e2": 1}) // a consumer's first message ends the batch of its key
 		require.Equal(t, "published", n.sent, []string{"e3", "e1", "e2"})
 	})
 
@@ -86,7 +85,7 @@ func TestKeptMessagesOfABatch(t *testing.T) {
 		require.Equal(t, "nacked", []bool{isNacked(messages[0]), isNacked(messages[2])}, []bool{false, true})
 
 		requireOK(t, s.together(t, inLine("e2", "e3")...))
-		s.requireRuns(t, times(1, "e1", "e2", "e3"))
+		s.requireRuns(t, map[string]int{"e1": 2, "e2": 1, "e3": 1})
 		require.Equal(t, "published", n.sent, []string{"e1", "e2", "e3"})
 	})
 
