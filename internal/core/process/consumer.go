@@ -19,7 +19,7 @@ type consumer struct {
 	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
 	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
-	needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
+	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
 
 	longTurns           atomic.Bool  // the handler's goroutines wait longer for each other's transactions
 	publishes           atomic.Bool  // the handler has used inbox.Publisher

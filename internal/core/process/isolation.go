@@ -40,9 +40,11 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 		return nil
 	}
 
-	t.isolation = sql.LevelReadCommitted
-	if slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
-		t.isolation = sql.LevelSerializable
+	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
+	t.isolation = sql.LevelSerializable
+	if slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.reads.Load() }) &&
+		!slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
+		t.isolation = sql.LevelReadCommitted
 	}
 
 	t.options = &sql.TxOptions{Isolation: t.isolation}
@@ -63,6 +65,10 @@ func (t *Transaction) learnForBatches() {
 	needsGapLocks, hasRead := t.Session.LocksAndReads()
 	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
 		c.consumer.needsGapLocks.Store(true)
+	}
+
+	if hasRead && !c.consumer.reads.Load() {
+		c.consumer.reads.Store(true)
 	}
 
 	switch {

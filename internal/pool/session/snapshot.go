@@ -131,11 +131,12 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	s.snapshot.hasRead = s.snapshot.hasRead || query.Access == sqltext.SnapshotRead
 
 	repeated, polling := s.polling.note(query, args)
+	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
 	switch outdated := !s.admits(query.Access) || repeated && !s.adapted; {
 	case outdated && s.needsGapLocks():
 		return s.requireIsolation(sql.LevelSerializable)
-	case outdated, polling && s.isolation == sql.LevelSerializable:
+	case outdated, (polling || needsNoLock) && s.isolation == sql.LevelSerializable:
 		return s.requireIsolation(sql.LevelReadCommitted)
 	default:
 		return nil
