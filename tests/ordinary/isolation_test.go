@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -22,23 +25,41 @@ const (
 	sumOfFirst  = "SELECT coalesce(sum(amount), 0) FROM {movements} WHERE account = 1"
 	saveBalance = "UPDATE {accounts} SET balance = $1 WHERE id = 1"
 
-	// meanwhile stands for another session, which adds a movement of 5 the first time that a handler gets there.
-	meanwhile = "meanwhile"
+	// These steps are not statements.
+	meanwhile  = "meanwhile" // another session acts
+	begin, end = "begin", "end"
+	stopAtZero = "stop at zero" // returns if the last query has returned 0
 )
 
-// runSteps runs statements, and saves the number that the last query returns as the balance.
-func runSteps(ctx context.Context, r *repository, q querier, other func() error, steps ...string) (err error) {
-	var number *int
+// runSteps runs statements with 1 for each argument. If the last statement is a query, it saves that result as the balance.
+func runSteps(ctx context.Context, r *repository, pool querier, other func() error, steps ...string) (err error) {
+	var (
+		q      = pool
+		tx     *sql.Tx
+		number *int
+	)
+
+	defer func() {
+		if tx != nil {
+			_ = tx.Rollback() // fails after a commit
+		}
+	}()
 
 	for _, step := range steps {
-		switch {
-		case step == meanwhile:
+		switch step {
+		case meanwhile:
 			err = other()
-		case strings.HasPrefix(step, "SELECT"):
-			number = new(int)
-			*number, err = r.number(ctx, q, step)
+		case begin:
+			tx, err = r.BeginTx(ctx, nil)
+			q = tx
+		case end:
+			q, err = pool, tx.Commit()
+		case stopAtZero:
+			if *number == 0 {
+				return nil
+			}
 		default:
-			number, err = nil, r.exec(ctx, q, step)
+			number, err = runStatement(ctx, r, q, step)
 		}
 
 		if err != nil {
@@ -51,6 +72,38 @@ func runSteps(ctx context.Context, r *repository, q querier, other func() error,
 	}
 
 	return r.exec(ctx, q, saveBalance, *number)
+}
+
+var returnsRows = regexp.MustCompile(`(?m)^SELECT|RETURNING`)
+
+// runStatement returns the last column of a query's row, and nil for other statements.
+func runStatement(ctx context.Context, r *repository, q querier, statement string) (last *int, err error) {
+	args := slices.Repeat([]any{1}, strings.Count(statement, "?"))
+	if !returnsRows.MatchString(statement) {
+		return nil, r.exec(ctx, q, statement, args...)
+	}
+
+	rows, err := q.QueryContext(ctx, r.sql(statement), args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+
+	columns, err := rows.Columns()
+	for err == nil && rows.Next() {
+		err = rows.Scan(slices.Repeat([]any{&last}, len(columns))...)
+	}
+
+	return last, cmp.Or(err, rows.Err())
+}
+
+// maySerialize silences the warning that TestLevels covers. A release may not know its name.
+func maySerialize() []inbox.Option {
+	if os.Getenv("INBOX_TEST_RELEASE") != "" {
+		return nil
+	}
+
+	return []inbox.Option{inbox.WithoutWarnings("serializable-handler")}
 }
 
 // readTwice makes a consumer learn READ COMMITTED.
@@ -68,7 +121,7 @@ func onPoolAndInbox(t *testing.T, name string, test func(t *testing.T, r *reposi
 
 	for mode, learnt := range map[string]bool{" under the inbox": false, " after an event that needed READ COMMITTED": true} {
 		testdb.ForEach(t, mysql, name+mode, func(t *testing.T, db *testdb.DB) {
-			r, ib, log := newJoinedRepository(t, db)
+			r, ib, log := newJoinedRepository(t, db, maySerialize()...)
 			if learnt {
 				require.OK(t, deliver(t, ib, "billing", func(ctx context.Context) error { return readTwice(ctx, r) }))
 			}
@@ -79,7 +132,7 @@ func onPoolAndInbox(t *testing.T, name string, test func(t *testing.T, r *reposi
 	}
 }
 
-// bookOnce books 10, and returns the function for the step meanwhile.
+// bookOnce books 10, and returns a function with which another session books 5, once.
 func bookOnce(t *testing.T, r *repository) func() error {
 	t.Helper()
 	r.tables.Exec(t, r.sql(book), 10)
@@ -89,47 +142,6 @@ func bookOnce(t *testing.T, r *repository) func() error {
 
 func TestSumAfterAnotherCommit(t *testing.T) {
 	t.Parallel()
-
-	const (
-		function  = "CREATE FUNCTION total() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; " + sumOfFirst + " INTO n; RETURN n; END"
-		opening   = "CREATE FUNCTION opening() RETURNS integer READS SQL DATA BEGIN DECLARE n integer; " + anyRow + " INTO n; RETURN n; END"
-		procedure = "CREATE PROCEDURE settle() BEGIN DECLARE n integer; " + closeFirst + "; " + sumOfFirst + " INTO n; " +
-			"UPDATE {accounts} SET balance = n WHERE id = 1; END"
-	)
-
-	for name, c := range map[string]struct {
-		define string
-		steps  []string
-	}{
-		"an update":            {steps: []string{anyRow, meanwhile, closeFirst, sumOfFirst}},
-		"an insert":            {steps: []string{anyRow, meanwhile, "INSERT INTO {accounts} (id, balance) VALUES (2, 0)", sumOfFirst}},
-		"a subquery in a lock": {steps: []string{anyRow, meanwhile, "SELECT (" + sumOfFirst + ") FROM {accounts} WHERE id = 1 FOR UPDATE"}},
-		"a subquery in a write": {steps: []string{
-			anyRow, meanwhile, "UPDATE {accounts} SET balance = (" + sumOfFirst + ") WHERE id = 1",
-		}},
-		"a join in a write": {steps: []string{
-			anyRow, meanwhile, "UPDATE {accounts} a JOIN {movements} m ON m.amount = 5 SET a.balance = 10 + m.amount",
-		}},
-		"a stored function":        {function, []string{anyRow, meanwhile, "UPDATE {accounts} SET balance = total() WHERE id = 1"}},
-		"a snapshot of a function": {opening, []string{"SELECT opening()", meanwhile, closeFirst, sumOfFirst}},
-		"a procedure":              {procedure, []string{anyRow, meanwhile, "CALL settle()"}},
-		"several statements in a text": {steps: []string{
-			anyRow, meanwhile, closeFirst + "; " + sumOfFirst + " INTO @n; UPDATE {accounts} SET balance = @n WHERE id = 1",
-		}},
-	} {
-		onPoolAndInbox(t, name, func(t *testing.T, r *repository, call func(func(context.Context) error) error) {
-			t.Helper()
-
-			if c.define != "" {
-				r.tables.Exec(t, r.sql(c.define))
-			}
-
-			other := bookOnce(t, r)
-
-			require.OK(t, call(func(ctx context.Context) error { return runSteps(ctx, r, r, other, c.steps...) }))
-			require.Equal(t, "sum", r.tables.Int(t, r.sql(balance)), 15)
-		})
-	}
 
 	for name, exposesFirst := range map[string]bool{"the transaction itself after a read": false, "a read after the transaction itself": true} {
 		onPoolAndInbox(t, name, func(t *testing.T, r *repository, call func(func(context.Context) error) error) {

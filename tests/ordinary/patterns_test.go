@@ -32,9 +32,12 @@ var patterns = []pattern{
 	{name: "insert or ignore, then read", engines: testdb.All, handle: insertOrIgnore, result: "SELECT sum(amount) FROM {movements}", want: 7 * events},
 	{name: "a row lock", engines: testdb.Servers, handle: incrementUnderRowLock, result: balance, want: 100 + events},
 	{name: "a mutex between a handler's goroutines", engines: testdb.All, handle: shareMutex, result: movements, want: 3 * events},
-	{name: "no overdraft", engines: testdb.Servers, handle: withdrawAfterRead, result: "SELECT 100 + sum(amount) FROM {movements}", want: 10},
+	{
+		name: "no overdraft", engines: testdb.Servers, handle: withdrawAfterRead, result: "SELECT 100 + sum(amount) FROM {movements}", want: 10,
+		options: maySerialize(),
+	},
 	{name: "no overdraft without an earlier read", engines: testdb.Servers, handle: withdraw, result: "SELECT 100 + sum(amount) FROM {movements}", want: 10},
-	{name: "a bonus under a gap lock", engines: mysql, handle: payBonus, result: movements, want: 1},
+	{name: "a bonus under a gap lock", engines: mysql, handle: payBonus, result: movements, want: 1, options: maySerialize()},
 	{
 		name: "a serializable retry loop", engines: testdb.Servers, handle: retrySerializable, result: balance, want: 100 + events,
 		options: []inbox.Option{inbox.WithConsumerTxOptions("billing", serializable)},

@@ -41,14 +41,12 @@ type repetition struct {
 	provoke func(ctx context.Context, r *repository) error
 }
 
-const changedLevel = "a change of the isolation level"
-
 var repetitions = map[string]repetition{
 	"a deadlock": {testdb.Servers, func(ctx context.Context, r *repository) error { return r.raise(ctx, "40P01", 1213) }},
 	"a serialization failure": {testdb.Servers, func(ctx context.Context, r *repository) error {
 		return r.transact(ctx, nil, func(*sql.Tx) error { return r.raise(ctx, "40001", 1020) })
 	}},
-	changedLevel: {[]testdb.Engine{testdb.MySQL}, func(ctx context.Context, r *repository) error {
+	"a change of the isolation level": {[]testdb.Engine{testdb.MySQL}, func(ctx context.Context, r *repository) error {
 		return cmp.Or(
 			errorOf(r.number(ctx, r, movements)),
 			errorOf(r.number(ctx, r, "SELECT balance FROM {accounts} WHERE id = 1 FOR UPDATE")),
@@ -102,10 +100,6 @@ func TestRepetitionDoesNotDependOnTheHandlersError(t *testing.T) {
 
 	for name, cause := range repetitions {
 		for mode, batching := range map[string]int{"": 1, " in batches": events} {
-			if name == changedLevel && batching > 1 { // a batch already runs at SERIALIZABLE
-				continue
-			}
-
 			testdb.ForEach(t, cause.engines, "after "+name+mode, func(t *testing.T, db *testdb.DB) {
 				testRepetition(t, db, cause, batching)
 			})

@@ -1,6 +1,7 @@
 package sharing_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 )
@@ -10,6 +11,8 @@ type operation struct {
 	name string
 	run  func(ctx context.Context, r repository, e event) error
 
+	locks int // on shared rows or gaps, which a handler holds until its event commits
+
 	invariant  string
 	violations string // counts the rows that break the invariant
 	effects    string // counts the operation's runs; "" if some runs leave no trace
@@ -17,12 +20,12 @@ type operation struct {
 
 var operations = []operation{
 	{
-		name: "invoice", run: addPositionOrClose, invariant: "a closed invoice has the total of its positions",
+		name: "invoice", run: addPositionOrClose, locks: 1, invariant: "a closed invoice has the total of its positions",
 		violations: `SELECT count(*) FROM {invoices} i WHERE closed = 1
 			AND coalesce(total, -1) <> (SELECT coalesce(sum(amount), 0) FROM {positions} WHERE customer = i.id)`,
 	},
 	{
-		name: "bonus", run: payBonus, invariant: "a customer gets one bonus",
+		name: "bonus", run: payBonus, locks: 2, invariant: "a customer gets one bonus",
 		violations: "SELECT count(*) - count(DISTINCT customer) FROM {bonuses}",
 	},
 	{
@@ -30,17 +33,21 @@ var operations = []operation{
 		violations: "SELECT count(*) FROM {orders} WHERE state <> 2", effects: "SELECT count(*) FROM {orders}",
 	},
 	{
-		name: "comment", run: addComment, invariant: "a post counts its comments",
+		name: "comment", run: addComment, locks: 2, invariant: "a post counts its comments",
 		violations: "SELECT count(*) FROM {posts} p WHERE comments <> (SELECT count(*) FROM {comments} WHERE post = p.id)",
 		effects:    "SELECT count(*) FROM {comments}",
 	},
 	{
-		name: "withdraw", run: withdraw, invariant: "no account is overdrawn",
+		name: "withdraw", run: withdraw, locks: 1, invariant: "no account is overdrawn",
 		violations: "SELECT count(*) FROM {accounts} a WHERE (SELECT sum(amount) FROM {withdrawals} WHERE customer = a.id) > 100",
 	},
 	{
-		name: "count", run: countOptimistically, invariant: "no update is lost",
+		name: "count", run: countOptimistically, locks: 1, invariant: "no update is lost",
 		violations: "SELECT count(*) FROM {counters} WHERE hits <> version", effects: "SELECT sum(hits) FROM {counters}",
+	},
+	{
+		name: "visit", run: visitOrEdit, invariant: "a visit is recorded once",
+		violations: "SELECT count(*) - count(DISTINCT event) FROM {visits}",
 	},
 }
 
@@ -126,6 +133,24 @@ func addComment(ctx context.Context, r repository, e event) error {
 	}
 
 	return errorOf(r.exec(ctx, "UPDATE {posts} SET comments = comments + 1 WHERE id = $1", e.customer))
+}
+
+// visitOrEdit reads two rows in a handler, and updates them in the opposite order in a request.
+func visitOrEdit(ctx context.Context, r repository, e event) error {
+	if e.isRequest {
+		return r.transact(ctx, func(tx session) error {
+			if _, err := tx.exec(ctx, "UPDATE {invoices} SET touched = touched + 1 WHERE id = $1", e.customer); err != nil {
+				return err
+			}
+
+			return lockAccount(ctx, tx, e)
+		})
+	}
+
+	return cmp.Or(
+		errorOf(r.number(ctx, "SELECT touched FROM {accounts} WHERE id = $1", e.customer)),
+		errorOf(r.exec(ctx, "INSERT INTO {visits} VALUES ($1)", e.id)),
+		errorOf(r.number(ctx, "SELECT touched FROM {invoices} WHERE id = $1", e.customer)))
 }
 
 func lockAccount(ctx context.Context, tx session, e event) error {

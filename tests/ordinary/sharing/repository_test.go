@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,7 +19,8 @@ import (
 type repository struct {
 	*sql.DB
 
-	tables *testdb.DB
+	tables    *testdb.DB
+	deadlocks *atomic.Int64 // counts the errors that the repository retries; may be nil
 }
 
 func createTables(t *testing.T, db *testdb.DB) repository {
@@ -37,6 +39,7 @@ func createTables(t *testing.T, db *testdb.DB) repository {
 		"CREATE TABLE {posts} (id integer PRIMARY KEY, comments integer NOT NULL DEFAULT 0)",
 		"CREATE TABLE {orders} (id integer PRIMARY KEY, state integer NOT NULL)",
 		"CREATE TABLE {comments} (post integer NOT NULL, FOREIGN KEY (post) REFERENCES " + local("posts") + " (id))",
+		"CREATE TABLE {visits} (event integer NOT NULL)",
 		"INSERT INTO {settings} VALUES (1, 19)",
 	}
 
@@ -114,7 +117,7 @@ func (s session) number(ctx context.Context, query string, args ...any) (n int, 
 
 // exec runs a statement that commits by itself.
 func (r repository) exec(ctx context.Context, query string, args ...any) (changed bool, err error) {
-	err = repeatAfterDeadlock(func() (err error) {
+	err = r.repeatAfterDeadlock(func() (err error) {
 		changed, err = session{r.DB, r.sql}.exec(ctx, query, args...)
 
 		return err
@@ -128,7 +131,7 @@ func (r repository) number(ctx context.Context, query string, args ...any) (int,
 }
 
 func (r repository) transact(ctx context.Context, fn func(tx session) error) error {
-	return repeatAfterDeadlock(func() error {
+	return r.repeatAfterDeadlock(func() error {
 		tx, err := r.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -144,10 +147,14 @@ func (r repository) transact(ctx context.Context, fn func(tx session) error) err
 }
 
 // repeatAfterDeadlock is the loop that code on a pool needs, because the server may choose any transaction as a deadlock's victim.
-func repeatAfterDeadlock(fn func() error) (err error) {
+func (r repository) repeatAfterDeadlock(fn func() error) (err error) {
 	for try := range 100 {
 		if err = fn(); err == nil || !strings.Contains(strings.ToLower(err.Error()), "deadlock") {
 			break
+		}
+
+		if r.deadlocks != nil {
+			r.deadlocks.Add(1)
 		}
 
 		time.Sleep(rand.N(time.Millisecond << min(try, 8))) // without backoff, the same transactions meet again

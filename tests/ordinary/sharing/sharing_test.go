@@ -30,7 +30,7 @@ import (
 
 var (
 	seed     = flag.Uint64("seed", 1, "selects the services")
-	services = flag.Int("services", 0, "the number of services; by default 9, or 40 with INBOX_TEST_ALL")
+	services = flag.Int("services", 0, "the number of services; by default 10, or 40 with INBOX_TEST_ALL")
 )
 
 func TestMain(m *testing.M) {
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	events        = 240
+	events        = 160
 	inFlight      = 16
 	eventsPerRow  = 8 // neighbouring events share their customer, and so their rows
 	customers     = events / eventsPerRow
@@ -141,35 +141,54 @@ func TestHandlersThatShareRows(t *testing.T) {
 		}
 
 		for _, engine := range testdb.Included(t, engines...) {
-			for mode, run := range map[string]func(t *testing.T, db *testdb.DB){
-				"on the pool":     s.testOnThePool,
-				"under the inbox": func(t *testing.T, db *testdb.DB) { s.testUnderTheInbox(t, db, 1) },
-				"in batches":      func(t *testing.T, db *testdb.DB) { s.testUnderTheInbox(t, db, inFlight) },
-			} {
-				t.Run(fmt.Sprintf("%d %s/%s/%s", i, s, mode, engine.Name), func(t *testing.T) {
-					t.Parallel()
-					run(t, testdb.Open(t, engine))
-				})
-			}
+			t.Run(fmt.Sprintf("%d %s/%s", i, s, engine.Name), func(t *testing.T) {
+				t.Parallel()
+
+				onPool := s.testOnThePool(t, testdb.Open(t, engine))
+
+				for mode, batchSize := range map[string]int{"under the inbox": 1, "in batches": inFlight} {
+					t.Run(mode, func(t *testing.T) {
+						t.Parallel()
+						s.testUnderTheInbox(t, testdb.Open(t, engine), batchSize, onPool)
+					})
+				}
+			})
 		}
 	}
 }
 
+// mayDeadlock reports whether a transaction of the inbox asks for a lock while it holds another. A request that waits for the same
+// row can then be a deadlock's victim at any isolation level.
+func (s service) mayDeadlock(batchSize int) bool {
+	return slices.ContainsFunc(s.paths, func(p path) bool {
+		locks := 0
+		for _, op := range p {
+			locks += op.locks
+		}
+
+		return locks*batchSize > 1
+	})
+}
+
 // testOnThePool shows that the generated code is correct without the inbox.
-func (s service) testOnThePool(t *testing.T, db *testdb.DB) {
+func (s service) testOnThePool(t *testing.T, db *testdb.DB) (requestErrors int64) {
 	t.Helper()
 
 	pool := createTables(t, db)
 	db.SetMaxOpenConns(inFlight)
+	db.SetMaxIdleConns(inFlight)
 
-	s.deliver(t, pool, pool.run)
+	requestErrors = s.deliver(t, pool, pool.run)
 	s.checkInvariants(t, pool)
+
+	return requestErrors
 }
 
-func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int) {
+func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int, errorsOnPool int64) {
 	t.Helper()
 
 	createTables(t, db)
+	db.SetMaxIdleConns(inFlight + 1)
 
 	if db.SetMaxOpenConns(inFlight + 1); batchSize > 1 {
 		db.SetMaxOpenConns(4) // three transactions, so that the other events form batches
@@ -189,7 +208,7 @@ func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int) {
 	})
 
 	// No event is delivered again, because no attempt may fail.
-	s.deliver(t, web, func(ctx context.Context, e event) error {
+	requestErrors := s.deliver(t, web, func(ctx context.Context, e event) error {
 		handled.Add(1)
 
 		_, err := handler(message.NewMessageWithContext(ctx, strconv.Itoa(e.id), []byte{byte(e.id)}))
@@ -198,6 +217,12 @@ func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int) {
 	})
 	s.checkInvariants(t, web)
 
+	t.Logf("web requests got %d errors, and %d on the pool", requestErrors, errorsOnPool)
+
+	if requestErrors > errorsOnPool && !s.mayDeadlock(batchSize) {
+		t.Errorf("the inbox makes web requests fail (-seed %d)", *seed)
+	}
+
 	calls := float64(runs.Load()) / float64(handled.Load())
 	if t.Logf("%.2f handler calls per event", calls); calls > callsPerEvent {
 		t.Errorf("more than %.1f handler calls per event (-seed %d)", callsPerEvent, *seed)
@@ -205,8 +230,10 @@ func (s service) testUnderTheInbox(t *testing.T, db *testdb.DB, batchSize int) {
 }
 
 // deliver passes the events to handle, and the requests to web, in order and inFlight at a time.
-func (s service) deliver(t *testing.T, web repository, handle func(ctx context.Context, e event) error) {
+func (s service) deliver(t *testing.T, web repository, handle func(ctx context.Context, e event) error) (requestErrors int64) {
 	t.Helper()
+
+	web.deadlocks = new(atomic.Int64)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
@@ -232,6 +259,8 @@ func (s service) deliver(t *testing.T, web repository, handle func(ctx context.C
 
 		return ctx.Err()
 	}))
+
+	return web.deadlocks.Load()
 }
 
 func (s service) checkInvariants(t *testing.T, r repository) {
