@@ -8,9 +8,10 @@ var (
 		Fix:     "use store-then-process (Inbox.Subscriber with inbox.InTx) for handlers that wait for other services, or limit them with WithTxTimeout",
 
 		Why: "A handler has been running for over a minute. The inbox keeps its transaction alive, so the handler " +
-			"holds a connection and its row locks all that time.",
+			"holds a connection and its row locks all that time. If the pool is full, the logged error gives its size: " +
+			"the handler may be waiting for another handler that gets no connection.",
 		Remedy: "Use [store-then-process](store-then-process.md), which does the slow work before a short transaction, " +
-			"or set `WithTxTimeout`.",
+			"or set `WithTxTimeout`. If handlers wait for each other, [enlarge the pool](request-reply.md#the-size-of-the-pool).",
 		Harmless: "if such calls are rare, and nothing waits for their locks or for the pool.",
 	})
 

@@ -43,10 +43,20 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 
 	db.prepare(ctx)
 
-	pool := db.Pool.Stats()
+	pool, connect := db.Pool.Stats(), db.connect
+	if limits != nil {
+		connect = db.connectForInbox
+	}
+
+	waits := db.serviceWaits(pool)
+	if !isFull(pool) {
+		db.gate.endedWaits.Store(waits)
+	}
+
+	firstInQueue := isFull(pool) && waits == db.gate.endedWaits.Load()
 
 	for tries := pool.Idle; ; tries-- {
-		conn, err := db.connect(ctx)
+		conn, err := connect(ctx)
 		if err != nil {
 			if size, all := db.poolInUse(); all {
 				err = fmt.Errorf("%w, which has %d: %w", ErrPoolInUse, size, err)
@@ -55,9 +65,13 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
+		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 { // only this call has waited, perhaps for a heartbeat
+			waits, firstInQueue = waits+1, false
+		}
+
 		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
 		if err == nil {
-			tx.poolWaits = pool.WaitCount
+			tx.poolWaits = waits
 		}
 
 		blameConn := errors.Is(err, errNoTransaction) && !errors.Is(err, errUnprepared) && !db.isBackendLost(err)
@@ -209,7 +223,7 @@ func (db *DB) isBackendLost(err error) bool {
 
 // inSession calls fn with a connection outside any transaction. Its errors count as failures to begin a transaction.
 func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
-	conn, err := db.connect(ctx)
+	conn, err := db.connectForInbox(ctx)
 	if err == nil {
 		err = fn(db.sessionOn(conn))
 		_ = conn.Close()

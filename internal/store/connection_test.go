@@ -35,7 +35,7 @@ func TestConnect_tells_a_silent_server_from_a_busy_pool(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan struct{})
-		db := &DB{Pool: sqlx.NewDb(sql.OpenDB(slowConnector{answers: answers}), "")}
+		db := &DB{gate: new(gate), Pool: sqlx.NewDb(sql.OpenDB(slowConnector{answers: answers}), "")}
 		db.Pool.SetMaxOpenConns(1)
 
 		defer db.Pool.Close()

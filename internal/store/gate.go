@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 	"weak"
 
@@ -59,6 +60,9 @@ type gate struct {
 
 	limit      int // of admitted handlers, until limitUntil
 	limitUntil time.Time
+
+	ownWaits   atomic.Int64 // the part of the pool's WaitCount that is no demand, see connectForInbox
+	endedWaits atomic.Int64 // serviceWaits when the pool last had a free connection, so that nobody was waiting
 }
 
 // gatePoll is how often a gate checks whether the pool's other users have returned a connection, which nothing signals.

@@ -55,7 +55,7 @@ type Tx struct {
 
 	db              *DB
 	admitted        bool   // by the gate
-	poolWaits       int64  // the pool's WaitCount before the transaction asked for its connection
+	poolWaits       int64  // the serviceWaits that are no demand for the transaction's connection
 	stopInterrupter func() // see interruptIfLate
 
 	sent        atomic.Int64 // counts statements

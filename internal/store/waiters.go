@@ -2,9 +2,12 @@ package store
 
 import (
 	"context"
+	"database/sql"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/jmoiron/sqlx"
 )
 
 // BlocksStatement reports whether a statement of the service waits for a lock of the transaction. The inbox's own
@@ -31,18 +34,58 @@ func (t Tables) areNamedIn(statement string) bool {
 
 // BlocksPool reports whether users of the pool seem to wait for the transaction's connection: somebody has had to wait
 // since the transaction asked for it, and no connection becomes free before ctx ends. The pool's statistics do not tell
-// who is still waiting.
+// who is still waiting. Background work does not count.
 func (tx *Tx) BlocksPool(ctx context.Context) bool {
-	if _, all := tx.db.poolInUse(); !all || tx.db.Pool.Stats().WaitCount == tx.poolWaits {
+	if _, all := tx.db.poolInUse(); !all || tx.db.serviceWaits(tx.db.Pool.Stats()) == tx.poolWaits {
 		return false
 	}
 
-	conn, err := tx.db.connect(ctx)
+	conn, err := tx.db.connectForInbox(ctx)
 	if err == nil {
 		_ = conn.Close()
 	}
 
 	return err != nil
+}
+
+type backgroundKey struct{}
+
+// InBackground marks the context of work that no handler waits for.
+func InBackground(ctx context.Context) context.Context {
+	return context.WithValue(ctx, backgroundKey{}, true)
+}
+
+// connectForInbox is connect for the inbox's own statements. Their wait is no demand for a handler's connection if it is in the
+// background or ends by itself. Any other wait may be part of a deadlock, as when a handler calls Inbox.Stats.
+func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
+	_, ends := ctx.Deadline()
+
+	if pool := db.Pool.Stats(); isFull(pool) && (ends || ctx.Value(backgroundKey{}) != nil) {
+		db.gate.ownWaits.Add(1)
+
+		defer func() {
+			if db.Pool.Stats().WaitCount == pool.WaitCount { // there was no wait after all
+				db.gate.ownWaits.Add(-1)
+			}
+		}()
+	}
+
+	return db.connect(ctx)
+}
+
+// serviceWaits returns how often others than the inbox itself have had to wait for a connection.
+func (db *DB) serviceWaits(pool sql.DBStats) int64 { return pool.WaitCount - db.gate.ownWaits.Load() }
+
+func isFull(pool sql.DBStats) bool {
+	return pool.MaxOpenConnections > 0 && pool.InUse >= pool.MaxOpenConnections
+}
+
+// IsPoolFull reports whether a further handler would have to wait for a connection.
+func (db *DB) IsPoolFull() bool {
+	db.gate.mu.Lock()
+	defer db.gate.mu.Unlock()
+
+	return len(db.gate.waiting) > 0 || isFull(db.Pool.Stats())
 }
 
 // PoolSize returns the limit of the pool's connections, or 0 if it has none.

@@ -63,7 +63,13 @@ func (t *Transaction) ping(began time.Time) {
 	}
 
 	if tx := t.running.Load(); tx != nil && time.Since(began) >= limit { // otherwise the claim waits for a duplicate
-		t.p.Advice.WarnAt(warning, tx.Call.Event.Event, fmt.Errorf("the transaction has been open for %s", limit))
+		cause := fmt.Errorf("the transaction has been open for %s", limit)
+		if t.p.DB.IsPoolFull() {
+			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; if this handler waits for "+
+				"another handler, raise SetMaxOpenConns or run fewer handlers at a time", t.Store.PoolSize(), cause)
+		}
+
+		t.p.Advice.WarnAt(warning, tx.Call.Event.Event, cause)
 	}
 }
 

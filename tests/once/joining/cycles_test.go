@@ -17,6 +17,7 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
+	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -290,6 +291,65 @@ func TestSlowHandler_with_a_queue(t *testing.T) {
 
 		require.Equal(t, "calls", calls, 3)
 		require.Equal(t, "increments of two events and three requests", s.count(t), 5)
+	})
+}
+
+func TestFullPool(t *testing.T) {
+	t.Parallel()
+
+	engines := []testdb.Engine{testdb.PGX}
+
+	testdb.ForEach(t, engines, "repeats no handler for background work", func(t *testing.T, db *testdb.DB) {
+		var background sync.WaitGroup
+		t.Cleanup(background.Wait)
+
+		s, calls := newWatchedService(t, db, 1, time.Nanosecond), 0
+
+		require.OK(t, s.handle(t, func(ctx context.Context) error {
+			calls++
+			waits := s.Stats().WaitCount
+
+			background.Go(func() { _ = s.inbox.Run(store.InBackground(t.Context())) })
+			require.Eventually(t, "the upkeep waits", func() bool { return s.Stats().WaitCount > waits })
+			time.Sleep(5 * idleLimit / 2) // longer than the inbox needs to suspect a deadlock
+
+			return s.raise(ctx)
+		}))
+		require.Equal(t, "calls", calls, 1)
+	})
+
+	testdb.ForEach(t, engines, "repeats no handler for its own wait", func(t *testing.T, db *testdb.DB) {
+		s, handled := newWatchedService(t, db, 1, time.Minute), make(chan error, 1)
+		require.OK(t, s.handle(t, s.raise))
+		require.Eventually(t, "the pool is idle", func() bool { return s.Stats().InUse == 0 })
+
+		release, waits := s.holdConnections(t, 1), s.Stats().WaitCount
+
+		go func() {
+			handled <- s.handle(t, func(context.Context) error { return cmp.Or(callSlowService(), callSlowService()) })
+		}()
+
+		require.Eventually(t, "the handler waits", func() bool { return s.Stats().WaitCount > waits })
+		release()
+		require.OK(t, require.Await(t, "the handler", handled))
+	})
+
+	testdb.ForEach(t, engines, "does not block a handler that asks the inbox for ever", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, db, 1, time.Minute)
+
+		require.ErrorNames(t, s.handleMany(t, 1, func(context.Context) error { return errorOf(s.inbox.Stats(t.Context())) })[0],
+			"its connection (the pool has 1)")
+	})
+
+	testdb.ForEach(t, engines, "is named if handlers wait for a further handler", func(t *testing.T, db *testdb.DB) {
+		s := newWatchedService(t, db, 3, time.Minute)
+
+		require.OK(t, errors.Join(s.handleMany(t, 3, func(context.Context) error {
+			require.Eventually(t, "the warning", func() bool { return len(s.log.Warnings("slow handler")) > 0 })
+
+			return nil
+		})...))
+		require.ErrorNames(t, s.log.Warnings("slow handler")[0].Err, "the pool of 3", "SetMaxOpenConns")
 	})
 }
 
