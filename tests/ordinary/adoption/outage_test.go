@@ -22,10 +22,21 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
-// The outage begins in a handler, and lasts until a second router, which has Timeout in front of the inbox, has poisoned
-// every event. It therefore outlasts the timeout.
 func TestReadmeDiff_poisons_nothing_during_an_outage(t *testing.T) {
 	t.Parallel()
+	requireNothingPoisoned(t, readmeMiddlewares(t), 0)
+}
+
+// This is the replacement for Timeout in docs/dead-letters.md.
+func TestHandlerTimeout_poisons_nothing_during_an_outage(t *testing.T) {
+	t.Parallel()
+	requireNothingPoisoned(t, []string{"poisonQueue", "retry.Middleware", "ib.Middleware"}, 3*time.Second)
+}
+
+// The outage begins in a handler, and lasts until a second router, which has Timeout in front of the inbox, has poisoned
+// every event. It therefore outlasts the timeout. It then continues for handlerTimeout.
+func requireNothingPoisoned(t *testing.T, middlewares []string, handlerTimeout time.Duration) {
+	t.Helper()
 
 	if !servers.Included(t, "postgres") {
 		return
@@ -45,18 +56,21 @@ func TestReadmeDiff_poisons_nothing_during_an_outage(t *testing.T) {
 		first.Do(func() {
 			unplugged <- line.Unplug()
 
-			ctx = msg.Context()
-			<-ctx.Done()
+			if handlerTimeout == 0 { // a handler that uses up that limit by itself has failed
+				ctx = msg.Context()
+				<-ctx.Done()
+			}
 		})
 
 		return direct.WriteEffect(ctx, ib.DB(), msg.UUID)
 	}
 
-	poisoned := deliverThrough(t, ib, readmeMiddlewares(t), handle, events)
+	poisoned := deliverThrough(t, ib, middlewares, handle, events, handlerTimeout)
 	plugIn := require.Await(t, "the outage", unplugged)
 
-	inFront := deliverThrough(t, ib, []string{"poisonQueue", "retry.Middleware", "timeout", "ib.Middleware"}, handle, events)
+	inFront := deliverThrough(t, ib, []string{"poisonQueue", "retry.Middleware", "timeout", "ib.Middleware"}, handle, events, 0)
 	require.Eventually(t, "Timeout in front has poisoned every event", func() bool { return len(inFront()) == len(events) })
+	time.Sleep(handlerTimeout)
 	plugIn()
 
 	require.Eventually(t, "each event is handled or poisoned", func() bool { return direct.Count(t, "effects")+len(poisoned()) >= len(events) })
@@ -93,8 +107,10 @@ func reopenBehindWire(t *testing.T, direct *testdb.DB) (*testdb.DB, *wire.Wire) 
 	return testdb.Reopen(t, testdb.PQ, dsn.String(), direct.Schema), line
 }
 
-// deliverThrough starts a router with the named middlewares, and publishes the events to it.
+// deliverThrough starts a router with the named middlewares, and publishes the events to it. With a handlerTimeout, the
+// handler is added through the inbox.
 func deliverThrough(t *testing.T, ib *inbox.Inbox, names []string, handle message.NoPublishHandlerFunc, events []string,
+	handlerTimeout time.Duration,
 ) (poisoned func() []*message.Message) {
 	t.Helper()
 
@@ -116,7 +132,13 @@ func deliverThrough(t *testing.T, ib *inbox.Inbox, names []string, handle messag
 		router.AddMiddleware(middlewares[name])
 	}
 
-	router.AddConsumerHandler("billing", "orders", broker, handle)
+	if handlerTimeout == 0 {
+		router.AddConsumerHandler("billing", "orders", broker, handle)
+	} else {
+		_, err = ib.AddConsumerHandler(router, "billing", "orders", broker, handle, inbox.WithHandlerTimeout(handlerTimeout))
+		require.OK(t, err)
+	}
+
 	running.Run(t, router)
 
 	for _, id := range events {
