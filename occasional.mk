@@ -120,6 +120,11 @@ fuzz: ## Fuzz the decoders of messages, ids and rows for FUZZTIME each (default 
 bench: ## Benchmark the inbox's overhead, store-then-process or the upkeep on private servers
 	@cd tests && go run ./bench $(ARGS)
 
+.PHONY: bench_released
+bench_released: ## Run today's benchmark on the last release or on RELEASE
+	@.ci/released $(RELEASE) bin/released/$(RELEASE)
+	@cd bin/released/$(RELEASE) && GOWORK="$$PWD/go.work" go run ./tests/bench $(ARGS)
+
 .PHONY: soak
 soak: ## Run services for DURATION (default 1h) beside old snapshots, and check that performance and resource use stay stable
 	@cd tests && go run ./endurance -duration $(or $(DURATION),1h) -brokers kafka,rabbitmq -out ../bin/soak.json $(ARGS)

@@ -48,6 +48,7 @@ var adopters = []adopter{
 	{"a transaction of 4 statements", "bench.charges", 3, [2]float64{0.8, 0.9}, placeOrder},
 	{"one GORM Create", "bench.payments", 1, [2]float64{0.68, 1.4}, createPayments(1)},
 	{"three GORM Creates", "bench.payments", 3, [2]float64{1.1, 1.8}, createPayments(3)},
+	rereader,
 	{"one Create and a message", "bench.payments", 1, [2]float64{}, createAndPublish},
 	{"one INSERT without a transaction", "bench.charges", 1, [2]float64{}, func(ctx context.Context, app application, id string) error {
 		return chargeOn(app.pool)(ctx, app.db, id)

@@ -1,5 +1,5 @@
 // Bench measures what an inbox costs and what it gains. It starts its own PostgreSQL server and brokers, and MariaDB for
-// the driver mysql, which the first six groups have.
+// the driver mysql, which the first seven groups have.
 //
 //	go run ./bench -group transactions,brokers -rounds 5 -duration 1s
 //
@@ -10,6 +10,7 @@
 //   - transactions: handlers with and without an inbox
 //   - batching: several kinds of handlers with and without batching, at several round-trip times
 //   - joining: statements through Inbox.DB, and directly on the transaction
+//   - rereading: a GORM handler that finds, creates and reads, with 16 in flight
 //   - publishing: handlers that publish, with and without the deletion of published messages
 //   - cost: processor time and allocations per event, against the shortest hand-written inbox
 //   - pipeline: store-then-process and River, from arrival to committed effect
@@ -55,6 +56,7 @@ var groups = []benchGroup{
 	{"transactions", transactions},
 	{"batching", sharing},
 	{"joining", joining},
+	{"rereading", rereading},
 	{"publishing", publishing},
 	{"cost", cost},
 	{"pipeline", pipeline},
