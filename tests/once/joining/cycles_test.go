@@ -17,7 +17,6 @@ import (
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
-	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
@@ -309,7 +308,7 @@ func TestFullPool(t *testing.T) {
 			calls++
 			waits := s.Stats().WaitCount
 
-			background.Go(func() { _ = s.inbox.Run(store.InBackground(t.Context())) })
+			background.Go(func() { _ = s.inbox.Run(t.Context()) })
 			require.Eventually(t, "the upkeep waits", func() bool { return s.Stats().WaitCount > waits })
 			time.Sleep(5 * idleLimit / 2) // longer than the inbox needs to suspect a deadlock
 

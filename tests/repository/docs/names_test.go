@@ -127,7 +127,8 @@ var sourceFile = regexp.MustCompile(`\b(\w+\.go)(?:[^.\w]|$)`)
 // sourceFiles finds names of source files. Readers of a chapter do not need them, and they change.
 func sourceFiles(p *page) (problems []string) {
 	for i, line := range strings.Split(string(p.source), "\n") {
-		line = strings.ReplaceAll(line, "nats-io/nats.go", "") // a module
+		line = strings.ReplaceAll(line, "nats-io/nats.go", "")  // a module
+		line = strings.ReplaceAll(line, "go build main.go", "") // a command of the user
 		if match := sourceFile.FindStringSubmatch(line); match != nil {
 			problems = append(problems, fmt.Sprintf("%s:%d: names the file %s", p.path, i+1, match[1]))
 		}
