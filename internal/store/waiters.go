@@ -56,9 +56,10 @@ func InBackground(ctx context.Context) context.Context {
 }
 
 // connectForInbox is connect for the inbox's own statements. Their wait is no demand for a handler's connection if it is in the
-// background or ends by itself. Any other wait may be part of a deadlock, as when a handler calls Inbox.Stats.
+// background or ends soon by itself. Any other wait may be part of a deadlock, as when a handler calls Inbox.Stats.
 func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
-	_, ends := ctx.Deadline()
+	deadline, ends := ctx.Deadline()
+	ends = ends && time.Until(deadline) <= db.Timing.Statement
 
 	if pool := db.Pool.Stats(); isFull(pool) && (ends || ctx.Value(backgroundKey{}) != nil) {
 		db.gate.ownWaits.Add(1)

@@ -93,6 +93,12 @@ var levelCases = []levelCase{
 		want: verdicts{blocks, blocks, wrong, blocks}, chosen: sql.LevelSerializable,
 	},
 	{
+		name:    "a write after an update that has missed",
+		steps:   []string{anyRow, begin, "UPDATE {accounts} SET balance = 5 WHERE id = 2", bookFive, meanwhile, end, anyRow},
+		request: openSecond, isRight: "(" + findSecond + ") = 0",
+		want: verdicts{blocks, blocks, wrong, blocks}, chosen: sql.LevelSerializable,
+	},
+	{
 		name: "two reads in a transaction",
 		steps: []string{
 			anyRow, closeFirst, begin, "SELECT @n := count(*) FROM {movements}", meanwhile, "SELECT count(*) - @n FROM {movements}", end,
@@ -104,7 +110,7 @@ var levelCases = []levelCase{
 	summing("an invoice", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, closeFirst, sumOfFirst),
 	summing("a sum after an insert", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, openSecond, sumOfFirst),
 	summing("a sum after a write by key", wrong, sql.LevelReadCommitted, "",
-		anyRow, meanwhile, "UPDATE {movements} SET amount = 20 WHERE account = 1 AND amount = 10", sumOfFirst),
+		anyRow, meanwhile, "UPDATE {movements} SET amount = 20 WHERE account = 1", sumOfFirst),
 	summing("a subquery in a lock", wrong, sql.LevelSerializable, "",
 		anyRow, meanwhile, "SELECT ("+sumOfFirst+") FROM {accounts} WHERE id = 1 FOR UPDATE"),
 	summing("a subquery in a write", right, sql.LevelSerializable, "",

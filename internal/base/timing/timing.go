@@ -46,7 +46,7 @@ type Durations struct {
 	Bypass time.Duration
 	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting for its end.
 	Turn time.Duration
-	// LongTurn replaces Turn for a consumer once that transaction has continued afterwards.
+	// LongTurn replaces Turn when the handler is repeated because that transaction has continued afterwards.
 	LongTurn time.Duration
 	// Erase is how long an erasure waits for running handlers.
 	Erase time.Duration

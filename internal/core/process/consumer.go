@@ -21,7 +21,7 @@ type consumer struct {
 
 	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
 
-	longTurns           atomic.Bool  // the handler's goroutines wait longer for each other's transactions
+	turn                atomic.Int64 // how long the handler's goroutines wait for each other's transactions, as a time.Duration
 	publishes           atomic.Bool  // the handler has used inbox.Publisher
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	hasDeadlocked       atomic.Bool  // see deadlockWatch
@@ -34,6 +34,7 @@ type consumer struct {
 
 // settings are the transaction settings that the inbox has chosen for one event.
 type settings struct {
+	longTurns bool               // the handler's goroutines wait longer for each other's transactions
 	guarded   bool               // each statement gets a savepoint
 	isolation sql.IsolationLevel // sql.LevelDefault if none was chosen
 	patience  time.Duration      // see [session.Session.Patience]
@@ -66,8 +67,12 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 
 	s := &c.settings
 
-	if t.Session.NeedsLongerTurns() && !t.hasLongTurns {
-		if !c.consumer.longTurns.Swap(true) {
+	if t.Session.NeedsLongerTurns() && !s.longTurns {
+		s.longTurns = true
+
+		// Later events get a limit that fits this event, because a transaction that waits for a goroutine uses up the whole limit.
+		longest := p.DB.Timing.LongTurn
+		if c.consumer.turn.Swap(int64(min(longest/10+2*time.Since(t.began), longest))) == 0 {
 			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, and now runs "+
 				"these transactions one after another", c.Event.LogFields())
 		}

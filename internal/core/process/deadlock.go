@@ -31,7 +31,6 @@ const (
 type deadlockWatch struct {
 	t       *Transaction
 	handler *bypass.Handler
-	began   time.Time
 
 	statements int64     // of the transaction, at the latest check
 	checks     int       // in a row that have found the transaction unused and in demand
@@ -89,7 +88,7 @@ func (w *deadlockWatch) rollBack(tx *Tx, demand session.Demand) {
 
 	reason := fmt.Errorf("inbox: the transaction was rolled back after %s, because the handler did not use it while others "+
 		"waited for %s; the handler may be in a deadlock with them, through a mutex or a statement outside its transaction",
-		time.Since(w.began).Round(time.Second), wanted)
+		time.Since(t.began).Round(time.Second), wanted)
 
 	now := time.Now()
 	store.StateOf[lastRollback](t.p.DB).at.Store(&now) // first, because the rollback lets other handlers conclude
@@ -116,7 +115,7 @@ func (w *deadlockWatch) conclude() {
 	// A handler with the sql.Tx itself may have been using it unseen, and then also returns at once. So it counts as
 	// slow, but its attempt fails if it returns at once after a further rollback.
 	if !t.deadlocked || t.Session.IsExposed() {
-		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(w.began)))
+		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
 		t.deadlocked, c.settings.rolledBack = t.deadlocked && c.settings.rolledBack, true
 	}
 }

@@ -21,7 +21,8 @@ const pingsPerIdleLimit = 4
 // keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction,
 // unless the handler seems to be deadlocked, and lets package bypass find the handler.
 func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
-	db, began := t.p.DB, time.Now()
+	db := t.p.DB
+	t.began = time.Now()
 
 	if limiter, ok := db.Engine.(store.IdleLimiter); ok && t.Members[0].Call.consumer.outlastsIdleLimit.Load() {
 		if err := limiter.LiftIdleLimit(ctx, t.Store); err != nil {
@@ -34,10 +35,10 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	handler := &bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Fields: t.logFields}
 	t.Session.RecogniseOwner(handler.IsCalling)
 
-	watch := &deadlockWatch{t: t, handler: handler, began: began}
+	watch := &deadlockWatch{t: t, handler: handler}
 
 	stop := call.Every(pingInterval(db.Settings.Idle), func() bool {
-		t.ping(began)
+		t.ping()
 
 		return !watch.check()
 	})
@@ -56,13 +57,13 @@ func pingInterval(idleLimit time.Duration) time.Duration {
 }
 
 // ping restarts the server's idle limit, and warns of a handler that outlasts the limit.
-func (t *Transaction) ping(began time.Time) {
+func (t *Transaction) ping() {
 	limit, warning := t.p.DB.Settings.Idle, advice.SlowHandler
 	if prevented := t.Session.KeepAlive(limit); prevented || t.missedPing {
 		warning, t.missedPing = advice.UnpingedHandler, true
 	}
 
-	if tx := t.running.Load(); tx != nil && time.Since(began) >= limit { // otherwise the claim waits for a duplicate
+	if tx := t.running.Load(); tx != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate
 		cause := fmt.Errorf("the transaction has been open for %s", limit)
 		if t.p.DB.IsPoolFull() {
 			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; if this handler waits for "+

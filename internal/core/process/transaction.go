@@ -27,11 +27,11 @@ type Transaction struct {
 	options   *sql.TxOptions
 	isolation sql.IsolationLevel // if the inbox has chosen it
 	steps     *stopwatch
+	began     time.Time
 
 	running    atomic.Pointer[Tx] // the member whose handler was called last; nil if no user code has run
 	unfinished *Tx                // the member whose handler is running or has failed, or nil
 
-	hasLongTurns    bool // see consumer
 	idleLimitLifted bool // see learnIdleLimit
 	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
 	deadlocked      bool // see deadlockWatch
@@ -79,9 +79,9 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	t.Store.Batch, t.Store.ShardKey = len(t.Members) > 1, first.Event.ShardKey
 	t.Session = session.New(ctx, t.Store, t.p.DB.Engine, t.options)
 
-	t.Session.SetTurnLimit(t.p.DB.Timing.Turn)
+	t.Session.SetTurnLimit(max(t.p.DB.Timing.Turn, time.Duration(first.consumer.turn.Load())))
 
-	if t.hasLongTurns = first.consumer.longTurns.Load(); t.hasLongTurns {
+	if first.settings.longTurns {
 		t.Session.SetTurnLimit(t.p.DB.Timing.LongTurn)
 	}
 

@@ -162,6 +162,9 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (resul
 
 	err = route.Scope.Exec(ctx, s.parse(), func() (err error) {
 		result, err = s.runnerIn(ctx, route.Scope.Tx().SQL.Tx).ExecContext(ctx, s.query, arguments(args)...)
+		if err == nil {
+			route.Scope.NoteResult(s.parse(), result)
+		}
 
 		return err
 	})

@@ -40,10 +40,11 @@ type snapshot struct {
 }
 
 // accesses follows the statements of a transaction of the user. On a pool, any other statement is a transaction of its own.
-type accesses struct{ hasRead, hasLockedRange bool }
+type accesses struct{ hasRead, hasLockedRange, hasMissedRow bool }
 
 // admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the view of the
-// first read, and a statement after a write by key may expect that nobody has added a row with that key.
+// first read, and a statement after a write by key may expect that nobody has added a row with that key. So may a write
+// after a write by id that has found nothing to change, for which READ COMMITTED keeps no lock.
 func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	switch access {
 	case sqltext.NoAccess:
@@ -51,12 +52,23 @@ func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	case sqltext.SnapshotRead:
 		ok, a.hasRead = !a.hasRead && !a.hasLockedRange, true
 	case sqltext.ValuesInsert, sqltext.RowWrite:
-		ok = !a.hasLockedRange
+		ok = !a.hasLockedRange && !a.hasMissedRow
 	case sqltext.KeyedWrite:
-		ok, a.hasLockedRange = !a.hasLockedRange, true
+		ok, a.hasLockedRange = !a.hasLockedRange && !a.hasMissedRow, true
 	}
 
 	return ok
+}
+
+// NoteResult records a write's result. Only the function that is passed to [Scope.Exec] may call it.
+func (sc *Scope) NoteResult(query *sqltext.Statement, result sql.Result) {
+	if sc.savepoint == nil || query.Access != sqltext.RowWrite {
+		return
+	}
+
+	if rows, err := result.RowsAffected(); rows == 0 || err != nil {
+		sc.savepoint.accesses.hasMissedRow = true
+	}
 }
 
 // LocksAndReads reports whether READ COMMITTED could have falsified a statement of the handlers, and whether they have sent a read

@@ -23,11 +23,11 @@ func TestAccess(t *testing.T) {
 			"DELETE FROM t WHERE id = 1 AND a IS NOT NULL", "SELECT GET_LOCK('a', 1)", "DO RELEASE_LOCK('a')",
 		},
 		KeyedWrite: {
-			"UPDATE t SET a = COALESCE(a, 0) + 1", "UPDATE t SET a = 1 WHERE u_id = ? AND a = 0", "UPDATE t SET a = 1 WHERE id = 1 OR b = 2",
+			"UPDATE t SET a = COALESCE(a, 0) + 1", "UPDATE t SET a = 1 WHERE u_id = ? AND b = 0", "UPDATE t SET a = 1 WHERE id = 1 OR b = 2",
 			"DELETE FROM t WHERE a IN (1, 2)", "DELETE FROM t WHERE id <= 2", "DELETE FROM t WHERE id NOT IN (1)",
 		},
 		CurrentAccess: {
-			"UPDATE t SET a = 1 WHERE `A` = 0", "UPDATE t SET a = 1 WHERE id >= 5", "UPDATE t JOIN u USING (a) SET t.b = u.b",
+			"UPDATE t SET a = 1 WHERE u_id = ? AND `A` = 0", "UPDATE t SET a = 1 WHERE id >= 5", "UPDATE t JOIN u USING (a) SET t.b = u.b",
 			"UPDATE t, u SET a = b WHERE t.id = u.id", "DELETE t FROM t JOIN u ON t.id = u.id",
 			"SELECT a FROM t FOR UPDATE", "SELECT a FROM t LOCK IN SHARE MODE",
 		},

@@ -10,11 +10,12 @@ type searchCheck struct {
 	previous token
 	clause   token // SET or WHERE; "" before both
 
-	changed []string // the columns that SET assigns
-	joins   bool     // it names several tables
-	hasKey  bool     // WHERE compares a column that SET leaves alone with given values
-	hasID   bool     // that column is "id"
-	widens  bool     // WHERE has OR or NOT
+	changed  []string // the columns that SET assigns
+	joins    bool     // it names several tables
+	hasKey   bool     // WHERE compares a column with given values
+	hasState bool     // SET changes such a column
+	hasID    bool     // such a column is "id"
+	widens   bool     // WHERE has OR or NOT
 }
 
 func (c *searchCheck) add(t token) {
@@ -34,7 +35,7 @@ func (c *searchCheck) add(t token) {
 		if c.clause.is("set") {
 			c.changed = append(c.changed, column)
 		} else {
-			c.hasID, c.hasKey = c.hasID || column == "id", c.hasKey || !slices.Contains(c.changed, column)
+			c.hasKey, c.hasID, c.hasState = true, c.hasID || column == "id", c.hasState || slices.Contains(c.changed, column)
 		}
 	}
 }
@@ -45,7 +46,7 @@ func (c *searchCheck) result() Access {
 		return CurrentAccess
 	case c.hasID && !c.widens:
 		return RowWrite
-	case c.hasKey, !c.clause.is("where"), len(c.changed) == 0:
+	case c.hasKey && !c.hasState, !c.clause.is("where"), len(c.changed) == 0:
 		return KeyedWrite
 	default: // at READ COMMITTED, such an UPDATE skips the rows that an open transaction is changing to match
 		return CurrentAccess
