@@ -13,7 +13,7 @@ import (
 )
 
 // rereader reads again after a write, which MySQL's default isolation level would answer from an outdated snapshot.
-var rereader = adopter{"GORM: find, create and read", "bench.payments", 1, [2]float64{}, func(ctx context.Context, app application, id string) error {
+var rereader = adopter{"GORM reads around a Create", "bench.payments", 1, [2]float64{}, func(ctx context.Context, app application, id string) error {
 	find := func(account int) error {
 		return app.orm.WithContext(ctx).Table("bench.balances").Take(new(struct{ ID, Amount int }), account).Error
 	}
@@ -39,8 +39,7 @@ func rereading(ctx context.Context, b bench) error {
 func compareRereader(ctx context.Context, b bench, driver string, rtt time.Duration) (err error) {
 	const inFlight = 16
 
-	l := new(backlog)
-	l.route.publisher = gochannel.NewGoChannel(gochannel.Config{}, nil)
+	l := &backlog{route: &brokerRoute{publisher: gochannel.NewGoChannel(gochannel.Config{}, nil)}}
 
 	if l.db, err = b.openRemote(driver, rtt); err != nil {
 		return err

@@ -89,7 +89,7 @@ func parse(args []string) (settings, error) {
 
 	known := groupNames()
 	if slices.Contains(set.drivers, "mysql") {
-		known = words{"adoption", "ordering", "transactions", "batching", "joining", "publishing"}
+		known = words{"adoption", "ordering", "transactions", "batching", "joining", "rereading", "publishing"}
 	}
 
 	return set, errors.Join(
