@@ -122,19 +122,18 @@ func (a *audit) reportRecreation(cause error, stream *nats.StreamInfo, consumer 
 			a.fields.Add(watermill.LogFields{"nats_start_sequence": config.OptStartSeq}))
 	}
 
-	a.reportRemovals(cause, stream, consumer, false)
+	a.reportRemovals(cause, stream, consumer)
 }
 
-// reportRemovals logs if the stream may have removed messages before the consumer was recreated. A bookmark keeps an interest
-// stream from doing so.
-func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *nats.ConsumerInfo, bookmarked bool) {
+// reportRemovals logs if the stream may have removed messages before the consumer was recreated.
+func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *nats.ConsumerInfo) {
 	if stream == nil || stream.Config.Retention == nats.WorkQueuePolicy {
 		return
 	}
 
 	start := consumer.Config.OptStartSeq
 
-	if stream.Config.Retention == nats.InterestPolicy && !bookmarked || start > 0 && stream.State.FirstSeq > start {
+	if stream.Config.Retention == nats.InterestPolicy || start > 0 && stream.State.FirstSeq > start {
 		bridge.LogError(a.logger, "nats-possible-gap", cause,
 			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
 	}

@@ -37,7 +37,9 @@ var errDisconnected = errors.New("not connected to a server")
 // while the server refuses its credentials, as during a rotation. The client options are applied in order, after opts.
 func connect(servers string, opts []nats.Option, client []clientConfig) (*nats.Conn, error) {
 	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
-	opts = append(opts, func(o *nats.Options) error { return configureClient(o, client) })
+	for _, configure := range client {
+		opts = append(opts, func(o *nats.Options) error { configure(o); return nil })
+	}
 
 	conn, err := nats.Connect(servers, opts...)
 	if invalid := new(url.Error); errors.As(err, &invalid) { // its text would show the password
@@ -97,8 +99,9 @@ func (e *clientEvents) install(o *nats.Options) {
 	}
 
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
-		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF)                                               // the subscriptions log a lost connection
-		denied := errors.Is(err, nats.ErrPermissionViolation) && strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`) // its caller reports it
+		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
+		denied := errors.Is(err, nats.ErrPermissionViolation) && (isOptional(err) ||
+			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // its caller reports it
 
 		if !broken && !denied && time.Since(e.logged) >= clientErrorInterval {
 			e.logged = time.Now()
@@ -150,11 +153,16 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 
 // withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied request.
 func withRefusal(conn *nats.Conn, err error) error {
-	if last := conn.LastError(); isTimeout(err) && errors.Is(last, nats.ErrPermissionViolation) && !errors.Is(err, last) {
+	if last := conn.LastError(); isTimeout(err) && errors.Is(last, nats.ErrPermissionViolation) && !isOptional(last) && !errors.Is(err, last) {
 		return fmt.Errorf("%w: %w", err, last)
 	}
 
 	return err
+}
+
+// isOptional reports whether a denial concerns a permission that only shortens the life of a bookmark.
+func isOptional(denial error) bool {
+	return strings.Contains(denial.Error(), presenceSuffix) || strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)
 }
 
 // denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.

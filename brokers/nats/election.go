@@ -47,7 +47,7 @@ func (s *Subscriber) outlastElection(ctx context.Context, topic string, attempt 
 		}
 
 		switch {
-		case !isUnavailable(err):
+		case !isUnavailable(err) && (s.durable == nil || !errors.Is(err, nats.ErrConsumerNotFound)): // a takeover replaces the consumer
 			return err
 		case time.Now().After(deadline):
 			return fmt.Errorf("JetStream was unavailable for %s: %w", electionTimeout, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -17,8 +18,15 @@ const signaturePrefix = " active-instance="
 
 var (
 	errContested     = errors.New("another subscriber has the consumer")
-	errUpdateRefused = errors.New("the server refuses to update the consumer")
+	errUpdateRefused = errors.New("the subscriber may not update the consumer")
+
+	generatedSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}(\.active|\.successor)?$|\.\d{19}\.successor$`)
 )
+
+// hasGeneratedSubject reports whether the client or a preset has chosen the deliver subject, so that no set-up depends on it.
+func hasGeneratedSubject(info *nats.ConsumerInfo) bool {
+	return generatedSubject.MatchString(info.Config.DeliverSubject)
+}
 
 // holder identifies a consumer's active instance.
 type holder struct {

@@ -33,7 +33,7 @@ var _ message.Publisher = (*Publisher)(nil)
 // It does not set Nats-Msg-Id: the stream would silently drop a message that is published again on purpose, as from a
 // poison queue.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
-	set, err := prefetch.Configure(settings{}, opts, applyToPublisher)
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}

@@ -59,11 +59,20 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 	}
 
 	successor, err := s.resumeFromBookmark(stream, topic)
-	if own != nil && errors.Is(err, nats.ErrConsumerNotFound) {
+	if !errors.Is(err, nats.ErrConsumerNotFound) {
+		return successor, err
+	}
+
+	if own != nil {
 		return own, nil
 	}
 
-	return successor, err
+	// A successor may have replaced the bookmark since the first lookup.
+	if late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name)); late != nil && overlapsAny(filtersOf(late.Config), topic) {
+		return s.adopt(late, topic)
+	}
+
+	return nil, err
 }
 
 // lookUpOptional returns nil for a consumer that does not exist, cannot exist, or is hidden by the user's permissions.

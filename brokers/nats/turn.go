@@ -83,28 +83,14 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 // takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances. On
 // a common subject, each instance would receive every message.
 func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
-	sub, err := c.conn.Subscribe(c.conn.NewInbox()+successorSuffix, func(msg *nats.Msg) {
-		if _, err := msg.Metadata(); err != nil {
-			c.answerFlowControl(msg)
-		} else {
-			c.receive(msg)
-		}
-	})
-	if err != nil {
-		return err
+	if !hasGeneratedSubject(info) {
+		return errUpdateRefused
 	}
 
-	if err = sub.SetPendingLimits(-1, -1); err == nil { // MaxAckPending is the limit
-		err = c.recordHolder(info, holder{subject: sub.Subject})
+	err := c.occupy(info, holder{subject: c.conn.NewInbox() + successorSuffix}, "", func(msg *nats.Msg, _ uint64) { c.receive(msg) })
+	if err == nil {
+		c.accepted.Config.DeliverSubject = c.sub.Subject
 	}
 
-	if err != nil {
-		_ = sub.Unsubscribe()
-
-		return err
-	}
-
-	c.sub, c.accepted.Config.DeliverSubject = sub, sub.Subject
-
-	return nil
+	return err
 }

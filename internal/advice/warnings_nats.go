@@ -18,11 +18,12 @@ var (
 		Name: "nats-shared-order",
 		Problem: "The subscriber cannot become the only active instance, so WithOrderingKey keeps the order only while one instance " +
 			"runs",
-		Fix: "allow its user to update the consumer (CONSUMER.CREATE)",
+		Fix: "allow its user to update the consumer (CONSUMER.CREATE), and use a generated deliver subject",
 
-		Why: "To keep the order, one instance becomes active by updating the consumer, and the server refused that " +
-			"update. The instances now share the messages.",
-		Remedy:   "Allow the NATS user to publish to `$JS.API.CONSUMER.CREATE.STREAM.>`, with the name of your stream.",
+		Why: "To keep the order, one instance becomes active by changing the consumer's deliver subject. The server refused that " +
+			"update, or you have chosen the subject, which the preset leaves alone. The instances now share the messages.",
+		Remedy: "Allow the NATS user to publish to `$JS.API.CONSUMER.CREATE.STREAM.>`, with the name of your stream. If you have " +
+			"chosen the subject, stop the service, change the subject once to a result of `nats.NewInbox()`, and stop declaring it.",
 		Harmless: "if only one instance runs at a time.",
 	})
 

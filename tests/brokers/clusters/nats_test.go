@@ -35,6 +35,7 @@ func TestNATSCluster(t *testing.T) {
 
 	t.Run("a deleted consumer resumes at its position", c.deleteConsumer)
 	t.Run("a durable with several filters is adopted or refused", c.takeOver)
+	t.Run("a takeover from Watermill logs no error", c.replaceWatermill)
 	t.Run("a pause is logged", c.pauseConsumer)
 	t.Run("the clients' node freezes", c.besideOrderedService(c.freezeFirstNode))
 	t.Run("the stream's leader is killed", c.besideOrderedService(c.killLeader))

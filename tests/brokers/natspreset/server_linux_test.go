@@ -98,12 +98,29 @@ func TestASubscriberNeedsNoPermissionToCreate(t *testing.T) {
 	v.awaitNotReady("CONSUMER.CREATE")
 }
 
+func TestATakeoverNeedsNoOptionalPermission(t *testing.T) {
+	t.Parallel()
+
+	o := newOwnServer(t)
+	require.OK(t, o.js.DeleteStream(o.stream))
+	o.addStream(natsgo.StreamConfig{Retention: natsgo.InterestPolicy})
+	o.permit(append(o.subscriberPermissions(), "$JS.API.CONSUMER.CREATE."+o.stream+".>"), []string{"_INBOX.>"})
+
+	old := o.runWatermill(o.topic)
+	v := o.newService(o.serviceURL).subscribe(o.topic)
+	require.OK(t, old.Close())
+	v.awaitLog(watermill.InfoLogLevel, "last acked position")
+	o.publish("m")
+	v.handle("m")
+	v.requireNoErrors()
+}
+
 func TestAKeyedSubscriberThatMayNotUpdateItsConsumerWorksAndWarnsOnce(t *testing.T) {
 	t.Parallel()
 
 	o := newOwnServer(t)
-	o.addConsumer(o.presetConsumer(), o.topic)
-	o.permit(o.subscriberPermissions(), []string{"_INBOX.>", "deliver." + o.stream})
+	require.OK(t, o.newService(o.url).SubscribeInitialize(o.topic))
+	o.permit(o.subscriberPermissions(), []string{"_INBOX.>"})
 
 	ids, keyed := running.Numbered("m-%d", 40), nats.WithOrderingKey(func(*message.Message) string { return "all" })
 	o.publish(ids[:20]...)
