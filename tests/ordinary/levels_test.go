@@ -110,7 +110,7 @@ var levelCases = []levelCase{
 	summing("an invoice", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, closeFirst, sumOfFirst),
 	summing("a sum after an insert", wrong, sql.LevelReadCommitted, "", anyRow, meanwhile, openSecond, sumOfFirst),
 	summing("a sum after a write by key", wrong, sql.LevelReadCommitted, "",
-		anyRow, meanwhile, "UPDATE {movements} SET amount = 20 WHERE account = 1", sumOfFirst),
+		anyRow, meanwhile, "UPDATE {accounts} SET version = 1 WHERE balance = 100", sumOfFirst),
 	summing("a subquery in a lock", wrong, sql.LevelSerializable, "",
 		anyRow, meanwhile, "SELECT ("+sumOfFirst+") FROM {accounts} WHERE id = 1 FOR UPDATE"),
 	summing("a subquery in a write", right, sql.LevelSerializable, "",
