@@ -9,7 +9,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 // SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
@@ -49,7 +48,7 @@ func WithPrefetch(n int) SubscriberOption {
 // [NewDurablePublisher] accepts the option, so that a producer's code is the same for every broker. It never calls fn,
 // because a queue keeps the order of all its messages.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
-	return sharedOption(func(s *settings) error { return s.SetOrderingKey(fn) })
+	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
@@ -67,22 +66,9 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 }
 
 // ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
-// The publisher returns an error for the subscribers' other options.
+// The subscribers' other options have no effect on the publisher, but must be valid.
 type ClientOption interface {
 	SubscriberOption
-}
-
-// sharedOption is an option that the publisher also accepts.
-type sharedOption func(*settings) error
-
-func (o sharedOption) apply(s *settings) error { return o(s) }
-
-func applyToPublisher(o ClientOption, s *settings) error {
-	if _, shared := o.(sharedOption); !shared {
-		return preset.ErrSubscriberOption
-	}
-
-	return o.apply(s)
 }
 
 // clientConfig is a function from WithClientConfig.
@@ -92,7 +78,7 @@ type clientConfig func(*amqp.Config)
 // once, after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an
 // error.
 func WithClientConfig(fn func(*amqp.Config)) ClientOption {
-	return sharedOption(func(s *settings) error {
+	return option(func(s *settings) error {
 		s.client = append(s.client, fn)
 
 		return nil

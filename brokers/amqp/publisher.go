@@ -42,7 +42,7 @@ var _ message.Publisher = (*Publisher)(nil)
 // form. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it declares. If the exchange
 // exists, the user needs only write permission on it. After a lost connection, the next Publish reconnects.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
-	set, err := prefetch.Configure(settings{}, opts, applyToPublisher)
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
-	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
 // SubscriberOption is an option of [NewDurableSubscriber] and [NewSubscriber].
@@ -47,10 +46,11 @@ func WithPrefetch(n int) SubscriberOption {
 // successfully.
 //
 // For [NewDurablePublisher], the ordering key becomes the record's key, so that all messages of a key go to one partition.
-// The metadata [MetadataRecordKey] takes precedence. A subscription logs an error when it first receives one key from two
-// partitions; it cannot notice that if they are assigned to different instances.
+// The metadata [MetadataRecordKey] takes precedence, so delete it from metadata that you copy from a consumed message. A
+// subscription logs an error when it first receives one key from two partitions; it cannot notice that if they are assigned
+// to different instances.
 func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
-	return sharedOption(func(s *settings) error { return s.SetOrderingKey(fn) })
+	return option(func(s *settings) error { return s.SetOrderingKey(fn) })
 }
 
 // WithReadUncommitted also delivers records of transactions that are not committed, or were aborted. By default,
@@ -82,22 +82,9 @@ func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
 }
 
 // ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
-// The publisher returns an error for the subscribers' other options.
+// The subscribers' other options have no effect on the publisher, but must be valid.
 type ClientOption interface {
 	SubscriberOption
-}
-
-// sharedOption is an option that the publisher also accepts.
-type sharedOption func(*settings) error
-
-func (o sharedOption) apply(s *settings) error { return o(s) }
-
-func applyToPublisher(o ClientOption, s *settings) error {
-	if _, shared := o.(sharedOption); !shared {
-		return preset.ErrSubscriberOption
-	}
-
-	return o.apply(s)
 }
 
 // clientConfig is a function from WithClientConfig.
@@ -107,7 +94,7 @@ type clientConfig func(*sarama.Config)
 // after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an error,
 // and so is setting Net.TLS.Config without Net.TLS.Enable.
 func WithClientConfig(fn func(*sarama.Config)) ClientOption {
-	return sharedOption(func(s *settings) error {
+	return option(func(s *settings) error {
 		s.client = append(s.client, fn)
 
 		return nil

@@ -38,7 +38,7 @@ var _ message.Publisher = (*Publisher)(nil)
 // Like Watermill's publisher, it hashes keys with FNV-1a. Java's producers use murmur2, and choose other partitions for the
 // same keys. To share keys with them, set Producer.Partitioner to sarama.NewMurmur2Partitioner with [WithClientConfig].
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
-	set, err := prefetch.Configure(settings{}, opts, applyToPublisher)
+	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}

@@ -15,7 +15,7 @@ import (
 // has no limit by default, so the value stays well below PostgreSQL's default of 100 connections.
 const Prefetch = 16
 
-// ErrSubscriberOption is the error of a preset publisher that gets an option which only subscribers have.
+// ErrSubscriberOption is used only by released broker modules, which must still compile.
 var ErrSubscriberOption = errors.New("NewDurablePublisher accepts only WithClientConfig and WithOrderingKey; pass other options to the subscriber")
 
 // Consumer is the named consumer behind a preset subscriber. It is safe for concurrent use.

@@ -222,16 +222,18 @@ func TestPresetsNameBadInput(t *testing.T) {
 	})
 }
 
-func TestPresetPublishersRefuseTheOptionsOfSubscribers(t *testing.T) {
+func TestPresetPublishersIgnoreTheOptionsOfSubscribers(t *testing.T) {
 	t.Parallel()
 
-	_, amqpErr := amqp.NewDurablePublisher(address(t, "rabbitmq"), amqp.WithPrefetch(1))
-	_, kafkaErr := kafka.NewDurablePublisher(address(t, "kafka"), kafka.WithReadUncommitted())
-	_, natsErr := nats.NewDurablePublisher(address(t, "nats"), nats.WithPrefetch(1))
-
-	for _, err := range []error{amqpErr, kafkaErr, natsErr} {
-		require.ErrorNames(t, err, "accepts only WithClientConfig and WithOrderingKey")
+	requireConnected := func(pub message.Publisher, err error) {
+		t.Helper()
+		require.OK(t, err)
+		require.OK(t, pub.Close())
 	}
+
+	requireConnected(amqp.NewDurablePublisher(address(t, "rabbitmq"), amqp.WithPrefetch(1)))
+	requireConnected(kafka.NewDurablePublisher(address(t, "kafka"), kafka.WithPrefetch(1), kafka.WithReadUncommitted()))
+	requireConnected(nats.NewDurablePublisher(address(t, "nats"), nats.WithPrefetch(1)))
 }
 
 func TestKafkaPresetsCreateTopicsAndWaitForAllReplicas(t *testing.T) {

@@ -5,13 +5,19 @@ package compatibility_test
 import (
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/exp/apidiff"
+
+	"github.com/watermill-inbox/inbox/tests/internal/released"
 )
 
-// acceptedFindings maps a revision to apidiff's incompatible changes, each with the reason why it is accepted.
+// strictRevisions are the releases against which no finding is accepted.
+var strictRevisions = released.Frozen[slices.Index(released.Frozen, "831fe428"):]
+
+// acceptedFindings maps an earlier revision to apidiff's incompatible changes, each with the reason why it is accepted.
 var acceptedFindings = map[string]map[string]string{
 	"ba85ce9": {
 		"Entry: old is comparable, new is not": "Later releases have the slice Entry.Outputs, which must stay. Compare Entry.Key instead.",
@@ -25,9 +31,8 @@ var acceptedFindings = map[string]map[string]string{
 	},
 }
 
-// clientOptionFinding is accepted for every revision that has the brokers' ClientOption. The type has become an interface, so that
-// NewDurablePublisher can take the result of WithOrderingKey. The struct had no exported field or method, and every constructor
-// refused its zero value, so a working program got its values only from WithClientConfig.
+// clientOptionFinding is accepted for the earlier revisions. The brokers' ClientOption was released both as a struct and as an
+// interface, and no type serves both forms. docs/upgrading.md has the change that programs need.
 var clientOptionFinding = regexp.MustCompile(`brokers/(amqp|kafka|nats)\.ClientOption: changed from struct\{configure func\([^)]+\)\} to interface`)
 
 func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
@@ -37,13 +42,15 @@ func TestPublic_API_has_no_incompatible_changes(t *testing.T) {
 
 	forEachRevision(t, comparedRevisions(), func(t *testing.T, revision, tree string) {
 		folders := append(sideModules(t, revision), ".")
-		released := loadAPI(t, tree, workspaceWith(t, tree, folders), folders)
+		old := loadAPI(t, tree, workspaceWith(t, tree, folders), folders)
 		unseen := maps.Clone(acceptedFindings[revision])
 
-		for _, change := range apidiff.ModuleChanges(released, current).Changes {
+		for _, change := range apidiff.ModuleChanges(old, current).Changes {
 			finding := strings.ReplaceAll(change.Message, root, "inbox")
-			if !change.Compatible && acceptedFindings[revision][finding] == "" && !clientOptionFinding.MatchString(finding) {
-				t.Errorf("%q breaks users; keep the old API, or add a reason to acceptedFindings", finding)
+			accepted := acceptedFindings[revision][finding] != "" || clientOptionFinding.MatchString(finding)
+
+			if !change.Compatible && (!accepted || slices.Contains(strictRevisions, revision)) {
+				t.Errorf("%q breaks users; keep the old API", finding)
 			}
 
 			delete(unseen, finding)
