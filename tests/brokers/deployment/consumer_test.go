@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -40,6 +41,7 @@ const (
 
 // consumerSpec configures an instance of the consumer.
 type consumerSpec struct {
+	Binary         string // another build of this suite, or ""
 	Route          route
 	Wiring         wiring
 	Instance       int
@@ -49,6 +51,10 @@ type consumerSpec struct {
 
 // consume runs an instance until it is stopped, and then shuts it down as docs/production.md describes.
 func consume(spec consumerSpec) error {
+	if spec.Binary != "" && spec.Binary != os.Args[0] {
+		return syscall.Exec(spec.Binary, []string{spec.Binary}, os.Environ())
+	}
+
 	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stdout, nil)))
 
 	if !running.All() {

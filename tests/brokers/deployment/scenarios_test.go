@@ -1,9 +1,12 @@
 package deployment
 
 import (
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/watermill-inbox/inbox/tests/internal/released"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
@@ -13,6 +16,8 @@ const (
 	patience = 2 * time.Minute
 	// fewLines is how much an instance may log about one fault.
 	fewLines = 10
+	// fewDeliveries is how often an event may be delivered in a clean deployment, where each handover can repeat it.
+	fewDeliveries = 4
 	// outage is long enough for each client to try many times.
 	outage = 10 * time.Second
 )
@@ -21,7 +26,8 @@ const (
 type scenario struct {
 	name      string
 	instances int
-	isFault   bool // otherwise it is a clean deployment
+	binary    string // of the first instances; "" is the current code
+	isFault   bool   // otherwise it is a clean deployment
 	run       func(tr *trial)
 }
 
@@ -42,22 +48,14 @@ var scenarios = []scenario{
 		tr.kill(tr.active())
 		tr.start()
 	}},
-	{name: "rolling deployment", instances: 2, run: func(tr *trial) {
-		for range 2 {
-			tr.start()
-			tr.stop(tr.oldest())
-		}
-	}},
+	{name: "rolling deployment", instances: 2, run: (*trial).roll},
 	{name: "scaling", instances: 1, run: func(tr *trial) {
 		tr.start()
 		tr.start()
 		tr.stop(tr.newest())
 		tr.stop(tr.oldest())
 	}},
-	{name: "replacement with overlap", instances: 1, run: func(tr *trial) {
-		tr.start()
-		tr.stop(tr.oldest())
-	}},
+	{name: "replacement with overlap", instances: 1, run: (*trial).roll},
 }
 
 func TestDeployment(t *testing.T) {
@@ -81,9 +79,36 @@ func TestDeployment(t *testing.T) {
 	}
 }
 
+func TestUpgradeAndRollback(t *testing.T) {
+	t.Parallel()
+
+	if !running.All() { // it compiles the whole library again
+		return
+	}
+
+	release := filepath.Join(t.TempDir(), released.Latest)
+	require.OK(t, released.BuildSuite(t.Context(), "tests/brokers/deployment", release))
+
+	s := scenario{name: "upgrade and rollback", instances: 2, binary: release, run: func(tr *trial) {
+		for _, binary := range []string{"", release} {
+			tr.spec.Binary = binary
+			tr.roll()
+		}
+	}}
+
+	for _, broker := range brokers {
+		for _, w := range []wiring{withMiddleware, withAddHandler} {
+			t.Run(broker+"/"+string(w), func(t *testing.T) {
+				t.Parallel()
+				s.try(t, broker, w)
+			})
+		}
+	}
+}
+
 // rounds returns how often a trial repeats the scenario.
 func (s scenario) rounds() int {
-	if running.All() && !s.isFault {
+	if running.All() && !s.isFault && s.binary == "" {
 		return 3
 	}
 
@@ -93,7 +118,7 @@ func (s scenario) rounds() int {
 func (s scenario) try(t *testing.T, broker string, w wiring) {
 	t.Helper()
 
-	tr := startTrial(t, broker, w)
+	tr := startTrial(t, broker, w, s.binary)
 	for range s.instances - 1 {
 		tr.start()
 	}
@@ -103,11 +128,20 @@ func (s scenario) try(t *testing.T, broker string, w wiring) {
 	}
 
 	r := tr.finish()
-	t.Logf("%-24s %-8s %s: %4d events, %d out of order, longest pause %4.1f s, %d errors, longest log %d lines",
-		s.name, broker, w, r.events, r.outOfOrder, r.longestPause.Seconds(), r.errors, r.longestLog)
+	t.Logf("%-24s %-8s %s: %4d events, %4d deliveries (at most %d each), %d out of order, "+
+		"longest pause %4.1f s, %d errors, longest log %d lines",
+		s.name, broker, w, r.events, r.deliveries, r.mostDeliveries, r.outOfOrder, r.longestPause.Seconds(), r.errors, r.longestLog)
 
 	if r.effects != r.events {
 		t.Errorf("%d events have %d effects", r.events, r.effects)
+	}
+
+	if r.delivered != r.events {
+		t.Errorf("the tap has seen %d of %d events", r.delivered, r.events)
+	}
+
+	if !s.isFault && r.mostDeliveries > fewDeliveries {
+		t.Errorf("a clean deployment has delivered an event %d times, want at most %d", r.mostDeliveries, fewDeliveries)
 	}
 
 	if r.outOfOrder > 0 {

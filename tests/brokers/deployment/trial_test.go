@@ -26,7 +26,8 @@ type trial struct {
 	t    *testing.T
 	db   *testdb.DB
 	spec consumerSpec
-	wire *wire.Wire // between the instances and the broker
+	wire *wire.Wire // between the instances and the tap
+	tap  *tap       // in front of the broker
 
 	producer  *process.Process
 	published atomic.Int64
@@ -44,8 +45,8 @@ type instance struct {
 
 var hostAndPort = regexp.MustCompile(`[\w.-]+:\d+`)
 
-// startTrial returns when one instance is handling the producer's events.
-func startTrial(t *testing.T, broker string, w wiring) *trial {
+// startTrial returns when one instance of the binary is handling the producer's events.
+func startTrial(t *testing.T, broker string, w wiring, binary string) *trial {
 	t.Helper()
 
 	db := testdb.Open(t, testdb.PQ)
@@ -56,7 +57,8 @@ func startTrial(t *testing.T, broker string, w wiring) *trial {
 	direct := route{Broker: broker, URL: servers.Addr(t, broker), Topic: "deployment-" + watermill.NewShortUUID()}
 	server := hostAndPort.FindString(direct.URL[strings.Index(direct.URL, "@")+1:])
 
-	line, err := wire.New(server)
+	tp := startTap(t, server)
+	line, err := wire.New(tp.Addr().String())
 	require.OK(t, err)
 	t.Cleanup(func() { require.OK(t, line.Close()) })
 
@@ -64,8 +66,8 @@ func startTrial(t *testing.T, broker string, w wiring) *trial {
 	wired.URL = strings.Replace(direct.URL, server, line.Addr(), 1)
 
 	tr := &trial{
-		t: t, db: db, wire: line, counted: make(chan struct{}),
-		spec: consumerSpec{Route: wired, Wiring: w, DSN: db.DSN, Inbox: db.Inbox(), Effects: db.Table("effects")},
+		t: t, db: db, wire: line, tap: tp, counted: make(chan struct{}),
+		spec: consumerSpec{Binary: binary, Route: wired, Wiring: w, DSN: db.DSN, Inbox: db.Inbox(), Effects: db.Table("effects")},
 	}
 	t.Cleanup(tr.showLogsOfFailure) // after the processes have ended
 
@@ -128,6 +130,16 @@ func (tr *trial) kill(in *instance) {
 	tr.awaitProgress()
 }
 
+// roll replaces each instance, and starts its successor first.
+func (tr *trial) roll() {
+	tr.t.Helper()
+
+	for range len(tr.live) {
+		tr.start()
+		tr.stop(tr.oldest())
+	}
+}
+
 func (tr *trial) remove(in *instance) {
 	tr.live = slices.DeleteFunc(tr.live, func(other *instance) bool { return other == in })
 }
@@ -161,6 +173,9 @@ func (tr *trial) awaitEffects(events int) {
 // result has the measurements of a trial.
 type result struct {
 	events, effects int
+	delivered       int           // events that the tap has seen
+	deliveries      int           // of all events
+	mostDeliveries  int           // of one event
 	outOfOrder      int           // effects that follow the effect of a later event of their account
 	longestPause    time.Duration // for which an event waited after its publication and its predecessor's effect
 	errors          int           // log lines of all instances at the levels warning and error
@@ -181,6 +196,7 @@ func (tr *trial) finish() result {
 		in.Stop(tr.t)
 	}
 
+	r.delivered, r.deliveries, r.mostDeliveries = tr.tap.count()
 	r.effects = tr.db.Int(tr.t, "SELECT count(*) FROM "+tr.spec.Effects)
 	r.outOfOrder = tr.db.Int(tr.t, `SELECT count(*) FROM (
 		SELECT number < max(number) OVER (PARTITION BY account ORDER BY position) AS late

@@ -38,3 +38,19 @@ func Build(ctx context.Context, commit, program, binary string) error {
 func BuildPublisher(ctx context.Context, binary string) error {
 	return Build(ctx, "43e14983", "tests/internal/released/testdata/publisher", binary)
 }
+
+// suiteScript compiles today's suite $3 with the library and the side modules of commit $1.
+const suiteScript = `set -e
+cd "$(git rev-parse --show-toplevel)"
+.ci/released "$1" "$2.src"
+cd "$2.src"
+GOWORK="$PWD/go.work" go test -c -vet=off -o "$2" "./$3"`
+
+// BuildSuite builds the test binary of a suite against the last release, including its side modules. The paths are as for [Build].
+func BuildSuite(ctx context.Context, suite, binary string) error {
+	if output, err := exec.CommandContext(ctx, "sh", "-c", suiteScript, "sh", Latest, binary, suite).CombinedOutput(); err != nil {
+		return fmt.Errorf("building %s against %s: %w\n%s", suite, Latest, err, output)
+	}
+
+	return nil
+}
