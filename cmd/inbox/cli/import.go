@@ -43,8 +43,8 @@ The ids come from --query, or from FILE ("-" is standard input): a list with one
 id per line, CSV with a header, or JSON objects. All ids are checked before the
 first is imported. Services may keep running, and you can repeat the import.
 
-Other columns may mark unfinished events or those of other consumers, so name
-each in --where or --ignore. For timestamps, --column or any --where is enough.
+Other columns may mark unfinished events or those of other consumers, so such a
+file needs --column, --where or --ignore. A filled processed_at needs no flag.
 
 The consumer, the source and the spelling of the ids are compared with what the
 service has recorded, and a mismatch imports nothing. A service with
@@ -111,6 +111,10 @@ func (im importer) run(ctx context.Context) error {
 		return answerNo("the input has no ids")
 	case im.rows.similar != "":
 		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n", im.rows.similar)
+	}
+
+	if len(im.rows.unnamed) > 0 {
+		fmt.Fprintf(im.err, "warning: ignoring the columns %q\n", im.rows.unnamed)
 	}
 
 	if in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read)); err != nil {

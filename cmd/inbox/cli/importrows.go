@@ -20,6 +20,7 @@ type rowFilter struct {
 	skipped int64    // by --where
 	values  []string // the first values that --where has skipped
 	similar string   // a skipped value that differs from the wanted value only in case or punctuation
+	unnamed []string // the other columns that no flag names
 }
 
 // selects reports whether to import a row.
@@ -66,16 +67,19 @@ func (f *rowFilter) skip(value, wanted string) {
 	}
 }
 
-// timestamp does not match the years 1 and 1970, which stand for "never".
-var timestamp = regexp.MustCompile(`^2\d{3}-\d\d-\d\d([ T][\d:.]+ ?[-+\d:A-Z ]*)?$`)
+var (
+	// timeColumn matches the folded names of the times that every finished event has, unlike failed_at.
+	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|inserted|updated|occurred|seen|)` +
+		`(at|on|date|time|datetime|timestamp|ts|)(utc)?$`)
+	// A date in any spelling has four digits. The years 0, 1 and 1970 stand for "never".
+	date  = regexp.MustCompile(`(\d.*){4}`)
+	never = regexp.MustCompile(`^(\w{1,3}[-/., ]+){0,3}(0000|0001|1970)`)
+)
 
-// checkOtherColumns refuses a row with columns that no flag names. After --column or --where, it accepts timestamps and other
-// ids. The error has no values, because a column may hold payloads.
+// checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with --column or
+// --where. The error has no values, because a column may hold payloads.
 func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
-	var (
-		others []string
-		advice string
-	)
+	var others []string
 
 	for i, name := range header {
 		label := cmp.Or(name, strconv.Itoa(i+1))
@@ -83,10 +87,10 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 
 		switch {
 		case ignored || slices.Contains(decided, i) || name == "" && cells[i] == "":
-		case !timestamp.MatchString(cells[i]) && !idColumn.MatchString(bridge.FoldName(name)):
-			others, advice = append(others, label), "name the columns that do not matter with --ignore COLUMN,..."
-		case f.column == "" && len(f.where) == 0:
-			others, advice = append(others, label), cmp.Or(advice, fmt.Sprintf("add --column %q to import all rows", header[decided[0]]))
+		case f.column == "" && len(f.where) == 0 && !isPlainTime(name, cells[i]):
+			others = append(others, label)
+		case !slices.Contains(f.unnamed, label):
+			f.unnamed = append(f.unnamed, label)
 		}
 	}
 
@@ -95,5 +99,10 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 	}
 
 	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, which would be skipped "+
-		"for ever. Export only the ids of finished events, or select rows with --where COLUMN=VALUE, or %s", others, advice)
+		"for ever. Export only the ids of finished events, or select rows with --where COLUMN=VALUE, "+
+		"or import all rows with --column %q or --ignore COLUMN", others, header[decided[0]])
+}
+
+func isPlainTime(column, value string) bool {
+	return column != "" && timeColumn.MatchString(bridge.FoldName(column)) && date.MatchString(value) && !never.MatchString(value)
 }

@@ -168,7 +168,7 @@ func TestImport_compares_with_the_service(t *testing.T) {
 			s.refuses(t, usage, importing(writeFile(t, text)), words...)
 		}
 
-		// Flags that do not name the doubtful column must not settle it.
+		// A doubtful column needs the operator's decision, which --force is not.
 		for text, words := range map[string][]string{
 			"Handler Name;event_id\nmailer;a":                {"line 2", "Handler Name"},
 			"topic,event_id\norders,1\nrefunds,2":            {"line 2", "topic"},
@@ -180,16 +180,22 @@ func TestImport_compares_with_the_service(t *testing.T) {
 			"event_id,processed_at\n1,2025-05-01\n2":         {"line 3", "processed_at"},
 			"event_id,processed\n1,2025-05-01\n2,0001-01-01": {"line 3", "processed"},
 		} {
-			s.refuses(t, usage, importing(writeFile(t, text), "--column=event_id", "--force"), append(words, "--where", "--ignore")...)
+			s.refuses(t, usage, importing(writeFile(t, text), "--force"), append(words, "--where", "--ignore")...)
+
+			_, warning := s.run(t, done, importing(writeFile(t, text), "--column=event_id", "--dry-run")...)
+			requireHas(t, warning, "ignoring the columns", words[1])
+		}
+
+		for _, date := range []string{"2025-05-01 12:00:00.0001+00", "01.05.2025 12:00", "5/1/25", "May 1 2025", "1746100800"} {
+			out, _ := s.run(t, done, importing(writeFile(t, "event_id,processed_at\n"+importedUUID+","+date), "--dry-run")...)
+			requireHas(t, out, "1 ids are valid")
 		}
 
 		wide := writeFile(t, "id,event_id,consumer,status,payload,at\n1,a,billing,done,secret,2025-05-01 12:00:00+00\n2,b,billing,new,secret,")
 		billing := importing(wide, "--column=event_id", "--where=consumer=billing", "--dry-run")
 
-		s.refuses(t, usage, billing, `["status" "payload"]`)
-		s.refuses(t, usage, importing(wide, "--column=event_id", "--ignore=payload"), `["consumer" "status"]`)
-
-		out, _ := s.run(t, done, append(billing, "--where=status=done", "--ignore=payload")...)
+		out, ignored := s.run(t, done, append(billing, "--where=status=done")...)
+		requireHas(t, ignored, `["id" "payload" "at"]`)
 		requireHas(t, out, "stored:\n  a\n1 ids are valid")
 
 		s.refuses(t, usage, importing(shared), "line 2", "consumer", "--where")
