@@ -5,13 +5,13 @@ var (
 	_ = kafka.add(Warning{
 		Name:    "kafka-split-key",
 		Problem: "Messages with the same ordering key are in different partitions, so their order is lost",
-		Fix: "unless partitions were just added, pass WithOrderingKey to NewDurablePublisher, and give all producers the same " +
-			"partitioner",
+		Fix: "unless partitions were just added, pass WithOrderingKey to NewDurablePublisher, delete kafka_key from metadata " +
+			"that is copied from a consumed message, and give all producers the same partitioner",
 
 		Why: "One ordering key has arrived from two partitions, and Kafka keeps the order only within a partition. A " +
 			"subscription logs this once.",
 		Remedy: "Use the ordering key as the record key, with the same partitioner in all producers. See " +
-			"[Kafka](kafka.md).",
+			"[Kafka](kafka.md). A [copied `kafka_key`](order.md#copied-metadata-on-kafka) overrides the publisher's ordering key.",
 		Harmless: "if partitions were just added, and the older records of each key were already handled.",
 	})
 

@@ -133,6 +133,7 @@ func TestAKeyOnTwoPartitionsIsLoggedOnce(t *testing.T) {
 			logged := logger.Captured()[watermill.ErrorLogLevel]
 			require.Equal(t, "errors", len(logged), 1)
 			require.Equal(t, "the log names the fix", strings.Contains(logged[0].Msg, "WithOrderingKey"), true)
+			require.Equal(t, "the log names copied metadata", strings.Contains(logged[0].Msg, kafka.MetadataRecordKey), true)
 			require.Equal(t, "the log has the key", strings.Contains(fmt.Sprint(logger.Captured()), "alice"), false)
 		})
 	}
