@@ -65,13 +65,15 @@ test: export INBOX_TEST_NATS_VERSION ?= $(NATS_VERSION)
 test: $(SERVERS) $(REPORT) ## Run the unit tests and the main suites on SQLite, NATS and, if installed, PostgreSQL; needs only Go
 	@$(call install,-with nats)
 	@$(SERVERS) -with nats -optional postgres -- env $(SETTINGS) $(REPORT) -note "$(FULL_ADDS)" -- \
-		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(QUICK)
+		$(GO_TEST) -json -short -tags quick,sharedservers -o bin/tests/ $(filter-out $(TOO_NEW),$(QUICK))
 
-# The workspace and the newest NATS server need Go 1.26. On Go 1.25, `make test` uses the oldest dependencies that the libraries allow.
+# The workspace, brokers/kafka and the newest NATS server need Go 1.26. On Go 1.25, `make test` uses the oldest dependencies
+# that the other libraries allow.
 ifneq ($(filter go1.25%,$(shell GOWORK=off go env GOVERSION)),)
 test: WORKSPACE    = $(CURDIR)/bin/oldest-go/go.work
 test: OVERLAY      = '-overlay=$(CURDIR)/bin/oldest-go/overlay.json'
 test: NATS_VERSION = 2.14.5
+test: TOO_NEW      = ./brokers/kafka/...
 $(SERVERS) $(REPORT): oldest-go
 
 .PHONY: oldest-go

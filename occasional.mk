@@ -12,15 +12,6 @@ test_oldest: $(SERVERS) ## Run make test on the oldest Go, with the minimum vers
 	@$(SERVERS) -with postgres -install
 	@GOTOOLCHAIN=go1.25.12 $(MAKE) --no-print-directory test QUICK='$(QUICK) ./metrics'
 
-# The other suites use a newer sarama, because this version can panic in the tests that cut connections; see docs/kafka.md.
-.PHONY: test_oldest_sarama
-test_oldest_sarama: RUN = OnKafka|Cooperative|InARebalance|Revoke|FullWindow
-test_oldest_sarama: $(SERVERS) ## Run Kafka's delivery and rebalance tests with the sarama version in brokers/kafka/go.mod
-	@rm -rf bin/oldest-sarama && mkdir bin/oldest-sarama && export GOWORK=$(CURDIR)/bin/oldest-sarama/go.work && \
-		go work init $(TOGETHER:%=$(CURDIR)/%) && \
-		go work edit -replace github.com/IBM/sarama=$$(awk '/IBM\/sarama/ {print $$1 "@" $$2}' brokers/kafka/go.mod)
-	@$(SERVERS) -with postgres,kafka -- env $(subst /go.work,/bin/oldest-sarama/go.work,$(TEST)) ./tests/brokers/prefetch
-
 .PHONY: test_release
 test_release: $(SERVERS) ## Install every module of HEAD outside the checkout, from a git URL and from a trial release
 	@$(SERVERS) -with mariadb -- env $(TEST) -tags release ./tests/repository/release
@@ -75,7 +66,7 @@ test_clusters: $(SERVERS) ## Kill and freeze nodes of three-node broker clusters
 	@$(TEST) -tags clusters -run "(?i)^Test($$(echo $(CLUSTERS) | tr , '|'))Cluster/$(RUN)" ./tests/brokers/clusters
 
 .PHONY: test_deployment
-test_deployment: $(SERVERS) ## Take one service through deployments and faults on each broker, and print its order, pauses and log sizes
+test_deployment: $(SERVERS) ## Take one service through deployments, a rollback and faults on each broker, and print its order, deliveries, pauses and log sizes
 	@INBOX_TEST_ALL=1 $(SERVERS) -with postgres,rabbitmq,kafka,nats -- env $(TEST) -v ./tests/brokers/deployment
 
 .PHONY: test_drivers

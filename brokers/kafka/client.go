@@ -2,9 +2,26 @@ package kafka
 
 import (
 	"errors"
+	"net"
 
 	"github.com/IBM/sarama"
 )
+
+// newClient returns a client that connects through a handshakeGuard.
+func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
+	dial := (&net.Dialer{Timeout: config.Net.DialTimeout, KeepAlive: config.Net.KeepAlive, LocalAddr: config.Net.LocalAddr}).Dial
+	if config.Net.Proxy.Enable {
+		dial = config.Net.Proxy.Dialer.Dial
+	}
+
+	own := *config
+	if own.ApiVersionsRequest { // otherwise the first request may take long
+		own.Net.Proxy.Enable = true
+		own.Net.Proxy.Dialer = &handshakeGuard{dial: dial, timeout: max(config.Net.DialTimeout, minHandshakeTimeout)}
+	}
+
+	return sarama.NewClient(addrs, &own)
+}
 
 // tolerant is a client for a consumer group. With sarama's own, a partition without a leader would stop all the others.
 type tolerant struct{ sarama.Client }

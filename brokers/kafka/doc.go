@@ -63,7 +63,7 @@
 // whole time are committed, and later acks have no effect. A slower handler runs concurrently with the partition's next
 // owner, which an inbox treats as a concurrent duplicate.
 //
-// With the cooperative-sticky strategy and sarama 1.61 or later, partitions that stay with this member are not interrupted.
+// With the cooperative-sticky strategy, partitions that stay with this member are not interrupted.
 //
 // # Recreated topics
 //
@@ -79,8 +79,6 @@
 //
 // Calling Close or cancelling the context of Subscribe stops fetching. Running handlers have the same time as in a
 // rebalance.
-//
-// Do not downgrade sarama below 1.50.3: earlier versions can panic when a paused partition is revoked.
 //
 // # Event ids
 //

@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
-// cooperative returns a configuration under which sarama 1.61 and later keep one session while partitions come and go.
+// cooperative returns a configuration under which sarama keeps one session while partitions come and go.
 func (tp *topic) cooperative() wmkafka.SubscriberConfig {
 	config := tp.config()
 	rebalance := &config.OverwriteSaramaConfig.Consumer.Group.Rebalance

@@ -20,20 +20,26 @@ func TestOnlyARecordThatKafkaRefusesAloneIsRefused(t *testing.T) {
 	const keys, perKey = 20, 4
 
 	for name, tc := range map[string]struct {
-		topic   map[string]string
-		size    int
-		refused *message.Message
-		cause   error
+		topic      map[string]string
+		size       int
+		refused    *message.Message
+		cause      error
+		idempotent bool
 	}{
 		"above the topic's limit": {
 			map[string]string{"max.message.bytes": "256000"},
 			100_000,
-			message.NewMessage("large-0", make([]byte, 300_000)), sarama.ErrMessageSizeTooLarge,
+			message.NewMessage("large-0", make([]byte, 300_000)), sarama.ErrMessageSizeTooLarge, false,
+		},
+		"from an idempotent producer": {
+			map[string]string{"max.message.bytes": "256000"},
+			100_000,
+			message.NewMessage("large-0", make([]byte, 300_000)), sarama.ErrMessageSizeTooLarge, true,
 		},
 		"without a key on a compacted topic": {
 			map[string]string{"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"},
 			10,
-			message.NewMessage("-0", nil), sarama.ErrInvalidRecord,
+			message.NewMessage("-0", nil), sarama.ErrInvalidRecord, false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -42,6 +48,10 @@ func TestOnlyARecordThatKafkaRefusesAloneIsRefused(t *testing.T) {
 			tp := newTopic(t, address(t, "kafka"), 1, tc.topic)
 			pub := tp.publisher(kafka.WithOrderingKey(prefixOf), kafka.WithClientConfig(func(c *sarama.Config) {
 				c.Producer.Flush.Frequency = 100 * time.Millisecond // so that concurrent records share a batch
+
+				if tc.idempotent {
+					c.Producer.Idempotent, c.Net.MaxOpenRequests = true, 1
+				}
 			}))
 
 			var (
