@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/stretchr/testify/require"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
 func TestJournalChecksDestinationAndOrder(t *testing.T) {
@@ -27,22 +27,22 @@ func TestJournalChecksDestinationAndOrder(t *testing.T) {
 			t.Parallel()
 
 			j, err := createJournal(filepath.Join(t.TempDir(), "journal"))
-			require.NoError(t, err)
+			require.OK(t, err)
 
 			defer j.file.Close()
 
 			var lines bytes.Buffer
 			for _, a := range test.arrivals {
-				require.NoError(t, a.writeTo(&lines))
+				require.OK(t, a.writeTo(&lines))
 			}
 
-			require.NoError(t, os.WriteFile(j.file.Name(), lines.Bytes(), 0o600))
-			require.NoError(t, j.update())
+			require.OK(t, os.WriteFile(j.file.Name(), lines.Bytes(), 0o600))
+			require.OK(t, j.update())
 
 			got := j.copies[""]
-			require.Equal(t, test.misrouted, got.misrouted)
-			require.Equal(t, test.reordered, got.reordered)
-			require.Equal(t, test.misrouted+test.reordered == 0, tally{outputs: 2, published: got}.isRight())
+			require.Equal(t, "misrouted", got.misrouted, test.misrouted)
+			require.Equal(t, "reordered", got.reordered, test.reordered)
+			require.Equal(t, "right", tally{outputs: 2, published: got}.isRight(), test.misrouted+test.reordered == 0)
 		})
 	}
 }
