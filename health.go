@@ -25,7 +25,7 @@ type ConsumerHealth struct {
 	// Consumer is a program's name in parentheses while none of the program's handlers under [Inbox.Middleware] has had a message.
 	Consumer string
 	State    HealthState
-	// Cause explains the state. It is for people, and may change.
+	// Cause explains the state, or says what is unconfirmed or unchecked about a healthy consumer. It is for people, and may change.
 	Cause string
 	// Since is when the state began, on the database's clock, and For is how long it has lasted. Both are zero if that is unknown,
 	// or if the consumer is healthy.
@@ -67,7 +67,7 @@ const (
 // The states in which the consumer's events make no progress.
 const (
 	HealthStalled HealthState = "stalled" // an attempt does not end, or a message can be neither handled nor stored
-	HealthFailing HealthState = "failing" // an event, or every attempt, keeps failing
+	HealthFailing HealthState = "failing" // an event keeps failing, or all attempts since the last success have failed
 	HealthBehind  HealthState = "behind"  // stored events wait to be processed, or messages to be published
 )
 
@@ -80,7 +80,7 @@ const (
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker modules, or if
 // it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or [Inbox.Subscriber]. Other subscribers count
-// as ready. Under [Inbox.Middleware] alone, they do so even after their router has ended.
+// as ready. Under [Inbox.Middleware] alone and without [Inbox.Plugin], they do so even after their router has ended.
 func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, error) {
 	if tolerance < 0 {
 		return Health{}, fmt.Errorf("inbox: Health: the tolerance %s is negative", tolerance)
@@ -97,90 +97,104 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 	}
 
 	h := Health{Stats: stats, Processes: processes}
-	h.judge(snapshot.Availability(), snapshot.Now(), tolerance)
+	available := snapshot.Availability()
+
+	names := slices.AppendSeq(slices.Clone(stats.Paused), maps.Keys(available))
+	for _, s := range stats.stalls() {
+		names = append(names, s.consumer)
+	}
+
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		h.Consumers = append(h.Consumers, h.judge(name, available[name], snapshot.Now(), tolerance))
+	}
 
 	return h, nil
 }
 
-// judge sets h.Consumers.
-func (h *Health) judge(available map[string]heartbeat.Availability, now time.Time, tolerance time.Duration) {
-	var stalls []stall
-	for _, p := range h.Processes {
-		stalls = append(stalls, p.stalls()...)
+// judge decides a consumer's state and alarm. The command line, the console and the metrics only show its verdict.
+func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tolerance time.Duration) ConsumerHealth {
+	ignored, obeyed := pauseSupport(a)
+	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
+	c := ConsumerHealth{
+		Consumer: name, Ready: len(a.Ready), IgnoresPause: ignored, CanPause: obeyed || !ignored && !a.Middleware,
+		Mark: ConsumerMark(a.Mark.Kind), Marked: Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
 	}
 
-	stalls = append(stalls, h.Stats.stalls()...)
-
-	names := slices.AppendSeq(slices.Clone(h.Stats.Paused), maps.Keys(available))
-	for _, s := range h.Stats.Consumers {
-		names = append(names, s.Consumer)
-	}
-
-	for _, u := range h.Stats.Unpublished {
-		names = append(names, u.Consumer)
-	}
-
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		a, reported := available[name]
-		c := ConsumerHealth{
-			Consumer: name, State: HealthOK, Ready: a.Ready,
-			Mark: ConsumerMark(a.Mark.Kind), Marked: Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
-		}
-
-		ignored, obeyed := pauseSupport(h.Processes, name, a)
-		c.IgnoresPause, c.CanPause = ignored, obeyed || !ignored && !a.Middleware
-
-		if !reported {
-			c.State, c.Cause = HealthUnknown, "no process reports it; only Inbox.Run writes heartbeats"
-		} else if a.Unnamed {
-			c.Cause = "the handlers of this program appear by name with their first message"
-		}
-
-		if a.Problem != "" {
-			c.State, c.Cause, c.For = HealthState(a.Problem), a.Cause, max(now.Sub(a.Since.Time()), time.Microsecond)
-			c.excuseIfMarked()
-			c.Alarm = c.State != HealthRetired && c.State != HealthIdle && c.For > tolerance
-		}
-
-		// A missing process explains a stall, unless the stall is the first to raise an alarm.
-		isUnavailable := c.State == HealthState(a.Problem)
-		if s, found := worstStall(stalls, name, tolerance); found && (!isUnavailable || !c.Alarm && s.isAlarm(tolerance)) {
-			c.State, c.Cause, c.EventID, c.For, c.Alarm = s.state, "it "+s.cause, s.eventID, s.lasted, s.isAlarm(tolerance)
-		}
-
-		if c.For > 0 {
-			c.Since = now.Add(-c.For)
-		}
-
-		if slices.Contains(h.Stats.Paused, name) && !c.IgnoresPause {
-			c.showPause(h.Stats.Pauses[name].At, now)
-		}
-
-		h.Consumers = append(h.Consumers, c)
-	}
-}
-
-// excuseIfMarked changes the state of a consumer that an operator expects to be without a process.
-func (c *ConsumerHealth) excuseIfMarked() {
 	switch {
-	case c.Mark == MarkRetired:
-		c.State = HealthRetired
-	case c.Mark == MarkScalesToZero && c.State == HealthDown:
-		c.State = HealthIdle
+	case a.Since == 0:
+		c.State, c.Cause = HealthUnknown, "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
+	case a.Restarts > 0:
+		c.State, c.Cause = HealthRestarting, fmt.Sprintf("%d processes in a row have ended soon after their start, and reported no success; "+
+			"a message may kill them, or they exit without closing a router that has Inbox.Plugin", a.Restarts)
+	case len(a.Ready) > 0:
+		c.State, c.Cause = HealthOK, describeDoubts(a, now)
+	case len(a.Unready) > 0:
+		c.State, c.Cause = HealthUnready, a.Unready[0].Name()+" cannot receive its messages: "+a.Unready[0].State.NotReady()
+	default:
+		c.State, c.Cause = HealthDown, "no process runs it"+describeLast(a.Ended)
+	}
+
+	if c.State != HealthOK && c.State != HealthUnknown {
+		switch c.For = max(now.Sub(a.Since.Time()), time.Microsecond); {
+		case c.Mark == MarkRetired:
+			c.State = HealthRetired
+		case c.Mark == MarkScalesToZero && c.State == HealthDown:
+			c.State = HealthIdle
+		default:
+			c.Alarm = c.For > tolerance
+		}
+	}
+
+	// A missing process explains a stall, unless the stall is the first to raise an alarm.
+	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
+
+	for _, s := range h.stallsOf(name, a, now, isPaused) {
+		if !c.Alarm && (s.isAlarm(tolerance) || !isExplained && s.isAlarm(0)) {
+			c.State, c.Cause, c.EventID, c.For, c.Alarm = s.state, "it "+s.cause, s.eventID, s.lasted, s.isAlarm(tolerance)
+			isExplained = true
+		}
+	}
+
+	if isPaused && c.State == HealthBehind {
+		c.State = HealthPaused
+	} else if isPaused && c.For == 0 {
+		if c.State, c.Cause = HealthPaused, "an operator has paused it"; !h.Stats.Pauses[name].At.IsZero() {
+			c.For = now.Sub(h.Stats.Pauses[name].At)
+		}
+	}
+
+	if c.For > 0 {
+		c.Since = now.Add(-c.For)
+	}
+
+	return c
+}
+
+// describeDoubts says what the heartbeats of a healthy consumer do not prove.
+func describeDoubts(a heartbeat.Availability, now time.Time) string {
+	switch success, failure := a.LastOutcomes(); {
+	case !slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed }):
+		return "unconfirmed: " + a.Ready[0].Name() + " is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
+	case slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" }):
+		return ""
+	case max(success, failure) == 0:
+		return "no new message since its start; the connection to the broker is not checked"
+	default:
+		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked", now.Sub(max(success, failure).Time()).Round(time.Second))
 	}
 }
 
-// showPause makes a pause the state of a consumer that has no other problem than its backlog. pausedAt may be zero.
-func (c *ConsumerHealth) showPause(pausedAt, now time.Time) {
-	switch c.State {
-	case HealthOK, HealthUnknown:
-		if c.State, c.Cause = HealthPaused, "an operator has paused it"; !pausedAt.IsZero() {
-			c.Since, c.For = pausedAt, now.Sub(pausedAt)
-		}
-	case HealthBehind:
-		c.State = HealthPaused
-	default:
+func describeLast(ended []heartbeat.Run) string {
+	if len(ended) == 0 {
+		return ""
 	}
+
+	last := slices.MaxFunc(ended, func(a, b heartbeat.Run) int { return cmp.Compare(a.At, b.At) })
+	if last.Stopped {
+		return "; " + last.Name() + " has stopped"
+	}
+
+	return "; " + last.Name() + " has exited, is frozen, or cannot write to the database"
 }
 
 // ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if they wait

@@ -32,8 +32,8 @@ type Process struct {
 	StartedAt, LastHeartbeat time.Time
 	// Silence is the time since LastHeartbeat.
 	Silence time.Duration
-	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone, with its first
-	// message. All consumers after the first 256 are counted under the name "(other consumers)".
+	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone and without
+	// [Inbox.Plugin], with its first message. All consumers after the first 256 are counted under the name "(other consumers)".
 	Consumers []ProcessConsumer
 	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are still not on
 	// record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the longest-failing event.
@@ -77,7 +77,7 @@ type ProcessConsumer struct {
 	Succeeded, Failed, Duplicates int64
 	// LastSuccess and LastFailure are the times of the heartbeats that counted them, or zero.
 	LastSuccess, LastFailure time.Time
-	// FailingFor is how long all attempts have been failing, with at least one failure a minute.
+	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
 	// Running is the number of attempts in progress. LongestAttempt is the age of the oldest, and LongestEventID its event's id.
 	Running        int
@@ -228,19 +228,19 @@ func (p Process) IgnoresPause(consumer string) bool {
 }
 
 // pauseSupport reports whether a live process ignores a pause of the consumer, and whether some live process obeys it.
-func pauseSupport(processes []Process, consumer string, a heartbeat.Availability) (ignored, obeyed bool) {
-	obeyed = slices.ContainsFunc(processes, func(p Process) bool {
-		return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer && c.Subscribed })
-	})
-	awaitsFirstMessage := a.Middleware && a.Ready > 0 && !obeyed
+func pauseSupport(a heartbeat.Availability) (ignored, obeyed bool) {
+	live := slices.Concat(a.Ready, a.Unready)
+	obeyed = slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
 
-	return awaitsFirstMessage || slices.ContainsFunc(processes, func(p Process) bool { return p.IgnoresPause(consumer) }), obeyed
+	return slices.ContainsFunc(live, func(r heartbeat.Run) bool {
+		return !r.State.Subscribed && !r.State.Unsubscribed && (!r.Assumed || !obeyed)
+	}), obeyed
 }
 
 // checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
-	snapshot, processes, _ := ib.readProcesses(ctx) // heartbeats that cannot be read are no evidence
-	if ignored, obeyed := pauseSupport(processes, consumer, snapshot.Availability()[consumer]); !ignored || obeyed {
+	snapshot, _ := heartbeat.Read(ctx, ib.db) // heartbeats that cannot be read are no evidence
+	if ignored, obeyed := pauseSupport(snapshot.Availability()[consumer]); !ignored || obeyed {
 		return nil
 	}
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 )
 
 // stall is a sign that a consumer's events make no progress.
@@ -19,25 +21,32 @@ type stall struct {
 
 func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(tolerance, s.normal) }
 
-// worstStall returns a consumer's first stall that raises an alarm, or else its first stall that has lasted longer than is normal.
-// Processes' stalls come before the backlog, because they name its cause.
-func worstStall(stalls []stall, consumer string, tolerance time.Duration) (stall, bool) {
-	for _, limit := range []time.Duration{tolerance, 0} {
-		if i := slices.IndexFunc(stalls, func(s stall) bool { return s.consumer == consumer && s.isAlarm(limit) }); i >= 0 {
-			return stalls[i], true
+// stallsOf returns a consumer's stalls. Processes' stalls come before the backlog, because they name its cause.
+func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) (stalls []stall) {
+	for _, p := range h.Processes {
+		stalls = append(stalls, p.stalls(consumer)...)
+	}
+
+	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot succeed.
+	success, failure := a.LastOutcomes()
+	for _, r := range a.Ready {
+		since := max(r.State.FailingSince, success).Time()
+		if !isPaused && r.State.FailingSince != 0 && r.State.LastFailure > success && failure.Time().Sub(since) > time.Minute {
+			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(failure.Time()).Round(time.Second))
+			stalls = append(stalls, stall{consumer, HealthFailing, cause, "", now.Sub(since), time.Minute})
 		}
 	}
 
-	return stall{}, false
+	return slices.DeleteFunc(append(stalls, h.Stats.stalls()...), func(s stall) bool { return s.consumer != consumer })
 }
 
-// stalls returns the running attempts and the failures of a live process, however short they are.
-func (p Process) stalls() (stalls []stall) {
-	if p.State != ProcessAlive {
-		return nil
-	}
-
+// stalls returns the running attempts and the current failures of a live process, however short they are. "" is any consumer.
+func (p Process) stalls(consumer string) (stalls []stall) {
 	for _, c := range p.Consumers {
+		if p.State != ProcessAlive || consumer != "" && c.Consumer != consumer {
+			continue
+		}
+
 		add := func(state HealthState, eventID string, lasted, normal time.Duration, cause string) {
 			stalls = append(stalls, stall{c.Consumer, state, cause, eventID, lasted, normal})
 		}
@@ -55,7 +64,9 @@ func (p Process) stalls() (stalls []stall) {
 				e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError))
 		}
 
-		add(HealthFailing, "", c.FailingFor, time.Minute, fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name()))
+		if p.LastHeartbeat.Sub(c.LastFailure) <= time.Minute {
+			add(HealthFailing, "", c.FailingFor, time.Minute, fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name()))
+		}
 	}
 
 	return stalls
@@ -89,7 +100,7 @@ func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
 		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over", p.name(), p.Silence.Round(time.Second))}
 	}
 
-	for _, s := range p.stalls() {
+	for _, s := range p.stalls("") {
 		if s.isAlarm(tolerance) {
 			sentences = append(sentences, fmt.Sprintf("%q %s", s.consumer, s.cause))
 		}

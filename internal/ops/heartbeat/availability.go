@@ -3,6 +3,7 @@ package heartbeat
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"time"
@@ -11,29 +12,35 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Availability says whether some process is ready for a consumer.
+// Availability is the evidence from which Inbox.Health judges a consumer.
 type Availability struct {
-	Ready int // the number of such processes
-	Mark  Mark
+	Ready, Unready, Ended []Run // its processes
+	Mark                  Mark
 	// Unnamed reports a placeholder for a program's handlers under the middleware, none of which has reported a message yet.
 	Unnamed bool
 	// Middleware reports that the consumer has last run under the middleware alone.
 	Middleware bool
 
-	Problem Problem // empty if the consumer is available
-	Cause   string
-	Since   store.Time
+	Restarts int        // the length of a restart loop, or 0
+	Since    store.Time // when that loop began, or else when a process was last ready
 }
 
-// Problem is why no process works for a consumer. The values are those of inbox.HealthState.
-type Problem string
+// LastOutcomes returns the times of the last success and the last failure in any process, or 0.
+func (a Availability) LastOutcomes() (success, failure store.Time) {
+	for _, r := range slices.Concat(a.Ready, a.Unready, a.Ended) {
+		success, failure = max(success, r.State.LastSuccess), max(failure, r.State.LastFailure)
+	}
 
-// The problems.
-const (
-	Down       Problem = "down"
-	Unready    Problem = "unready"
-	Restarting Problem = "restarting"
-)
+	return success, failure
+}
+
+// Run is a process that runs or ran a consumer.
+type Run struct {
+	Process
+
+	State   ConsumerState
+	Assumed bool // see [Process.runOf]
+}
 
 const (
 	// steadyAfter is the age at which a process without a success has shown that no waiting message kills it. Brokers redeliver
@@ -43,7 +50,7 @@ const (
 	minRestarts = 3
 )
 
-// Availability judges the consumers on the roster, and those that current processes report.
+// Availability covers the consumers on the roster, and those that current processes report.
 func (s Snapshot) Availability() map[string]Availability {
 	processes := s.Processes()
 	consumers := make(map[string]entry)
@@ -66,17 +73,18 @@ func (s Snapshot) Availability() map[string]Availability {
 	all := make(map[string]Availability, len(consumers))
 
 	for name, e := range consumers {
-		a := judge(e, processes)
-		a.Mark, a.Unnamed, a.Middleware = s.markOf(e), e.unnamed, e.Middleware
-		all[name] = a
+		all[name] = availabilityOf(e, s.markOf(e), processes)
 	}
 
 	return all
 }
 
-// isCurrentAmong reports whether the process is alive, or is the last of its program and has not stopped in an orderly way.
+// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor. A process that has long run beside
+// it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
-	return p.IsAlive() || p.Silent && !slices.ContainsFunc(processes, func(other Process) bool { return other.Program == p.Program && other.At > p.At })
+	return p.IsAlive() || p.Silent && !slices.ContainsFunc(processes, func(other Process) bool {
+		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
+	})
 }
 
 // addUnnamed adds a placeholder for each program that has handlers, but no known consumer. Otherwise nothing would report a program
@@ -104,65 +112,54 @@ func addUnnamed(consumers map[string]entry, processes []Process) {
 	}
 }
 
-// run is a process that runs or ran a consumer.
-type run struct {
-	Process
-
-	state ConsumerState
-}
-
-func judge(e entry, processes []Process) (a Availability) {
-	var runs []run
+func availabilityOf(e entry, mark Mark, processes []Process) Availability {
+	a := Availability{Mark: mark, Unnamed: e.unnamed, Middleware: e.Middleware, Since: e.Steady}
 
 	for _, p := range processes {
-		if state, ok := p.stateOf(e); ok {
-			runs = append(runs, run{p, state})
+		r, runs := p.runOf(e, processes)
+
+		switch {
+		case !runs || r.Assumed && mark.Kind == Retired:
+			continue
+		case !r.IsAlive():
+			a.Ended = append(a.Ended, r)
+		case r.State.NotReady() != "":
+			a.Unready = append(a.Unready, r)
+		default:
+			a.Ready = append(a.Ready, r)
 		}
+
+		a.Since = max(a.Since, r.readyUntil(r.State.Readiness))
 	}
 
-	lastReady := e.Steady
-
-	for _, r := range runs {
-		if lastReady = max(lastReady, r.readyUntil(r.state.Readiness)); r.IsAlive() && r.state.NotReady() == "" {
-			a.Ready++
-		}
+	if restarts, since := findRestartLoop(e, slices.Concat(a.Ready, a.Unready, a.Ended)); restarts > 0 {
+		a.Ready, a.Unready = nil, append(a.Unready, a.Ready...)
+		a.Restarts, a.Since = restarts, since
 	}
 
-	if restarts, since := findRestartLoop(e, runs); restarts > 0 {
-		return Availability{Problem: Restarting, Since: since, Cause: fmt.Sprintf(
-			"%d processes in a row have ended soon after their start, and reported no success; unless that was intended, a message may kill them", restarts)}
-	}
-
-	switch {
-	case a.Ready > 0:
-		return a
-	case len(runs) > 0 && runs[0].IsAlive(): // live processes come first
-		return Availability{Problem: Unready, Since: lastReady, Cause: fmt.Sprintf("%s cannot receive its messages: %s", runs[0].Name(), runs[0].state.NotReady())}
-	default:
-		return Availability{Problem: Down, Since: lastReady, Cause: "no process runs it" + describeLast(runs)}
-	}
+	return a
 }
 
 // findRestartLoop returns the number of processes that have fallen silent since a process was last steady, and that time. It
 // returns 0 if they are few, or if a live process has long outlived them.
-func findRestartLoop(e entry, runs []run) (restarts int, since store.Time) {
+func findRestartLoop(e entry, runs []Run) (restarts int, since store.Time) {
 	since = e.Steady
 
 	for _, r := range runs {
-		if r.isSteady(r.state) {
-			since = max(since, r.readyUntil(r.state.Readiness))
+		if r.isSteady(r.State) {
+			since = max(since, r.readyUntil(r.State.Readiness))
 		}
 	}
 
 	var longestLife time.Duration
 
 	for _, r := range runs {
-		if r.Silent && r.At >= since && !r.isSteady(r.state) {
+		if r.Silent && r.At >= since && !r.isSteady(r.State) {
 			restarts, longestLife = restarts+1, max(longestLife, r.age()+r.Interval)
 		}
 	}
 
-	survives := func(r run) bool { return r.IsAlive() && (r.isSteady(r.state) || r.age() > 2*longestLife) }
+	survives := func(r Run) bool { return r.IsAlive() && (r.isSteady(r.State) || r.age() > 2*longestLife) }
 	if restarts < minRestarts || slices.ContainsFunc(runs, survives) {
 		return 0, 0
 	}
@@ -170,40 +167,34 @@ func findRestartLoop(e entry, runs []run) (restarts int, since store.Time) {
 	return restarts, since
 }
 
-func describeLast(ended []run) string {
-	if len(ended) == 0 {
-		return ""
-	}
-
-	last := slices.MaxFunc(ended, func(a, b run) int { return cmp.Compare(a.At, b.At) })
-	if last.Stopped {
-		return "; " + last.Name() + " has stopped"
-	}
-
-	return "; " + last.Name() + " has exited, is frozen, or cannot write to the database"
-}
-
-// stateOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin, the
+// runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin, the
 // middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a process is assumed
-// to run the consumers that its program has run before, unless its subscriptions show otherwise.
-func (b Beat) stateOf(e entry) (state ConsumerState, runs bool) {
-	state, runs = b.Consumers[e.Consumer]
+// to run the consumers that its program has run before, unless its subscriptions or the other processes show otherwise.
+func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
+	r.Process = p
+	r.State, runs = p.Consumers[e.Consumer]
 
-	announced, isAnnounced := b.Topics[e.Topic]
-	if isAnnounced && state.Topic == "" && !state.Subscribed && state.Unready == "" { // no message has shown its subscription
-		state.Readiness = announced
+	announced, isAnnounced := p.Topics[e.Topic]
+	if isAnnounced && r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == "" { // no message has shown its subscription
+		r.State.Readiness, r.State.Topic = announced, e.Topic
 	}
 
 	switch {
 	case runs || !e.Middleware:
-		return state, runs
-	case len(b.Handlers) > 0:
-		return state, slices.Contains(b.Handlers, e.Consumer)
-	case b.ListsAll && !e.OnDemand || b.Program != e.Program:
-		return state, false
-	default:
-		return state, isAnnounced || e.Topic == "" || len(b.Topics) == 0
+		return r, runs
+	case len(p.Handlers) > 0 && !e.unnamed:
+		return r, slices.Contains(p.Handlers, e.Consumer)
+	case p.ListsAll && !e.OnDemand || p.Program != e.Program:
+		return r, false
 	}
+
+	// A process has another role if it started with the consumer's process, and has a consumer that this process certainly lacked.
+	r.Assumed = (isAnnounced || e.Topic == "" || len(p.Topics) == 0) && !slices.ContainsFunc(others, func(o Process) bool {
+		return o.ListsAll && !o.OnDemand && p.Started < o.Consumers[e.Consumer].LastSuccess && between(o.Started, p.Started) < steadyAfter &&
+			slices.ContainsFunc(slices.Collect(maps.Keys(p.Consumers)), func(name string) bool { return !o.lists(name) })
+	})
+
+	return r, r.Assumed
 }
 
 // NotReady returns why the process cannot receive the consumer's messages, or "".
@@ -225,7 +216,9 @@ func (b Beat) readyUntil(r Readiness) store.Time {
 }
 
 // isSteady reports whether the process has shown that it can run a consumer.
-func (b Beat) isSteady(c ConsumerState) bool { return c.Succeeded > 0 || b.age() >= steadyAfter }
+func (b Beat) isSteady(c ConsumerState) bool {
+	return c.Succeeded > 0 || b.Stopped || b.age() >= steadyAfter
+}
 
 func (b Beat) age() time.Duration { return between(b.Started, b.At) }
 

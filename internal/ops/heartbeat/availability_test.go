@@ -38,9 +38,17 @@ func describeAvailability(s Snapshot) string {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		a := all[name]
 
-		state := fmt.Sprint(a.Ready, " ready")
-		if a.Problem != "" {
-			state = fmt.Sprint(a.Problem, " ", between(a.Since, s.now))
+		var state string
+
+		switch lasted := between(a.Since, s.now); {
+		case a.Restarts > 0:
+			state = fmt.Sprint("restarting ", lasted)
+		case len(a.Ready) > 0:
+			state = fmt.Sprint(len(a.Ready), " ready")
+		case len(a.Unready) > 0:
+			state = fmt.Sprint("unready ", lasted)
+		default:
+			state = fmt.Sprint("down ", lasted)
 		}
 
 		words = append(words, strings.TrimSpace(name+" "+state+" "+a.Mark.Kind))

@@ -38,7 +38,7 @@ type Beat struct {
 
 	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
 	// ListsAll reports that Consumers is complete. While some handler has had no message, Topics has the announced subscriptions,
-	// see [Beat.stateOf].
+	// see [Process.runOf].
 	ListsAll bool                 `json:"lists_all,omitempty"`
 	Topics   map[string]Readiness `json:"topics,omitempty"` // by printable name
 
@@ -80,7 +80,7 @@ type ConsumerState struct {
 	Counts
 	Readiness
 
-	Topic string `json:"topic,omitempty"` // of an announced subscription, under the middleware alone
+	Topic string `json:"topic,omitempty"` // of a subscription whose readiness is checked
 
 	Subscribed   bool `json:"subscribed,omitempty"`
 	Unsubscribed bool `json:"unsubscribed,omitempty"`
@@ -103,10 +103,6 @@ type ConsumerState struct {
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess, s.LastFailure, s.FailingSince = previous.LastSuccess, previous.LastFailure, previous.FailingSince
-
-	if between(s.LastFailure, now) > maxRepeatPause {
-		s.FailingSince = 0
-	}
 
 	if added.Failed > 0 {
 		if s.LastFailure = now; s.FailingSince == 0 {

@@ -63,9 +63,11 @@ func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 
 // IsRun reports whether a live process is known to run the consumer with this printable name.
 func IsRun(processes []Process, consumer string) bool {
-	return slices.ContainsFunc(processes, func(p Process) bool {
-		_, listed := p.Consumers[consumer]
+	return slices.ContainsFunc(processes, func(p Process) bool { return p.IsAlive() && p.lists(consumer) })
+}
 
-		return p.IsAlive() && (listed || slices.Contains(p.Handlers, consumer))
-	})
+func (b Beat) lists(consumer string) bool {
+	_, listed := b.Consumers[consumer]
+
+	return listed || slices.Contains(b.Handlers, consumer)
 }

@@ -161,12 +161,12 @@ func TestTheLongestAttemptAndAStuckMessage(t *testing.T) {
 	})
 }
 
-func TestRareFailuresAreNoStall(t *testing.T) {
+func TestSilenceDoesNotEndFailures(t *testing.T) {
 	t.Parallel()
 
 	var state ConsumerState
 
-	for i, step := range []struct{ at, want time.Duration }{{time.Hour, 0}, {50 * time.Second, 0}, {0, 50 * time.Second}} {
+	for i, step := range []struct{ at, want time.Duration }{{time.Hour, 0}, {time.Minute, 59 * time.Minute}, {0, time.Hour}} {
 		next := ConsumerState{Counts: Counts{Failed: int64(i + 1)}}
 		next.follow(state, ago(step.at))
 

@@ -115,9 +115,9 @@ func (s Snapshot) Processes() []Process {
 func (p Process) isReplacedBy(alive []Process) bool {
 	for name, c := range p.Consumers {
 		runs := func(other Process) bool {
-			state, runs := other.stateOf(p.entryOf(name))
+			r, runs := other.runOf(p.entryOf(name), []Process{p})
 
-			return runs && !state.Unsubscribed
+			return runs && !r.State.Unsubscribed
 		}
 
 		if !c.Unsubscribed && !slices.ContainsFunc(alive, runs) {

@@ -46,7 +46,7 @@ func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 		known = known && c.Topic == w.last.Consumers[name].Topic
 		isStale := b.Stopped || between(written, b.At) >= rosterInterval
 
-		if name != otherConsumers && (!known || isStale && b.isSteady(c) && b.readyUntil(c.Readiness) > written) {
+		if name != otherConsumers && (!known || isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written) {
 			consumers = append(consumers, name)
 		}
 	}

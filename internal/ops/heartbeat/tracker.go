@@ -11,6 +11,7 @@
 package heartbeat
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -246,7 +247,7 @@ func (c *Consumer) observe() (s ConsumerState) {
 
 	s.Subscribed, s.Unsubscribed = len(c.subscriptions) > 0, c.hasSubscribed && len(c.subscriptions) == 0
 
-	if p := c.probe.Load(); p != nil {
+	if p := cmp.Or(cmp.Or(c.subscriptions...), c.probe.Load()); p != nil {
 		s.Topic = identity.Printable(p.Topic)
 	}
 
