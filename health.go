@@ -100,8 +100,12 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 	available := snapshot.Availability()
 
 	names := slices.AppendSeq(slices.Clone(stats.Paused), maps.Keys(available))
-	for _, s := range stats.stalls() {
-		names = append(names, s.consumer)
+	for _, s := range stats.Consumers {
+		names = append(names, s.Consumer)
+	}
+
+	for _, u := range stats.Unpublished {
+		names = append(names, u.Consumer)
 	}
 
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
@@ -113,7 +117,11 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 
 // judge decides a consumer's state and alarm. The command line, the console and the metrics only show its verdict.
 func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tolerance time.Duration) ConsumerHealth {
-	ignored, obeyed := pauseSupport(a)
+	live := slices.Concat(a.Ready, a.Unready)
+	obeyed := slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
+	ignored := slices.ContainsFunc(live, func(r heartbeat.Run) bool {
+		return !r.State.Subscribed && !r.State.Unsubscribed && (!r.Assumed || !obeyed)
+	})
 	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
 	c := ConsumerHealth{
 		Consumer: name, Ready: len(a.Ready), IgnoresPause: ignored, CanPause: obeyed || !ignored && !a.Middleware,
@@ -130,8 +138,12 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 		c.State, c.Cause = HealthOK, describeDoubts(a, now)
 	case len(a.Unready) > 0:
 		c.State, c.Cause = HealthUnready, a.Unready[0].Name()+" cannot receive its messages: "+a.Unready[0].State.NotReady()
+	case len(a.Ended) == 0:
+		c.State, c.Cause = HealthDown, "no process runs it"
+	case a.Ended[0].Stopped:
+		c.State, c.Cause = HealthDown, "no process runs it; "+a.Ended[0].Name()+" has stopped"
 	default:
-		c.State, c.Cause = HealthDown, "no process runs it"+describeLast(a.Ended)
+		c.State, c.Cause = HealthDown, "no process runs it; "+a.Ended[0].Name()+" has exited, is frozen, or cannot write to the database"
 	}
 
 	if c.State != HealthOK && c.State != HealthUnknown {
@@ -172,29 +184,16 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 
 // describeDoubts says what the heartbeats of a healthy consumer do not prove.
 func describeDoubts(a heartbeat.Availability, now time.Time) string {
-	switch success, failure := a.LastOutcomes(); {
+	switch last := max(a.LastSuccess, a.LastFailure); {
 	case !slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed }):
 		return "unconfirmed: " + a.Ready[0].Name() + " is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
 	case slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" }):
 		return ""
-	case max(success, failure) == 0:
+	case last == 0:
 		return "no new message since its start; the connection to the broker is not checked"
 	default:
-		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked", now.Sub(max(success, failure).Time()).Round(time.Second))
+		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked", now.Sub(last.Time()).Round(time.Second))
 	}
-}
-
-func describeLast(ended []heartbeat.Run) string {
-	if len(ended) == 0 {
-		return ""
-	}
-
-	last := slices.MaxFunc(ended, func(a, b heartbeat.Run) int { return cmp.Compare(a.At, b.At) })
-	if last.Stopped {
-		return "; " + last.Name() + " has stopped"
-	}
-
-	return "; " + last.Name() + " has exited, is frozen, or cannot write to the database"
 }
 
 // ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if they wait

@@ -227,20 +227,10 @@ func (p Process) IgnoresPause(consumer string) bool {
 	})
 }
 
-// pauseSupport reports whether a live process ignores a pause of the consumer, and whether some live process obeys it.
-func pauseSupport(a heartbeat.Availability) (ignored, obeyed bool) {
-	live := slices.Concat(a.Ready, a.Unready)
-	obeyed = slices.ContainsFunc(live, func(r heartbeat.Run) bool { return r.State.Subscribed })
-
-	return slices.ContainsFunc(live, func(r heartbeat.Run) bool {
-		return !r.State.Subscribed && !r.State.Unsubscribed && (!r.Assumed || !obeyed)
-	}), obeyed
-}
-
 // checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 	snapshot, _ := heartbeat.Read(ctx, ib.db) // heartbeats that cannot be read are no evidence
-	if ignored, obeyed := pauseSupport(snapshot.Availability()[consumer]); !ignored || obeyed {
+	if c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0); !c.IgnoresPause || c.CanPause {
 		return nil
 	}
 

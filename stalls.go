@@ -11,12 +11,11 @@ import (
 
 // stall is a sign that a consumer's events make no progress.
 type stall struct {
-	consumer string
-	state    HealthState
-	cause    string // continues a sentence whose subject is the consumer
-	eventID  string
-	lasted   time.Duration
-	normal   time.Duration // how long this may last in a working consumer
+	state   HealthState
+	cause   string // continues a sentence whose subject is the consumer
+	eventID string
+	lasted  time.Duration
+	normal  time.Duration // how long this may last in a working consumer
 }
 
 func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(tolerance, s.normal) }
@@ -24,66 +23,56 @@ func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(
 // stallsOf returns a consumer's stalls. Processes' stalls come before the backlog, because they name its cause.
 func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) (stalls []stall) {
 	for _, p := range h.Processes {
-		stalls = append(stalls, p.stalls(consumer)...)
+		if i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer }); i >= 0 && p.State == ProcessAlive {
+			stalls = append(stalls, p.stalls(p.Consumers[i])...)
+		}
 	}
 
 	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot succeed.
-	success, failure := a.LastOutcomes()
 	for _, r := range a.Ready {
-		since := max(r.State.FailingSince, success).Time()
-		if !isPaused && r.State.FailingSince != 0 && r.State.LastFailure > success && failure.Time().Sub(since) > time.Minute {
-			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(failure.Time()).Round(time.Second))
-			stalls = append(stalls, stall{consumer, HealthFailing, cause, "", now.Sub(since), time.Minute})
+		since := max(r.State.FailingSince, a.LastSuccess).Time()
+		if !isPaused && r.State.FailingSince != 0 && r.State.LastFailure > a.LastSuccess && a.LastFailure.Time().Sub(since) > time.Minute {
+			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(a.LastFailure.Time()).Round(time.Second))
+			stalls = append(stalls, stall{HealthFailing, cause, "", now.Sub(since), time.Minute})
 		}
 	}
 
-	return slices.DeleteFunc(append(stalls, h.Stats.stalls()...), func(s stall) bool { return s.consumer != consumer })
-}
+	const normal = 10 * time.Minute // as in the alerts of the metrics package
 
-// stalls returns the running attempts and the current failures of a live process, however short they are. "" is any consumer.
-func (p Process) stalls(consumer string) (stalls []stall) {
-	for _, c := range p.Consumers {
-		if p.State != ProcessAlive || consumer != "" && c.Consumer != consumer {
-			continue
+	for _, c := range h.Stats.Consumers {
+		if age := c.OldestUnprocessed; c.Consumer == consumer {
+			stalls = append(stalls, stall{HealthBehind, fmt.Sprintf("has an unprocessed event that has waited for %s", age.Round(time.Second)), "", age, normal})
 		}
+	}
 
-		add := func(state HealthState, eventID string, lasted, normal time.Duration, cause string) {
-			stalls = append(stalls, stall{c.Consumer, state, cause, eventID, lasted, normal})
-		}
-
-		add(HealthStalled, c.LongestEventID, c.LongestAttempt, time.Minute,
-			fmt.Sprintf("has been handling event %q for %s in %s", c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name()))
-
-		if c.StuckError != "" {
-			add(HealthStalled, c.StuckEventID, max(c.StuckFor, 1), 0, fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError))
-		}
-
-		if i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected }); i >= 0 {
-			e := p.Failing[i]
-			add(HealthFailing, e.EventID, e.FailingFor, time.Minute, fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s",
-				e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError))
-		}
-
-		if p.LastHeartbeat.Sub(c.LastFailure) <= time.Minute {
-			add(HealthFailing, "", c.FailingFor, time.Minute, fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name()))
+	for _, u := range h.Stats.Unpublished {
+		if age := u.Oldest; u.Consumer == consumer {
+			stalls = append(stalls, stall{HealthBehind, fmt.Sprintf("has messages that have waited for %s to be published", age.Round(time.Second)), "", age, normal})
 		}
 	}
 
 	return stalls
 }
 
-// stalls returns the age of each consumer's unfinished work.
-func (s Stats) stalls() (stalls []stall) {
-	const normal = 10 * time.Minute // as in the alerts of the metrics package
+// stalls returns a consumer's longest attempt and its current failures, however short they are.
+func (p Process) stalls(c ProcessConsumer) []stall {
+	cause := fmt.Sprintf("has been handling event %q for %s in %s", c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name())
+	stalls := []stall{{HealthStalled, cause, c.LongestEventID, c.LongestAttempt, time.Minute}}
 
-	for _, c := range s.Consumers {
-		cause := fmt.Sprintf("has an unprocessed event that has waited for %s", c.OldestUnprocessed.Round(time.Second))
-		stalls = append(stalls, stall{c.Consumer, HealthBehind, cause, "", c.OldestUnprocessed, normal})
+	if c.StuckError != "" {
+		cause = fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError)
+		stalls = append(stalls, stall{HealthStalled, cause, c.StuckEventID, max(c.StuckFor, 1), 0})
 	}
 
-	for _, u := range s.Unpublished {
-		cause := fmt.Sprintf("has messages that have waited for %s to be published", u.Oldest.Round(time.Second))
-		stalls = append(stalls, stall{u.Consumer, HealthBehind, cause, "", u.Oldest, normal})
+	if i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected }); i >= 0 {
+		e := p.Failing[i]
+		cause = fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s", e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError)
+		stalls = append(stalls, stall{HealthFailing, cause, e.EventID, e.FailingFor, time.Minute})
+	}
+
+	if p.LastHeartbeat.Sub(c.LastFailure) <= time.Minute {
+		cause = fmt.Sprintf("has failed every attempt for %s in %s", c.FailingFor.Round(time.Second), p.name())
+		stalls = append(stalls, stall{HealthFailing, cause, "", c.FailingFor, time.Minute})
 	}
 
 	return stalls
@@ -100,9 +89,11 @@ func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
 		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over", p.name(), p.Silence.Round(time.Second))}
 	}
 
-	for _, s := range p.stalls("") {
-		if s.isAlarm(tolerance) {
-			sentences = append(sentences, fmt.Sprintf("%q %s", s.consumer, s.cause))
+	for _, c := range p.Consumers {
+		for _, s := range p.stalls(c) {
+			if p.State == ProcessAlive && s.isAlarm(tolerance) {
+				sentences = append(sentences, fmt.Sprintf("%q %s", c.Consumer, s.cause))
+			}
 		}
 	}
 

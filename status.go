@@ -267,9 +267,9 @@ func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("inbox: reading the recorded consumers: %w", err)
 	}
 
-	snapshot, processes, err := ib.readProcesses(ctx)
+	snapshot, err := heartbeat.Read(ctx, ib.db)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
 	}
 
 	for name, a := range snapshot.Availability() {
@@ -278,10 +278,8 @@ func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
 		}
 	}
 
-	for _, p := range processes {
-		for _, c := range p.Consumers {
-			names = append(names, c.Consumer)
-		}
+	for _, p := range snapshot.Processes() {
+		names = slices.AppendSeq(names, maps.Keys(p.Consumers))
 	}
 
 	stats, err := ib.Stats(ctx)

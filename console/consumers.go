@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,13 +30,16 @@ func (c consumer) Unprocessed() int64 { return c.Stored.Received + c.Stored.Leas
 // IsPauseIgnored reports whether the consumer keeps running in spite of a pause.
 func (c consumer) IsPauseIgnored() bool { return c.Paused && c.IgnoresPause }
 
+// IsUnconfirmed reports whether processes are only assumed to run the consumer.
+func (c consumer) IsUnconfirmed() bool { return strings.HasPrefix(c.Cause, "unconfirmed") }
+
 // WaitsForPublisher reports whether unpublished messages are the only reason why the consumer is behind.
 func (c consumer) WaitsForPublisher() bool {
 	return c.State == inbox.HealthBehind && c.Unpublished.Events > 0 && c.Stored.OldestUnprocessed < c.For
 }
 
-// NeedsAttention reports whether the consumer has an alarm, which lists all of its problems.
-func (c consumer) NeedsAttention() bool {
+// HasNotice reports whether there is an alarm to show, or a fact that an operator can act on before it raises an alarm.
+func (c consumer) HasNotice() bool {
 	return c.Alarm || c.IsPauseIgnored() || c.Stored.BlockedKeys > 0 || c.Unpublished.Events > 0
 }
 
@@ -132,7 +136,7 @@ func (s survey) consumer(name string) consumer {
 // consumersPage is the overview.
 type consumersPage struct {
 	Consumers []consumer
-	Alarms    []consumer          // the consumers that need attention
+	Alarms    []consumer          // the consumers that have an alarm or a notice
 	Failing   []inbox.UpkeepStats // duties of the upkeep
 	Live      bool                // the browser loads the page again and again
 
@@ -170,7 +174,7 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 
 func (p *consumersPage) addConsumer(c consumer) {
 	p.Consumers = append(p.Consumers, c)
-	if c.NeedsAttention() {
+	if c.HasNotice() {
 		p.Alarms = append(p.Alarms, c)
 	}
 

@@ -79,14 +79,14 @@ func (a *app) printHealth(h inbox.Health, activity []inbox.Activity) error {
 			continue
 		}
 
-		n, detail := counts[c.Consumer], c.Cause
+		n, mark := counts[c.Consumer], ""
 		if c.Mark != inbox.MarkNone && !c.Alarm {
-			detail = fmt.Sprintf("marked as %s %s%s", c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
+			mark = fmt.Sprintf("marked as %s %s%s", c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
 		}
 
 		rows = append(rows, []string{
-			cut(c.Consumer, 24), string(c.State), durationOrDash(c.For), strconv.Itoa(c.Ready),
-			fmt.Sprint(n.Succeeded), fmt.Sprint(n.Failed), fmt.Sprint(n.Duplicates), detail,
+			c.Consumer, string(c.State), durationOrDash(c.For), strconv.Itoa(c.Ready),
+			fmt.Sprint(n.Succeeded), fmt.Sprint(n.Failed), fmt.Sprint(n.Duplicates), c.Cause, mark,
 		})
 	}
 
@@ -116,8 +116,7 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, or inbox mark %[1]s scales-to-zero", c.Consumer)
 		}
 
-		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.
-		if c.Alarm && c.State != inbox.HealthBehind && c.State != inbox.HealthPaused {
+		if c.Alarm {
 			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})
 		}
 	}

@@ -141,16 +141,6 @@ func (a *app) indent(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// cut shortens a text to the width of a column.
-func cut(s string, width int) string {
-	s = strings.Join(strings.Fields(s), " ")
-	if utf8.RuneCountInString(s) <= width {
-		return s
-	}
-
-	return string([]rune(s)[:width-1]) + "…"
-}
-
 // plural returns a number with a regular noun.
 func plural(n int64, noun string) string {
 	if n != 1 {

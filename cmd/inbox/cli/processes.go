@@ -14,7 +14,7 @@ const pauseIsIgnored = "processes under the middleware alone ignore the pause; t
 
 func (a *app) printProcesses(all []inbox.Process) error {
 	if len(all) == 0 {
-		_, err := fmt.Fprint(a.out, "No process has reported: only Inbox.Run writes heartbeats.\n\n")
+		_, err := fmt.Fprint(a.out, "No process has reported: only Inbox.Plugin and Inbox.Run write heartbeats.\n\n")
 
 		return err
 	}
@@ -33,7 +33,7 @@ func (a *app) printProcesses(all []inbox.Process) error {
 		}
 
 		processes = append(processes, []string{
-			cut(p.Host, 32), strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
+			p.Host, strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
 			strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),
 		})
 	}
@@ -56,7 +56,7 @@ func (a *app) printFailing(p inbox.Process) {
 	for _, e := range p.Failing {
 		if e.Expected {
 			fmt.Fprintf(a.out, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
-				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, cut(p.Host, 32), a.indent(bridge.Escape(e.LastError)))
+				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (a *app) printPartitions(partitions []inbox.Partition) error {
 			state = "empty"
 		}
 
-		rows = append(rows, []string{cut(p.Name, 30), until, fmt.Sprint(p.Rows), size(p.Bytes), state})
+		rows = append(rows, []string{p.Name, until, fmt.Sprint(p.Rows), size(p.Bytes), state})
 	}
 
 	return a.printTable("NAME UNTIL ROWS SIZE STATE", rows)

@@ -53,7 +53,7 @@ At most the oldest 1,000 events are listed.`,
 // printList prints entries with their states.
 func (a *app) printList(entries []inbox.Entry) error {
 	return a.printEntryTable("KEY CONSUMER RECEIVED STATE", entries, func(e inbox.Entry) []string {
-		return []string{e.Key.String(), cut(e.Event.Consumer, 12), ago(e.ReceivedAt), shortState(e), e.LastError}
+		return []string{e.Key.String(), e.Event.Consumer, ago(e.ReceivedAt), shortState(e), e.LastError}
 	})
 }
 

@@ -167,7 +167,7 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 		}
 
 		consumers = append(consumers, []string{
-			cut(s.Consumer, 24), number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest,
+			s.Consumer, number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest,
 		})
 	}
 

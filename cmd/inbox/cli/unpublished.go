@@ -113,7 +113,7 @@ func (a *app) printUnpublished(consumers []inbox.UnpublishedStats) error {
 			events += "+"
 		}
 
-		rows = append(rows, []string{cut(u.Consumer, 24), events, short(u.Oldest), whyUnpublished(u.LastError)})
+		rows = append(rows, []string{u.Consumer, events, short(u.Oldest), whyUnpublished(u.LastError)})
 	}
 
 	fmt.Fprintln(a.out, "\nHandled events have messages that wait to be published: inbox unpublished")

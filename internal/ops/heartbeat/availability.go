@@ -14,8 +14,9 @@ import (
 
 // Availability is the evidence from which Inbox.Health judges a consumer.
 type Availability struct {
-	Ready, Unready, Ended []Run // its processes
-	Mark                  Mark
+	Ready, Unready, Ended    []Run      // its processes; the process that ended last comes first
+	LastSuccess, LastFailure store.Time // in any of them
+	Mark                     Mark
 	// Unnamed reports a placeholder for a program's handlers under the middleware, none of which has reported a message yet.
 	Unnamed bool
 	// Middleware reports that the consumer has last run under the middleware alone.
@@ -23,15 +24,6 @@ type Availability struct {
 
 	Restarts int        // the length of a restart loop, or 0
 	Since    store.Time // when that loop began, or else when a process was last ready
-}
-
-// LastOutcomes returns the times of the last success and the last failure in any process, or 0.
-func (a Availability) LastOutcomes() (success, failure store.Time) {
-	for _, r := range slices.Concat(a.Ready, a.Unready, a.Ended) {
-		success, failure = max(success, r.State.LastSuccess), max(failure, r.State.LastFailure)
-	}
-
-	return success, failure
 }
 
 // Run is a process that runs or ran a consumer.
@@ -130,41 +122,36 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 		}
 
 		a.Since = max(a.Since, r.readyUntil(r.State.Readiness))
+		a.LastSuccess, a.LastFailure = max(a.LastSuccess, r.State.LastSuccess), max(a.LastFailure, r.State.LastFailure)
 	}
 
-	if restarts, since := findRestartLoop(e, slices.Concat(a.Ready, a.Unready, a.Ended)); restarts > 0 {
-		a.Ready, a.Unready = nil, append(a.Unready, a.Ready...)
-		a.Restarts, a.Since = restarts, since
-	}
+	slices.SortFunc(a.Ended, func(x, y Run) int { return cmp.Compare(y.At, x.At) })
+	a.noteRestartLoop(e.Steady)
 
 	return a
 }
 
-// findRestartLoop returns the number of processes that have fallen silent since a process was last steady, and that time. It
-// returns 0 if they are few, or if a live process has long outlived them.
-func findRestartLoop(e entry, runs []Run) (restarts int, since store.Time) {
-	since = e.Steady
-
-	for _, r := range runs {
+// noteRestartLoop counts the processes that have fallen silent since a process was last steady. They are no loop if they are few,
+// or if a live process has long outlived them. During a loop, no process counts as ready.
+func (a *Availability) noteRestartLoop(since store.Time) {
+	live := slices.Concat(a.Ready, a.Unready)
+	for _, r := range slices.Concat(live, a.Ended) {
 		if r.isSteady(r.State) {
 			since = max(since, r.readyUntil(r.State.Readiness))
 		}
 	}
 
-	var longestLife time.Duration
+	restarts, longestLife := 0, time.Duration(0)
 
-	for _, r := range runs {
-		if r.Silent && r.At >= since && !r.isSteady(r.State) {
+	for _, r := range a.Ended {
+		if r.At >= since && !r.isSteady(r.State) {
 			restarts, longestLife = restarts+1, max(longestLife, r.age()+r.Interval)
 		}
 	}
 
-	survives := func(r Run) bool { return r.IsAlive() && (r.isSteady(r.State) || r.age() > 2*longestLife) }
-	if restarts < minRestarts || slices.ContainsFunc(runs, survives) {
-		return 0, 0
+	if restarts >= minRestarts && !slices.ContainsFunc(live, func(r Run) bool { return r.isSteady(r.State) || r.age() > 2*longestLife }) {
+		a.Ready, a.Unready, a.Restarts, a.Since = nil, live, restarts, since
 	}
-
-	return restarts, since
 }
 
 // runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin, the

@@ -80,6 +80,10 @@ func TestAvailability(t *testing.T) {
 	otherProgram := restarted(nil)
 	otherProgram.Program = "mail"
 
+	handled := changed(beat("a", h, m, "billing"), func(c *ConsumerState) { c.Succeeded, c.LastSuccess = 1, ago(2*m) })
+	withPlugin := beat("b", h, s, "?")
+	withPlugin.Handlers = []string{"mailer"}
+
 	loop := func(consumer string, last ...Beat) Snapshot {
 		return snapshotOf(append(last, beat("a", 4*m, 4*m, consumer), beat("b", 3*m, 3*m, consumer), beat("c", 2*m, 2*m-6*s, consumer))...)
 	}
@@ -101,6 +105,17 @@ func TestAvailability(t *testing.T) {
 		"… of another program":               {snapshotOf(otherProgram).with(middleware), "(mail) 1 ready, billing down 1h0m0s"},
 		"… whose router has not started":     {snapshotOf(beat("b", m, s)).with(middleware), "billing down 1h0m0s"},
 		"… with consumers on demand":         {snapshotOf(beat("b", m, s)).with(onDemand), "billing 1 ready"},
+
+		"another role with the plugin":        {snapshotOf(handled, withPlugin).with(middleware), "billing down 1m0s"},
+		"another role without it":             {snapshotOf(handled, beat("b", h, s, "mailer", "?")).with(middleware), "billing down 1m0s, mailer 1 ready"},
+		"another role of an earlier version":  {snapshotOf(handled, beat("b", h-s, s, "mailer+")), "billing down 1m0s, mailer 1 ready"},
+		"a quiet replica":                     {snapshotOf(handled, beat("b", h, s, "?")).with(middleware), "billing 1 ready"},
+		"a deployment that adds a handler":    {snapshotOf(handled, beat("b", 5*m, s, "mailer", "?")).with(middleware), "billing 1 ready, mailer 1 ready"},
+		"a plugin that cannot name consumers": {snapshotOf(withPlugin), "(shop) 1 ready"},
+		"a clean run after crashes":           {loop("billing+", stopped(beat("d", m, m, "billing+"))).with(subscribed), "billing down 1m0s"},
+		"retired beside a quiet handler": {
+			snapshotOf(restarted(nil)).with(middleware, Mark{Consumer: "billing", Kind: Retired, At: ago(m)}), "billing down 1h0m0s retired",
+		},
 
 		"a restart loop":              {loop("billing+", beat("d", 4*s, s, "billing+")).with(subscribed), "billing restarting 72h0m0s"},
 		"… under the middleware":      {loop("?").with(middleware), "billing restarting 1h0m0s"},

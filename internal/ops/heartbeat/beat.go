@@ -119,11 +119,7 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 
 // FailingFor returns for how long all attempts have failed.
 func (s ConsumerState) FailingFor() time.Duration {
-	if s.FailingSince == 0 {
-		return 0
-	}
-
-	return between(s.FailingSince, s.LastFailure)
+	return between(cmp.Or(s.FailingSince, s.LastFailure), s.LastFailure)
 }
 
 func between(from, to store.Time) time.Duration { return time.Duration(to-from) * time.Microsecond }

@@ -2,13 +2,16 @@ package upgrades_test
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/released"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
@@ -16,36 +19,50 @@ import (
 func TestHeartbeatsOfBothVersions(t *testing.T) {
 	t.Parallel()
 
-	testdb.ForEach(t, publishingEngines, "are read by the other version", func(t *testing.T, db *testdb.DB) {
-		db.SetTiming(t, func(d *timing.Durations) { d.Heartbeat = 50 * time.Millisecond })
+	latestBinary := sync.OnceValues(func() (string, error) {
+		binary := filepath.Join(buildDir, "latest-publisher")
 
-		old, ib := startVersion8(t, db)
-		require.OK(t, ib.Migrate(t.Context()))
-
-		awaitHealth := func(want string) {
-			t.Helper()
-			require.Eventually(t, want, func() bool {
-				health, err := ib.Health(t.Context(), 0)
-				require.OK(t, err)
-
-				return slices.ContainsFunc(health.Consumers, func(c inbox.ConsumerHealth) bool {
-					return fmt.Sprintf("%s is %s in %d, marked %q", c.Consumer, c.State, c.Ready, c.Mark) == want
-				})
-			})
-		}
-
-		fixture.NewInvoicing(t, ib).Send(t, "e1")
-		stop := fixture.StartUpkeep(t, ib)
-
-		require.OK(t, ib.MarkConsumer(t.Context(), "billing", inbox.MarkScalesToZero, inbox.Attribution{}))
-		awaitHealth(`billing is healthy in 1, marked "scales-to-zero"`)
-
-		require.Equal(t, "invoices", old.Ask(t, "send e2"), "old invoice of e2")
-		require.Equal(t, "start", old.Ask(t, "run"), "ok") // which also deletes the rows that it takes for expired
-		awaitHealth(`billing is healthy in 2, marked "scales-to-zero"`)
-		require.Equal(t, "the released version's view", old.Ask(t, "processes"), "alive [billing], alive [billing]")
-
-		stop()
-		awaitHealth(`billing is healthy in 1, marked "scales-to-zero"`)
+		return binary, released.Build(t.Context(), released.Latest, "tests/internal/released/testdata/publisher", binary)
 	})
+
+	for commit, build := range map[string]func() (string, error){"43e14983": publisherBinary, released.Latest: latestBinary} {
+		testdb.ForEach(t, publishingEngines, "are exchanged with "+commit, func(t *testing.T, db *testdb.DB) {
+			db.SetTiming(t, func(d *timing.Durations) { d.Heartbeat = 50 * time.Millisecond })
+
+			binary, err := build()
+			require.OK(t, err)
+
+			old := released.Launch(t, binary, db, "-table", db.Inbox())
+			require.Equal(t, "migration", old.Ask(t, "migrate"), "ok")
+
+			ib := db.NewUnmigrated(t, fixture.Consumer("billing"), fixture.Source("orders"))
+			require.OK(t, ib.Migrate(t.Context()))
+
+			awaitHealth := func(want string) {
+				t.Helper()
+				require.Eventually(t, want, func() bool {
+					health, err := ib.Health(t.Context(), 0)
+					require.OK(t, err)
+
+					return slices.ContainsFunc(health.Consumers, func(c inbox.ConsumerHealth) bool {
+						return fmt.Sprintf("%s is %s in %d, marked %q", c.Consumer, c.State, c.Ready, c.Mark) == want
+					})
+				})
+			}
+
+			fixture.NewInvoicing(t, ib).Send(t, "e1")
+			stop := fixture.StartUpkeep(t, ib)
+
+			require.OK(t, ib.MarkConsumer(t.Context(), "billing", inbox.MarkScalesToZero, inbox.Attribution{}))
+			awaitHealth(`billing is healthy in 1, marked "scales-to-zero"`)
+
+			require.Equal(t, "invoices", old.Ask(t, "send e2"), "old invoice of e2")
+			require.Equal(t, "start", old.Ask(t, "run"), "ok") // which also deletes the rows that it takes for expired
+			awaitHealth(`billing is healthy in 2, marked "scales-to-zero"`)
+			require.Equal(t, "the released version's view", old.Ask(t, "processes"), "alive [billing], alive [billing]")
+
+			stop()
+			awaitHealth(`billing is healthy in 1, marked "scales-to-zero"`)
+		})
+	}
 }

@@ -103,7 +103,7 @@ func TestAConsumerWithoutAProcess(t *testing.T) {
 		s.awaitStatus(t, "1ms", negative, `"billing" is down`)
 
 		restarted := startAs(t, db, getsNoEvent)
-		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ")
+		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ", "unconfirmed", "Inbox.Plugin")
 
 		_, complaint = s.run(t, negative, "pause", "billing") // before the first message of this process
 		requireLine(t, complaint, "runs under the middleware alone")
@@ -138,6 +138,26 @@ func TestAnEventThatKillsEachProcess(t *testing.T) {
 	s.awaitStatus(t, "1ms", done, "billing healthy - 1 1 0 0")
 }
 
+func TestStatusShowsLongNamesInFull(t *testing.T) {
+	t.Parallel()
+
+	db := testdb.Open(t, testdb.SQLite)
+	db.SetTiming(t, beatFast)
+
+	s, router := newStation(t, db), running.NewRouter(t)
+	ib := db.NewUnmigrated(t) // whose handlers name the consumers
+	router.AddPlugin(ib.Plugin)
+	router.AddMiddleware(ib.Middleware)
+
+	const prefix = "notifications.OnOrderStatus"
+	for _, name := range []string{"Paid", "Sent"} {
+		router.AddConsumerHandler(prefix+name, "orders", running.NewBroker(), func(*message.Message) error { return nil })
+	}
+
+	running.Run(t, router)
+	s.awaitStatus(t, "1h", done, prefix+"Paid healthy", prefix+"Sent healthy", "the connection to the broker is not checked")
+}
+
 // unreliableBroker is a subscriber with a method Ready.
 type unreliableBroker struct {
 	running.Broker
@@ -169,7 +189,7 @@ func TestASubscriberThatIsNotReady(t *testing.T) {
 	stop := running.Run(t, router)
 
 	for range 2 {
-		s.awaitStatus(t, "1ms", done, "billing healthy - 1 ")
+		requireLacks(t, s.awaitStatus(t, "1ms", done, "billing healthy - 1 "), "not checked")
 		broker.isDown.Store(true)
 		requireLacks(t, s.awaitStatus(t, "1ms", negative, `"billing" is unready`, "connection refused"), "\x1b")
 		s.awaitStatus(t, "1h", done, "billing unready ")

@@ -295,7 +295,7 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 
 		for _, args := range [][]string{{"status"}, {"unpublished"}, {"show", "e1"}} {
 			out, _ = s.run(t, done, args...)
-			requireHas(t, out, "the process stopped before it published", "Inbox.Run or a redelivery")
+			requireHas(t, out, "the process stopped before it published", "a redelivery, or Inbox.Plugin")
 		}
 	})
 	forEachEngine(t, "are listed, shown, kept by a purge, and discarded only by name", func(t *testing.T, db *testdb.DB) {

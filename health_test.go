@@ -1,0 +1,54 @@
+package inbox
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+func TestVerdicts(t *testing.T) {
+	t.Parallel()
+
+	type evidence = heartbeat.Availability
+
+	now := time.Unix(1e9, 0)
+	ago := func(seconds int64) store.Time { return store.Time(now.UnixMicro() - seconds*1e6) }
+	job := heartbeat.Mark{Kind: string(MarkScalesToZero)}
+
+	failed := func(first, last, success int64) evidence {
+		state := heartbeat.ConsumerState{Subscribed: true, FailingSince: ago(first), LastFailure: ago(last)}
+
+		return evidence{Ready: []heartbeat.Run{{State: state}}, LastFailure: ago(last), LastSuccess: ago(success)}
+	}
+
+	for name, test := range map[string]struct {
+		evidence  evidence
+		paused    []string
+		tolerance time.Duration
+		want      string // the beginning of "state alarm: cause"
+	}{
+		"six failures, 70 s apart":           {evidence: failed(415, 65, 900), want: "failing true"},
+		"failures, then a lost broker":       {evidence: failed(400, 310, 900), tolerance: 5 * time.Minute, want: "failing true"},
+		"failures within the tolerance":      {evidence: failed(400, 310, 900), tolerance: time.Hour, want: "failing false"},
+		"failures, then a replica's success": {evidence: failed(400, 310, 5), want: "healthy false"},
+		"failures, then a pause":             {evidence: failed(400, 310, 900), paused: []string{"billing"}, want: "paused false"},
+		"one failure, then silence":          {evidence: failed(80, 80, 900), want: "healthy false: last message 1m20s ago; the connection"},
+		"an idle consumer":                   {evidence: evidence{Ready: []heartbeat.Run{{}}}, want: "healthy false: no new message"},
+		"an assumed consumer":                {evidence: evidence{Ready: []heartbeat.Run{{Assumed: true}}}, want: "healthy false: unconfirmed"},
+		"no process":                         {want: "down true"},
+		"a retired name":                     {evidence: evidence{Mark: heartbeat.Mark{Kind: heartbeat.Retired}}, want: "retired false"},
+		"a job between its runs":             {evidence: evidence{Mark: job}, want: "idle false"},
+		"a job that keeps crashing":          {evidence: evidence{Mark: job, Restarts: 3}, want: "restarting true"},
+	} {
+		test.evidence.Since = ago(1)
+
+		c := Health{Stats: Stats{Paused: test.paused}}.judge("billing", test.evidence, now, test.tolerance)
+		if got := fmt.Sprintf("%s %t: %s", c.State, c.Alarm, c.Cause); !strings.HasPrefix(got, test.want) {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
