@@ -116,7 +116,8 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, or inbox mark %[1]s scales-to-zero", c.Consumer)
 		}
 
-		if c.Alarm {
+		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.
+		if c.Alarm && c.State != inbox.HealthBehind && c.State != inbox.HealthPaused {
 			findings = append(findings, inbox.Finding{Name: "consumer", Problem: describeProblem(c), Fix: fix})
 		}
 	}
