@@ -28,7 +28,8 @@ func main() {
 
 	ctx := context.Background()
 	publisher := must(b.Publisher())
-	poisonQueue := must(middleware.PoisonQueue(uncancelled(publisher), "poison"))
+	poisonQueue := must(middleware.PoisonQueue(publisher, "poison")) // keeps the unwrapped publisher
+	poisonQueue = uncancelled(poisonQueue)
 	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
 	timeout := middleware.Timeout(time.Minute)
 	router := message.NewDefaultRouter(nil)
@@ -55,12 +56,19 @@ func main() {
 	check(server.Serve(listener))
 }
 
-// uncancelled publishes a message although Timeout has cancelled its context, which the AMQP publisher would refuse. Only
-// the shop without the diff needs this, because the inbox restores the context.
-func uncancelled(publisher message.Publisher) message.Publisher {
-	return must(message.MessageTransformPublisherDecorator(func(msg *message.Message) {
-		msg.SetContext(context.WithoutCancel(msg.Context()))
-	})(publisher))
+// uncancelled lets the poison queue publish a message although Timeout has cancelled its context, which the AMQP publisher
+// would refuse. Only the shop without the diff needs this, because the inbox restores the context.
+func uncancelled(poisonQueue message.HandlerMiddleware) message.HandlerMiddleware {
+	return func(next message.HandlerFunc) message.HandlerFunc {
+		return poisonQueue(func(msg *message.Message) ([]*message.Message, error) {
+			outputs, err := next(msg)
+			if err != nil {
+				msg.SetContext(context.WithoutCancel(msg.Context()))
+			}
+
+			return outputs, err
+		})
+	}
 }
 
 func addHandlers(router *message.Router, b broker.Broker, h handlers) {
