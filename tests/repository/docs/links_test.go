@@ -26,6 +26,15 @@ func TestLinksWork(t *testing.T) {
 	}
 }
 
+func TestExplicitAnchorsAreLinkTargets(t *testing.T) {
+	t.Parallel()
+
+	p := newPage("docs/page.md", []byte("<a id=\"line\"></a>\n\n<a id=\"block\">\n</a>\n\n"+
+		"| a |\n|---|\n| <a id=\"cell\"></a> |\n\n`<a id=\"code\"></a>`"))
+
+	require.Equal(t, "anchors", p.anchors(), map[string]bool{"line": true, "block": true, "cell": true})
+}
+
 // deadLinks checks that the files and headings exist that links point to. Of links to other sites it only checks the
 // syntax.
 func deadLinks(p *page) (problems []string) {
@@ -89,8 +98,10 @@ func (p *page) follow(destination string) error {
 	return nil
 }
 
-// anchors returns the anchors that GitHub gives to headings: lower case, without punctuation, with hyphens for spaces,
-// and with a number if there are several with the same name.
+var explicitAnchor = regexp.MustCompile(`<a id="([^"]+)">`)
+
+// anchors returns the page's explicit anchors, and those that GitHub gives to headings: lower case, without punctuation,
+// with hyphens for spaces, and with a number if there are several with the same name.
 func (p *page) anchors() map[string]bool {
 	anchors := make(map[string]bool)
 
@@ -113,6 +124,15 @@ func (p *page) anchors() map[string]bool {
 
 		anchors[anchor] = true
 	})
+
+	addExplicit := func(html []byte) {
+		for _, match := range explicitAnchor.FindAllSubmatch(html, -1) {
+			anchors[string(match[1])] = true
+		}
+	}
+
+	each(p, func(n *ast.RawHTML) { addExplicit(n.Segments.Value(p.source)) })
+	each(p, func(n *ast.HTMLBlock) { addExplicit(n.Lines().Value(p.source)) })
 
 	return anchors
 }

@@ -59,7 +59,7 @@ const optionsIntroduction = `<!-- Generated from the doc comments by make docs_o
 
 # Options
 
-This page lists every option with its default. Each name links to the full description, with its conflicts and costs.
+This page lists every option with its default. Each name links to the full description, with its valid range, conflicts and costs.
 An invalid value makes the constructor return an error that names the option.
 `
 
@@ -67,9 +67,9 @@ An invalid value makes the constructor return an error that names the option.
 type optionSection struct{ heading, folder, kind, text string }
 
 var optionSections = []optionSection{
-	{"The inbox", ".", "Option", "Pass these options to `inbox.New`. They apply to every [step](how-it-works.md)."},
-	{"Handlers and subscribers", ".", "SubscriberOption", "Pass these options to `ib.AddHandler`, `ib.AddConsumerHandler` or " +
-		"the package `cqrsinbox` (step 2), or to `ib.Subscriber` (step 3)."},
+	{"The inbox", ".", "Option", "Pass these options to `inbox.New`."},
+	{"Handlers and subscribers", ".", "SubscriberOption", "Pass these options to `ib.AddHandler`, `ib.AddConsumerHandler`, " +
+		"`ib.Subscriber` or the package `cqrsinbox`."},
 	{"RabbitMQ", "brokers/amqp", "", "These options are for the [RabbitMQ subscribers](rabbitmq.md). " +
 		"The publisher accepts `amqp.WithClientConfig` and `amqp.WithOrderingKey`."},
 	{"Kafka", "brokers/kafka", "", "These options are for the [Kafka subscribers](kafka.md). " +
@@ -89,10 +89,12 @@ func (s optionSection) has(o option) bool {
 // optionsPage returns the text of docs/options.md, and the reasons why options are missing or incomplete in it.
 func optionsPage(options []option) (text string, problems []string) {
 	rows := make([]string, len(optionSections))
+	deprecated := ""
 
 	for _, o := range options {
 		i := slices.IndexFunc(optionSections, func(s optionSection) bool { return s.has(o) })
-		purpose, byDefault := o.describe()
+		purpose, byDefault, replacement := o.describe()
+		link := fmt.Sprintf("[`%s(%s)`](%s#%s)", o.qualify(o.name), strings.Join(o.parameters, ", "), referenceOf(o.folder), o.name)
 
 		switch {
 		case i < 0:
@@ -100,9 +102,10 @@ func optionsPage(options []option) (text string, problems []string) {
 		case byDefault == "":
 			problems = append(problems,
 				"the comment of "+o.qualify(o.name)+` needs a sentence that begins with "The default" or "By default"`)
+		case replacement != "":
+			deprecated += fmt.Sprintf("| %s | %s | %s |\n", link, replacement, byDefault)
 		default:
-			rows[i] += fmt.Sprintf("| [`%s(%s)`](%s#%s) | %s | %s |\n", o.qualify(o.name),
-				strings.Join(o.parameters, ", "), referenceOf(o.folder), o.name, purpose, byDefault)
+			rows[i] += fmt.Sprintf("| %s | %s | %s |\n", link, purpose, byDefault)
 		}
 	}
 
@@ -111,7 +114,7 @@ func optionsPage(options []option) (text string, problems []string) {
 		text += fmt.Sprintf("\n## %s\n\n%s\n\n| Option | Purpose | Default |\n|---|---|---|\n%s", s.heading, s.text, rows[i])
 	}
 
-	return text, problems
+	return text + "\n## Deprecated options\n\n| Option | Replacement | Default |\n|---|---|---|\n" + deprecated, problems
 }
 
 // referenceOf returns the address of a package's documentation.
@@ -136,28 +139,30 @@ func (o option) qualify(name string) string {
 
 var (
 	statesDefault = regexp.MustCompile(`^(The defaults?|By default)\b`)
-	statesRange   = regexp.MustCompile(`^(\w+|Both values) must be (at least|between|positive)`)
+	defaultPrefix = regexp.MustCompile(`^(The default is|The defaults are|By default,?) `)
+	elaboration   = regexp.MustCompile(`(:|, (so that|because|for example|such as)) .*`)
 )
 
-// describe picks sentences from the option's comment. The purpose is the first sentence, the range and any deprecation.
-func (o option) describe() (purpose, byDefault string) {
-	var purposes, defaults []string
+// describe picks the table's cells from the option's comment. The purpose is the first sentence without reasons and examples.
+// Only a deprecated option has a replacement.
+func (o option) describe() (purpose, byDefault, replacement string) {
+	var defaults []string
 
 	for _, paragraph := range o.paragraphs() {
 		for sentence := range strings.SplitAfterSeq(paragraph, ". ") {
 			switch sentence = strings.TrimSpace(sentence); {
-			case purposes == nil:
-				predicate := strings.TrimPrefix(sentence, o.name+" ")
-				purposes = append(purposes, strings.ToUpper(predicate[:1])+predicate[1:])
+			case purpose == "":
+				predicate := elaboration.ReplaceAllString(strings.TrimPrefix(sentence, o.name+" "), ".")
+				purpose = strings.ToUpper(predicate[:1]) + predicate[1:]
 			case statesDefault.MatchString(sentence):
-				defaults = append(defaults, sentence)
-			case statesRange.MatchString(sentence), strings.HasPrefix(sentence, "Deprecated: "):
-				purposes = append(purposes, sentence)
+				defaults = append(defaults, strings.TrimSuffix(defaultPrefix.ReplaceAllString(sentence, ""), "."))
+			case strings.HasPrefix(sentence, "Deprecated: "):
+				replacement = strings.TrimPrefix(sentence, "Deprecated: ")
 			}
 		}
 	}
 
-	return strings.Join(purposes, " "), strings.Join(defaults, " ")
+	return purpose, strings.Join(defaults, "; "), replacement
 }
 
 var tableCell = strings.NewReplacer("\n", " ", "|", `\|`, "<", `\<`, "*", `\*`)
