@@ -15,6 +15,7 @@ import (
 type gauges struct {
 	timeout time.Duration
 	label   func(consumer string) string
+	states  *states
 
 	up, events, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, bytes *prometheus.Desc
 	unpublished, oldestUnpublished                                                                              *prometheus.Desc
@@ -33,6 +34,7 @@ func newGauges(c config) *gauges {
 
 	return &gauges{
 		timeout: c.timeout,
+		states:  newStates(c),
 
 		up:           desc("up", "Whether the database answered this scrape in time."),
 		events:       desc("unfinished_events", "Number of unfinished stored events and dead letters, by state.", "consumer", "state"),
@@ -56,7 +58,7 @@ func newGauges(c config) *gauges {
 func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		g.up, g.events, g.atLeast, g.oldest, g.blocked, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes,
-		g.unpublished, g.oldestUnpublished,
+		g.unpublished, g.oldestUnpublished, g.states.state, g.states.scalesToZero,
 	} {
 		ch <- d
 	}
@@ -73,19 +75,18 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 
-	stats, err := g.queryStats(ib)
+	health, err := g.queryHealth(ib)
 	if err != nil {
 		gauge(g.up, 0)
 
 		return
 	}
 
-	up := 1.0
-	if stats.Outage {
-		up = 0
-	}
+	g.states.collect(ch, health)
 
-	gauge(g.up, up)
+	stats := health.Stats
+
+	gauge(g.up, oneIf(!stats.Outage))
 	gauge(g.partitions, float64(stats.Partitions))
 	gauge(g.bytes, float64(stats.Bytes))
 	gauge(g.retention, stats.Retention.Seconds())
@@ -126,17 +127,22 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// queryStats queries the database, or waits for a query that is already running.
-func (g *gauges) queryStats(ib *inbox.Inbox) (inbox.Stats, error) {
+// queryHealth queries the database, or waits for a query that is already running.
+func (g *gauges) queryHealth(ib *inbox.Inbox) (inbox.Health, error) {
 	answer, err, _ := g.queries.Do("", func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), g.timeout)
 		defer cancel()
 
-		return ib.Stats(ctx)
-	})
-	stats, _ := answer.(inbox.Stats)
+		health, err := ib.Health(ctx, 0)
+		if err != nil && ctx.Err() == nil { // Health also reads failing events, which the role may not be allowed to see
+			health.Stats, err = ib.Stats(ctx)
+		}
 
-	return stats, err
+		return health, err
+	})
+	health, _ := answer.(inbox.Health)
+
+	return health, err
 }
 
 // byLabel adds up the numbers of consumers that share a label.

@@ -38,8 +38,10 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 	m := &Metrics{config: c, counters: newCounters(c), gauges: newGauges(c), subscribers: newSubscribers(c)}
 	m.labels = consumerLabels{max: c.maxConsumers, onNew: m.counters.startAtZero}
 	m.gauges.label = m.labels.of
+	m.gauges.states.labels.onNew = m.counters.startAtZero
 
-	all := append(m.counters.all(), m.gauges, m.subscribers)
+	// The gauges find the consumers whose counters start at zero in the same scrape.
+	all := []prometheus.Collector{append(inOrder{m.gauges}, m.counters.all()...), m.subscribers}
 	for i, collector := range all {
 		if err := registerer.Register(collector); err != nil {
 			for _, registered := range all[:i] {
@@ -116,6 +118,23 @@ func (m *Metrics) timed(s inbox.Step) {
 		m.counters.handlers.WithLabelValues(consumer).Observe(s.Took.Seconds())
 	} else {
 		m.counters.batches.WithLabelValues(string(s.Name)).Observe(float64(len(s.Events)))
+	}
+}
+
+// inOrder runs collectors in sequence. A registry would run them concurrently.
+type inOrder []prometheus.Collector
+
+// Describe implements [prometheus.Collector].
+func (o inOrder) Describe(ch chan<- *prometheus.Desc) {
+	for _, c := range o {
+		c.Describe(ch)
+	}
+}
+
+// Collect implements [prometheus.Collector].
+func (o inOrder) Collect(ch chan<- prometheus.Metric) {
+	for _, c := range o {
+		c.Collect(ch)
 	}
 }
 

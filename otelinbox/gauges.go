@@ -23,12 +23,12 @@ type gauges struct {
 	queries singleflight.Group // concurrent collections share a query
 
 	up, unfinished, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, size metric.Int64ObservableGauge
-	unpublished, oldestUnpublished                                                                                 metric.Int64ObservableGauge
+	state, unpublished, oldestUnpublished                                                                          metric.Int64ObservableGauge
 }
 
-// Watch adds metrics that are read from the database of an inbox on each collection: unfinished messages, their age,
-// unpublished messages, paused consumers, the state of the upkeep and the size of the tables. If the database does not
-// answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
+// Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
+// [inbox.Inbox.Health], unfinished messages, their age, unpublished messages, pauses, the upkeep and the size of the tables. If the
+// database does not answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
 func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	if ib == nil {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
@@ -48,6 +48,7 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	g := &gauges{
 		instruments: t.instruments,
 		up:          gauge("inbox.up", "1", "Whether the database answered in time."),
+		state:       gauge("inbox.consumer.state", "", "1 for the current state of each consumer, across all processes."),
 		unfinished:  gauge("inbox.unfinished", "{event}", "Number of unfinished stored events and dead letters, by state."),
 		atLeast:     gauge("inbox.unfinished.at_least", "1", "Whether the numbers of unfinished events are lower bounds."),
 		oldest:      gauge("inbox.unprocessed.oldest", "s", "Age of the oldest stored event that is neither processed nor dead."),
@@ -82,8 +83,8 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 }
 
 func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox) {
-	stats, err := g.queryStats(ctx, ib)
-	one := metric.WithAttributes(g.name)
+	health, err := g.queryHealth(ctx, ib)
+	stats, one := health.Stats, metric.WithAttributes(g.name)
 
 	o.ObserveInt64(g.up, oneIf(err == nil && !stats.Outage), one)
 
@@ -97,6 +98,15 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 
 	if !stats.OldestPartition.IsZero() {
 		o.ObserveInt64(g.partitionEnd, stats.OldestPartition.Unix(), one)
+	}
+
+	for _, c := range health.Consumers {
+		o.ObserveInt64(g.state, 1, g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(c.State))))
+
+		// A backend sees no increase when a counter first appears as 1.
+		for _, counter := range []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost} {
+			counter.Add(ctx, 0, g.ofConsumer(c.Consumer))
+		}
 	}
 
 	for _, c := range stats.Consumers {
@@ -132,9 +142,9 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 	}
 }
 
-// queryStats queries the database, or waits for a query that is already running. It returns when ctx ends, even if the driver does
+// queryHealth queries the database, or waits for a query that is already running. It returns when ctx ends, even if the driver does
 // not.
-func (g *gauges) queryStats(ctx context.Context, ib *inbox.Inbox) (stats inbox.Stats, err error) {
+func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox.Health, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
@@ -142,16 +152,21 @@ func (g *gauges) queryStats(ctx context.Context, ib *inbox.Inbox) (stats inbox.S
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 		defer cancel()
 
-		return ib.Stats(ctx)
+		health, err := ib.Health(ctx, 0)
+		if err != nil && ctx.Err() == nil { // Health also reads failing events, which the role may not be allowed to see
+			health.Stats, err = ib.Stats(ctx)
+		}
+
+		return health, err
 	})
 
 	select {
 	case a := <-answer:
-		stats, _ = a.Val.(inbox.Stats)
+		health, _ = a.Val.(inbox.Health)
 
-		return stats, a.Err
+		return health, a.Err
 	case <-ctx.Done():
-		return stats, ctx.Err()
+		return health, ctx.Err()
 	}
 }
 

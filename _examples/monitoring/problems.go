@@ -34,6 +34,12 @@ const healthy = "Healthy"
 
 var problems = []problem{
 	{
+		alert:  "InboxConsumerUnhealthy",
+		cause:  func(_ context.Context, s *service) error { return s.router.Close() },
+		remedy: "the router runs again",
+		fix:    redeploy,
+	},
+	{
 		alert:  "InboxDatabaseNotReached",
 		cause:  func(_ context.Context, s *service) error { s.proxy.setCut(true); return nil },
 		remedy: "the database is back",

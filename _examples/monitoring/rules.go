@@ -46,6 +46,9 @@ func (h acceleratedRules) Parse(query string) (parser.Expr, error) {
 		switch n := node.(type) {
 		case *parser.MatrixSelector:
 			n.Range /= speedup
+		case *parser.SubqueryExpr:
+			n.Range /= speedup
+			n.Step /= speedup
 		case *parser.VectorSelector:
 			n.OriginalOffset /= speedup
 		}

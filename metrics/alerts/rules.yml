@@ -6,13 +6,29 @@
 groups:
   - name: inbox
     rules:
+      # Inbox.Health decides the state; "behind" and "paused" have their own alerts below. The label state is dropped, so that a change
+      # between two problems does not restart the wait. The second term bridges the gaps between the scrapes of a crashing process.
+      - alert: InboxConsumerUnhealthy
+        expr: |
+          max without (instance, pod, state) (inbox_consumer_state{state=~"down|unready|restarting|stalled|failing"}) == 1
+            or max without (instance, pod, state) (last_over_time(inbox_consumer_state{state="restarting"}[10m]))
+              unless max without (instance, pod, state) (last_over_time(inbox_consumer_state{state!="restarting"}[10m]))
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.consumer }} is not working."
+          description: No process is ready for the consumer, or its events keep failing or hang. `inbox status` shows the state and its cause.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxconsumerunhealthy
+
       # Processes may be gone because a deploy has changed another label. Then there are others, with labels that are new since yesterday.
+      # They may also be gone if the last processes that were scraped ran only marked consumers.
       - alert: InboxDatabaseNotReached
         expr: |
           max without (instance, pod) (inbox_up) == 0
             or max without (instance, pod) (last_over_time(inbox_up[23h]))
               unless max without (instance, pod) (inbox_up)
               unless on (job, namespace, inbox) (max without (instance, pod) (inbox_up) unless max without (instance, pod) (inbox_up offset 1d))
+              unless last_over_time((min without (instance, pod) (last_over_time(inbox_scales_to_zero[2m])))[23h:1m]) == 1
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -63,6 +63,35 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 		sick, healthy string
 		want          []at
 	}{
+		"InboxConsumerUnhealthy": {
+			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1x9 stale _x9 1x9
+			inbox_consumer_state{inbox="i", consumer="c", state="failing"} _x10 1x2 stale
+			inbox_consumer_state{inbox="i", consumer="c", state="down"} _x13 1x6 stale`,
+			`inbox_consumer_state{inbox="i", consumer="c", state="idle"} 1x30
+			inbox_consumer_state{inbox="i", consumer="deployed", state="down"} _x10 1x2 stale`,
+			[]at{{14, ""}, {15, `{consumer="c", inbox="i"}`}, {20, ""}},
+		},
+		"InboxConsumerUnhealthy, between the scrapes of a crashing process": {
+			`inbox_consumer_state{inbox="i", consumer="c", state="restarting"} 1 stale _x4 1 stale
+			inbox_consumer_state{inbox="i", consumer="c", state="healthy"} _x12 1 stale`,
+			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1 stale`,
+			[]at{{4, ""}, {9, `{consumer="c", inbox="i"}`}, {12, ""}, {20, ""}},
+		},
+		"InboxDatabaseNotReached, unless the last process was marked": {
+			`inbox_up{inbox="i"} 1x10 stale
+			inbox_scales_to_zero{inbox="i", instance="a"} 1 stale
+			inbox_scales_to_zero{inbox="i", instance="b"} _x10 0 stale`,
+			`inbox_up{inbox="i"} 1x10 stale
+			inbox_scales_to_zero{inbox="i", instance="a"} 0 stale
+			inbox_scales_to_zero{inbox="i", instance="b"} _x10 1 stale`,
+			[]at{{20, `{inbox="i"}`}, {1389, `{inbox="i"}`}, {1400, ""}},
+		},
+		"InboxDatabaseNotReached, by a marked job that runs": {
+			`inbox_up{inbox="i"} 1 0x10
+			inbox_scales_to_zero{inbox="i"} 1 stale`,
+			`inbox_up{inbox="i"} 1x10`,
+			[]at{{8, `{inbox="i"}`}},
+		},
 		"InboxDatabaseNotReached": {
 			`inbox_up{inbox="i", instance="a"} 1x9 0x20
 			inbox_up{inbox="i", instance="b"} 0x20 1x20`,

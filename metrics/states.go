@@ -1,0 +1,66 @@
+package metrics
+
+import (
+	"os"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
+)
+
+// states exports the verdicts of [inbox.Inbox.Health].
+type states struct {
+	state, scalesToZero *prometheus.Desc
+
+	// Health also lists other services' consumers, which must not use up the labels of this process's events.
+	labels consumerLabels
+}
+
+func newStates(c config) *states {
+	return &states{
+		state:        c.desc("consumer_state", "1 for the current state of each consumer, across all processes.", "consumer", "state"),
+		scalesToZero: c.desc("scales_to_zero", "Whether all consumers of this process are marked as scaling to zero or as retired."),
+		labels:       consumerLabels{max: c.maxConsumers},
+	}
+}
+
+func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
+	if len(h.Consumers) == 0 {
+		return
+	}
+
+	series := make(map[[2]string]bool) // consumers may share a label
+	own, allMarked := ownConsumers(h), true
+
+	for _, c := range h.Consumers {
+		series[[2]string{s.labels.of(c.Consumer), string(c.State)}] = true
+
+		// A process that has not reported its consumers may run any consumer.
+		if c.Mark == inbox.MarkNone && (own[c.Consumer] || len(own) == 0) {
+			allMarked = false
+		}
+	}
+
+	for labels := range series {
+		ch <- prometheus.MustNewConstMetric(s.state, prometheus.GaugeValue, 1, labels[:]...)
+	}
+
+	ch <- prometheus.MustNewConstMetric(s.scalesToZero, prometheus.GaugeValue, oneIf(allMarked))
+}
+
+// ownConsumers returns the consumers in this process's heartbeats.
+func ownConsumers(h inbox.Health) map[string]bool {
+	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
+	own := make(map[string]bool)
+
+	for _, p := range h.Processes {
+		if p.Host == bridge.Printable(host) && p.PID == os.Getpid() {
+			for _, c := range p.Consumers {
+				own[c.Consumer] = true
+			}
+		}
+	}
+
+	return own
+}
