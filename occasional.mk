@@ -65,6 +65,10 @@ test_clusters: $(SERVERS) ## Kill and freeze nodes of three-node broker clusters
 	@$(SERVERS) -with $(CLUSTERS) -install
 	@$(TEST) -tags clusters -run "(?i)^Test($$(echo $(CLUSTERS) | tr , '|'))Cluster/$(RUN)" ./tests/brokers/clusters
 
+.PHONY: test_incidents
+test_incidents: $(SERVERS) ## Compare inbox status, the console and the alerts of a Prometheus server during incidents and on ordinary days
+	@$(SERVERS) -with postgres,rabbitmq -- env $(TEST) -tags incidents ./tests/operating/incidents
+
 .PHONY: test_deployment
 test_deployment: $(SERVERS) ## Take one service through deployments, a rollback and faults on each broker, and print its order, deliveries, pauses and log sizes
 	@INBOX_TEST_ALL=1 $(SERVERS) -with postgres,rabbitmq,kafka,nats -- env $(TEST) -v ./tests/brokers/deployment
