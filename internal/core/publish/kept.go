@@ -33,7 +33,7 @@ func (ps *Publishers) PublishKept(
 	ctx context.Context, ev identity.Event, p wire.Publication, limit time.Duration, failed Failures,
 ) (left *wire.Publication, err error) {
 	to := Destination{p.Publisher, p.Topic}
-	if failed[to] != nil {
+	if _, hasFailed := failed[to]; hasFailed {
 		return &p, nil
 	}
 

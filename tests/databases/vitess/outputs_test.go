@@ -56,14 +56,21 @@ func TestVersion8WorksBesideTheCurrentVersion(t *testing.T) {
 	s.requireOutputsOnEachShard(t)
 	s.SetTiming(t, func(d *timing.Durations) { d.Resend = 300 * time.Millisecond })
 
-	ib := s.newInbox(t, s.DB, byID)
+	log := fixture.NewLog()
+	ib := s.newInbox(t, s.DB, byID, inbox.WithLogger(log))
 	invoicing := fixture.NewInvoicing(t, ib)
+	early := make(chan error, 1)
 
-	_, err := invoicing.Deliver("early")
-	require.ErrorIs(t, err, inbox.ErrNotMigrated)
+	go func() {
+		_, err := invoicing.Deliver("early")
+		early <- err
+	}()
+
+	require.Eventually(t, "the event is held", func() bool { return log.Count("until its tables are migrated") > 0 })
 	require.ErrorIs(t, ib.Ready(t.Context()), inbox.ErrNotMigrated)
 
 	require.OK(t, ib.Migrate(t.Context()))
+	require.OK(t, require.Await(t, "the held event", early))
 	require.OK(t, ib.Ready(t.Context()))
 	require.Equal(t, "the released version's check", old.Ask(t, "check"), "ok")
 	require.Equal(t, "a new event in the released process", old.Ask(t, "send kept"), "old invoice of kept")
@@ -78,10 +85,10 @@ func TestVersion8WorksBesideTheCurrentVersion(t *testing.T) {
 	fixture.StartUpkeep(t, ib)
 	s.awaitOutputs(t, 1)
 	require.Equal(t, "the current process's messages", slices.Sorted(slices.Values(invoicing.Sent())),
-		slices.Concat(running.Numbered("invoice of after%d", 6), running.Numbered("old invoice of before%d", 6)))
+		slices.Concat(running.Numbered("invoice of after%d", 6), []string{"invoice of early"}, running.Numbered("old invoice of before%d", 6)))
 	require.Equal(t, "the released process's messages for a duplicate", old.Ask(t, "send "+before[0]), "")
 
-	_, err = ib.Purge(t.Context(), 0)
+	_, err := ib.Purge(t.Context(), 0)
 	require.OK(t, err)
 	require.Equal(t, "outputs after the retention", s.count(t, s.table+"_outputs"), 0)
 }
