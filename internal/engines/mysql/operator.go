@@ -147,11 +147,6 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, h
 // attempted holds for a message p that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
-// entryState is the state of an event l with message p.
-const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
-	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
-	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
-
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
 	err = streaming(ctx, tx, func() (err error) {
@@ -164,7 +159,9 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 }
 
 func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]operator.Entry, error) {
-	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, `+micros("l.received_at")+`, `+micros("l.processed_at")+`,
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
+			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
+			`+micros("l.received_at")+`, `+micros("l.processed_at")+`,
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
 			COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END

@@ -148,9 +148,7 @@ const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.du
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
-			CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > now() THEN 'leased'
-				WHEN `+attempted+` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
-				WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END,
+			(p.owner IS NOT NULL AND p.due_at > now()) IS TRUE, `+attempted+` IS TRUE,
 			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
 			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
 			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),

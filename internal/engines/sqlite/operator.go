@@ -116,7 +116,7 @@ func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, h
 		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`, ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
-// entryState is that of an event l with message p.
+// entryState is the state under which Stats counts an event l with message p.
 const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 	WHEN ` + attempted + ` OR l.processed_at IS NOT NULL AND p.key IS NOT NULL THEN 'waiting'
 	WHEN l.processed_at IS NOT NULL THEN 'processed' ELSE 'received' END`
@@ -126,7 +126,9 @@ const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.du
 
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
-	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type, `+entryState+`, {ms:received_at} * 1000, {ms:processed_at} * 1000,
+	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
+			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
+			{ms:received_at} * 1000, {ms:processed_at} * 1000,
 			CASE WHEN p.owner IS NULL THEN p.due_at END * 1000, p.dead_at * 1000, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ?2 THEN p.message END
 		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key {in_list}`, keyList(keys), messages)

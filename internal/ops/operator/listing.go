@@ -23,8 +23,11 @@ type Filter struct {
 	Unpublished              bool
 }
 
-// The values of inbox.State that decide which listing is read.
+// The values of inbox.State.
 const (
+	stateReceived    = "received"
+	stateLeased      = "leased"
+	stateWaiting     = "waiting"
 	stateDead        = "dead"
 	stateGivenUp     = "given-up"
 	stateProcessed   = "processed"

@@ -39,17 +39,21 @@ type Entry struct {
 	outputsStamp     int64 // of the unpublished outputs
 }
 
-// ScanEntry reads an entry from the columns key, consumer, source, event id, event type, state, received, processed, due,
-// dead, attempts, whether it was rejected, last error, whether it is blocking, whether it is stored, and message.
+// ScanEntry reads an entry from the columns key, consumer, source, event id, event type, whether it is leased, whether it was
+// attempted, received, processed, due, dead, attempts, whether it was rejected, last error, whether it is blocking, whether it is
+// stored, and message.
 func ScanEntry(rows *sql.Rows, e *Entry) error {
 	var (
-		received, processed, due, dead store.Time
-		data                           []byte
+		leased, attempted   bool
+		received, due, dead store.Time
+		processed           sql.Null[store.Time] // the time 0 also counts as processed
+		data                []byte
 	)
 
-	err := rows.Scan(&e.Key, &e.Event.Consumer, &e.Event.Source, &e.Event.ID, &e.Event.Type, &e.State,
+	err := rows.Scan(&e.Key, &e.Event.Consumer, &e.Event.Source, &e.Event.ID, &e.Event.Type, &leased, &attempted,
 		&received, &processed, &due, &dead, &e.Attempts, &e.Rejected, &e.LastError, &e.Blocking, &e.IsStored, &data)
-	e.ReceivedAt, e.ProcessedAt, e.DueAt, e.DeadAt = received.Time(), processed.Time(), due.Time(), dead.Time()
+	e.ReceivedAt, e.ProcessedAt, e.DueAt, e.DeadAt = received.Time(), processed.V.Time(), due.Time(), dead.Time()
+	e.State = e.deriveState(leased, attempted, processed.Valid)
 
 	if err != nil || data == nil {
 		return err
@@ -63,6 +67,22 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 	}
 
 	return nil
+}
+
+// deriveState returns the entry's state. The database decides leased and attempted, because they depend on its clock.
+func (e *Entry) deriveState(leased, attempted, processed bool) string {
+	switch {
+	case !e.DeadAt.IsZero():
+		return stateDead
+	case leased:
+		return stateLeased
+	case attempted, processed && e.IsStored:
+		return stateWaiting
+	case processed:
+		return stateProcessed
+	default:
+		return stateReceived
+	}
 }
 
 // noteUnreadable reports a message that cannot be decoded in its entry, since an error would hide the other entries.
