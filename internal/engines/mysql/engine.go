@@ -36,9 +36,10 @@ func (Engine) DefaultSchema() string { return "" }
 //   - tables r of an argument that is a JSON array, see list. STRAIGHT_JOIN reads such a table first, in the order of the list.
 //     Without it, the optimizer may read a whole table instead. So it may for EXISTS, which is why there are subqueries that
 //     return a value;
-//   - messages p that are in a list of tokens, or of rows;
-//   - an index for each of these joins. The optimizer reads a table with a few rows whole, or one that had few when it last
-//     counted them, and the statement would wait for every event that is being handled there.
+//   - messages p that are in a list of tokens, or of rows.
+//
+// A join with a list needs FORCE INDEX. The optimizer reads a table with a few rows whole, or a table that had few when it last
+// counted them, and the statement would wait for every event that is being handled there.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
@@ -50,11 +51,6 @@ var shorthands = strings.NewReplacer(
 	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
 		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
-	"STRAIGHT_JOIN {payloads} AS p ON p.key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key",
-	"STRAIGHT_JOIN {payloads} AS p ON p.seq", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq",
-	"STRAIGHT_JOIN {payloads} AS p ON p.ordering_key", "STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key",
-	"STRAIGHT_JOIN {outputs} AS o ON", "STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON",
-	"STRAIGHT_JOIN {ledger} AS l ON", "STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON",
 )
 
 // listTable returns the table r of a list argument. MySQL refuses a locking read that names JSON_TABLE directly (error 3569), but

@@ -125,10 +125,10 @@ func stamp(tx *store.Tx) string {
 
 const (
 	// claimOneLeased changes nothing of the message, but locks it, because it names it among what it sets.
-	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l ON l.key = p.key SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
+	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
-	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l ON l.key = p.key WHERE l.processed_at IS NULL FOR UPDATE`
-	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) SET l.processed_at = {now}, l.batch = ?`
+	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key WHERE l.processed_at IS NULL FOR UPDATE`
+	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = {now}, l.batch = ?`
 )
 
 // ClaimLeased records events as processed whose messages are leased with these tokens.
@@ -157,17 +157,20 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 // Unclaim recognises the rows of the transaction by its stamp. Normally there are none. It looks for them without a lock, since an
 // UPDATE would also wait for those that another process handles by now.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
-	found, err := tx.Keys(ctx, `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE l.batch = ?`, keyList(claimed), stamp)
+	found, err := tx.Keys(ctx, `SELECT l.key FROM {keys}
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.batch = ?`, keyList(claimed), stamp)
 	if err != nil || len(found) == 0 {
 		return err
 	}
 
-	_, err = tx.Exec(ctx, `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, keysOf(found), stamp)
+	_, err = tx.Exec(ctx, `UPDATE {keys}
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, keysOf(found), stamp)
 
 	return err
 }
 
-const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
+const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}
+	STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 
 // Processed tests whether events are processed.
 func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
@@ -175,7 +178,7 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 }
 
 const duplicates = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key)
-	FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE l.processed_at IS NOT NULL`
+	FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.processed_at IS NOT NULL`
 
 // Duplicates returns the records of processed events.
 func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
@@ -197,7 +200,7 @@ func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, output
 	return tx.Record(ctx, known, key[:])
 }
 
-const deleteMessages = `DELETE p FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`
+const deleteMessages = `DELETE p FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`
 
 // DeleteMessages deletes stored messages.
 func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {

@@ -18,13 +18,13 @@ func tokenList(tokens []store.Token) string { return list(tokens, tokenColumns) 
 func tokenColumns(t store.Token) []any { return []any{t.Key.Hex(), t.Owner.Hex(), t.Number} }
 
 const (
-	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
+	onRecord = `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 
 	storeEvents = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint[[, shard_key]])
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint[[, UNHEX(r.shard_key)]] FROM {events}`
 	unfinished = `SELECT l.key, COALESCE(l.fingerprint, 0), (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (l.processed_at IS NULL OR (SELECT true FROM {outputs} AS o WHERE o.key = l.key) IS NOT NULL)
-		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 )
 
 // StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that is
@@ -225,7 +225,8 @@ const (
 	owned     = `SELECT p.key FROM {owned}`
 	lockOwned = owned + ` FOR UPDATE`
 	lockFree  = lockOwned + ` SKIP LOCKED`
-	renew     = `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.due_at = {now} + INTERVAL ? MICROSECOND`
+	renew     = `UPDATE {keys}
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.due_at = {now} + INTERVAL ? MICROSECOND`
 )
 
 // Renew extends leases. A message that a transaction has locked still belongs to its owner.
@@ -264,8 +265,9 @@ func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (s
 }
 
 const (
-	recordFinished  = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) SET l.processed_at = {now} WHERE l.processed_at IS NULL`
-	deletePublished = `DELETE o FROM {keys} STRAIGHT_JOIN {outputs} AS o ON o.key = UNHEX(r.k)`
+	recordFinished = `UPDATE {keys}
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = {now} WHERE l.processed_at IS NULL`
+	deletePublished = `DELETE o FROM {keys} STRAIGHT_JOIN {outputs} AS o FORCE INDEX (PRIMARY) ON o.key = UNHEX(r.k)`
 )
 
 // Finish deletes messages and records their events as processed.

@@ -16,7 +16,8 @@ import (
 // OrderingKeys returns the ordering keys of stored messages.
 func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
-		`SELECT DISTINCT p.ordering_key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`, keyList(keys))
+		`SELECT DISTINCT p.ordering_key FROM {keys}
+			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`, keyList(keys))
 }
 
 // Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other columns
@@ -24,7 +25,7 @@ func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Ke
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
 			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
-		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.rejected = false, p.not_before = NULL,
+		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.rejected = false, p.not_before = NULL,
 			p.attempts = CASE WHEN p.dead_at IS NULL THEN p.attempts ELSE 0 END,
 			p.requeued = p.dead_at IS NOT NULL AND p.ordering_key IS NOT NULL OR p.requeued,
 			p.due_at = CASE WHEN p.ordering_key IS NULL OR p.due_at IS NOT NULL THEN {now} END, p.dead_at = NULL`)
@@ -38,7 +39,7 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 // lockIdle locks the messages that meet a condition which no leased one does, and then runs statements with their keys. InnoDB
 // locks a row before it looks at the condition. So without a look it would wait for the handlers of the others.
 func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string) (store.Keys, error) {
-	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) WHERE ` + condition
+	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE ` + condition
 
 	idle, err := tx.Keys(ctx, find, append([]any{keyList(keys)}, args...)...)
 	if err != nil || len(idle) == 0 {
@@ -165,7 +166,7 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
 			COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
-		FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
 }
 
 var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
@@ -254,9 +255,9 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 				MIN(m.seq) AS lowest, MIN(CASE WHEN m.ages THEN m.seq END) AS oldest, MIN(m.delay_ends) AS delay_ends,
 				GREATEST(COUNT(CASE WHEN m.due_at <= {now} THEN 1 END), COUNT(CASE WHEN m.due_at > {now} THEN 1 END), COUNT(*) - COUNT(m.due_at)) > ? AS cut
 			FROM (`+strings.Join(kinds, " UNION ALL ")+`) AS m GROUP BY m.queue) AS c
-		STRAIGHT_JOIN {payloads} AS p ON p.seq = COALESCE(c.oldest, c.lowest)
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = COALESCE(c.oldest, c.lowest)
 			[[AND p.key = (SELECT MIN(twin.key) FROM {payloads} AS twin FORCE INDEX (PRIMARY) WHERE twin.seq = p.seq AND twin.queue = c.queue)]]
-		STRAIGHT_JOIN {ledger} AS l ON l.key = p.key
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key
 		GROUP BY l.consumer ORDER BY l.consumer`, args...)
 }
 
@@ -339,9 +340,10 @@ func (Engine) ScanExpiredByTime(
 
 // Purge skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
-	old, err := lock(ctx, tx, `SELECT l.key FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
+	old, err := lock(ctx, tx, `SELECT l.key FROM {keys}
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
 		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
-		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`)
+		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
 
 	return int64(len(old)), err
 }
@@ -366,7 +368,7 @@ func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Ke
 	}
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
-		FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, args...)
+		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, args...)
 }
 
 // ScanResults reads the primary key backwards.
@@ -385,13 +387,14 @@ func (Engine) ScanResults(
 // Heads reads the index of keys.
 func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
 	return store.Rows(ctx, tx, operator.ScanHead,
-		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, size, keyList(keys))
+		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, size, keyList(keys))
 }
 
 // CountBehind has a query for each ordering key, because a derived table with a limit cannot refer to an outer row.
 func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
 	blockages, err := store.Rows(ctx, tx, operator.ScanBlockage,
-		`SELECT p.key, COALESCE(p.ordering_key, 0), 0 FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`, keyList(keys))
+		`SELECT p.key, COALESCE(p.ordering_key, 0), 0 FROM {keys}
+			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, keyList(keys))
 	if err != nil || len(blockages) == 0 {
 		return nil, err
 	}

@@ -119,12 +119,12 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 // MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others may be locked
 // by their handlers' transactions. A message keeps the rest of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
-	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
+	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
 		WHERE p.owner IS NULL`, numberList(keys))
 	if err != nil {
 		return err
 	}
 
-	return withKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)
+	return withKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL WHERE p.owner IS NULL`)
 }

@@ -15,7 +15,7 @@ import (
 // WriteHistories leaves room for the other columns, so that the row still fits into a packet.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	_, err := tx.Exec(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
-		STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
 		list(writes, func(w queue.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
 
@@ -31,14 +31,15 @@ const (
 
 // Block marks dead letters.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`, keyList(keys))
+	_, err := tx.Exec(ctx, `UPDATE {keys}
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`, keyList(keys))
 
 	return err
 }
 
 // LockUnleased does not wait for handlers.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)
+	return tx.Keys(ctx, `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
 }
 
@@ -93,7 +94,7 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 	_, err := tx.Exec(ctx, `INSERT IGNORE INTO {steps} ("key", step, result[[, shard_key]])
 		SELECT l.key, UNHEX(r.step), UNHEX(r.result)[[, l.shard_key]]
 		FROM `+listTable(`k CHAR(32) PATH '$[0]', step VARCHAR(510) PATH '$[1]', result MEDIUMTEXT PATH '$[2]'`)+`
-		STRAIGHT_JOIN {ledger} AS l ON l.key = UNHEX(r.k)`,
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`,
 		list(steps, func(s operator.EventStep) []any {
 			return []any{s.Key.Hex(), hex.EncodeToString([]byte(s.Name)), hex.EncodeToString(s.Result)}
 		}))

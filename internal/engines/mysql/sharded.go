@@ -202,7 +202,7 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key
 		}
 
 		return err
-	}, `SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p ON p.key = UNHEX(r.k)`,
+	}, `SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
 		list(f.Messages, func(m queue.Leased) []any { return []any{m.Key.Hex()} }))
 
 	for i, m := range f.Messages {
