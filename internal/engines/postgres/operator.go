@@ -93,22 +93,28 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 // Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same name
 // in the result.
 func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
-	statement := map[operator.Listing]string{
-		operator.All:         `SELECT 0, 0, key FROM {ledger} AS l WHERE $1::bigint + $4::bigint IS NOT NULL AND key > $2::uuid ORDER BY l.key LIMIT $3`,
-		operator.Unprocessed: unprocessed,
-		operator.Unpublished: `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
+	switch l {
+	case operator.Unprocessed:
+		return store.Rows(ctx, tx, store.ScanPosition, unprocessed, int64(after.At), after.Key.String(), limit)
+	case operator.Unpublished:
+		return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
 				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
-			SELECT 0, 0, due.key FROM due WHERE $1::bigint + $4::bigint IS NOT NULL AND due.key > $2::uuid
-				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $3`,
-		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE $1::bigint IS NOT NULL AND $2::uuid IS NOT NULL
-			AND ` + isBlocking + ` AND p.ordering_key > $4::bigint ORDER BY p.ordering_key LIMIT $3`,
-		operator.DeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
-			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at, p.seq LIMIT $3`,
-		operator.NewestDeadLetters: `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
-			WHERE $2::uuid IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (` + at("$1") + `, $4::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
-	}[l]
-
-	return store.Rows(ctx, tx, store.ScanPosition, statement, int64(after.At), after.Key.String(), limit, after.Seq)
+			SELECT 0, 0, due.key FROM due WHERE due.key > $1::uuid
+				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $2`, after.Key.String(), limit)
+	case operator.BlockingDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p
+			WHERE `+isBlocking+` AND p.ordering_key > $1::bigint ORDER BY p.ordering_key LIMIT $2`, after.Seq, limit)
+	case operator.DeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (`+at("$1")+`, $2::bigint)
+			ORDER BY p.dead_at, p.seq LIMIT $3`, int64(after.At), after.Seq, limit)
+	case operator.NewestDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+at("$1")+`, $2::bigint)
+			ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`, int64(after.At), after.Seq, limit)
+	default:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, key FROM {ledger} AS l WHERE key > $1::uuid ORDER BY l.key LIMIT $2`, after.Key.String(), limit)
+	}
 }
 
 // unprocessed reads the index of unprocessed events, unless that has more than 5,000 dead letters, which may all come first. Then it
@@ -127,7 +133,7 @@ var unprocessed = `WITH unfinished AS MATERIALIZED (
 
 func unprocessedIn(table string) string {
 	return `SELECT (extract(epoch FROM l.received_at) * 1000000)::bigint, 0, l.key FROM ` + table + ` AS l
-		WHERE $4::bigint IS NOT NULL AND l.processed_at IS NULL AND (l.received_at, l.key) > (` + at("$1") + `, $2::uuid)
+		WHERE l.processed_at IS NULL AND (l.received_at, l.key) > (` + at("$1") + `, $2::uuid)
 			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + ` ORDER BY l.received_at, l.key LIMIT $3`
 }

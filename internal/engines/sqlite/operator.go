@@ -92,22 +92,26 @@ const moment = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, '
 
 // Page reads an index from a position on.
 func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
-	statement := map[operator.Listing]string{
-		operator.All: `SELECT 0, 0, key FROM {ledger} WHERE ?2 + ?4 IS NOT NULL AND key > ?1 ORDER BY key LIMIT ?3`,
-		operator.Unprocessed: `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE ?4 IS NOT NULL AND processed_at IS NULL
-			AND (received_at, key) > (` + moment + `, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-			ORDER BY received_at, key LIMIT ?3`,
-		operator.Unpublished: `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
-			WHERE ?2 + ?4 IS NOT NULL AND p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?3`,
-		operator.BlockingDeadLetters: `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p WHERE ?1 IS NOT NULL AND ?2 IS NOT NULL
-			AND ` + isBlocking + ` AND p.ordering_key > ?4 ORDER BY p.ordering_key LIMIT ?3`,
-		operator.DeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) > (?2 / 1000, ?4)
-			ORDER BY dead_at, seq LIMIT ?3`,
-		operator.NewestDeadLetters: `SELECT dead_at * 1000, seq, key FROM {payloads} WHERE ?1 IS NOT NULL AND dead_at IS NOT NULL AND (dead_at, seq) < (?2 / 1000, ?4)
-			ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
-	}[l]
-
-	return store.Rows(ctx, tx, store.ScanPosition, statement, after.Key[:], int64(after.At), limit, after.Seq)
+	switch l {
+	case operator.Unprocessed:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE processed_at IS NULL
+			AND (received_at, key) > (`+moment+`, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+			ORDER BY received_at, key LIMIT ?3`, after.Key[:], int64(after.At), limit)
+	case operator.Unpublished:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?2`, after.Key[:], limit)
+	case operator.BlockingDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p
+			WHERE `+isBlocking+` AND p.ordering_key > ?1 ORDER BY p.ordering_key LIMIT ?2`, after.Seq, limit)
+	case operator.DeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT dead_at * 1000, seq, key FROM {payloads}
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (?1 / 1000, ?2) ORDER BY dead_at, seq LIMIT ?3`, int64(after.At), after.Seq, limit)
+	case operator.NewestDeadLetters:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT dead_at * 1000, seq, key FROM {payloads}
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`, int64(after.At), after.Seq, limit)
+	default:
+		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, key FROM {ledger} WHERE key > ?1 ORDER BY key LIMIT ?2`, after.Key[:], limit)
+	}
 }
 
 // Search reads all rows between the keys.
