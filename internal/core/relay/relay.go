@@ -69,12 +69,10 @@ type Delivery struct {
 	Outputs wire.Outputs     // as committed, or as read from the database
 	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run
 
-	// Returns is set if the caller is going to return the returned messages to the router.
-	Returns bool
+	// ReturnTo says who gets the messages that the handler has returned.
+	ReturnTo Recipient
 	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a request.
 	Leased bool
-	// IsNested is set if another handler gets the returned messages, and may still fail.
-	IsNested bool
 	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
 	HandlerContext context.Context
 	// NoteError gets the error of the router's publisher. It may be nil.
@@ -84,8 +82,18 @@ type Delivery struct {
 	failed publish.Failures // Inbox.Run passes the blocked destinations, and reads the failed destinations
 }
 
-// Publish publishes the unpublished messages of inbox.Publisher. If d.Returns, it returns the handler's returned messages unless they
-// are out; it does so even with an error, unless they would overtake a message of their topic.
+// Recipient gets a handler's returned messages from the caller of [Relay.Publish].
+type Recipient uint8
+
+// The recipients of returned messages.
+const (
+	Nobody       Recipient = iota
+	Router                 // publishes them, and then acks
+	OuterHandler           // may still fail, so an ack says nothing about them
+)
+
+// Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they have a recipient
+// and are not out; it does so even with an error, unless they would overtake a message of their topic.
 func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
 	p, left, isFirst := r.takeTurn(ctx, d)
 
@@ -102,7 +110,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 
 	err = r.publishKept(ctx, p, d, left)
 
-	if !d.Returns || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
+	if d.ReturnTo == Nobody || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
 		return nil, err
 	}
 
@@ -244,7 +252,7 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 
 	uuids := uuidsOf(returned)
 
-	if topic != "" && !d.IsNested && !isClosed(d.Message.Acked()) {
+	if topic != "" && d.ReturnTo == Router && !isClosed(d.Message.Acked()) {
 		h := newHandover(d.Message, returned, r.beginCall(p, d, returned))
 		h.withError = withError && d.NoteError == nil // a subscriber of the inbox keeps the error from the router
 
