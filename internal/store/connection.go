@@ -85,7 +85,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 func (db *DB) beginOn(
 	ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits,
 ) (tx *Tx, err error) {
-	tx = &Tx{Session: db.sessionOn(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db}
+	tx = &Tx{Connection: db.connectionOf(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db}
 	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
 
 	if limits != nil {
@@ -191,11 +191,11 @@ func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
 	return nil, ctx.Err()
 }
 
-// Session is a connection of the pool, with the inbox's data that an engine needs to run statements on it.
-type Session struct {
+// Connection is a connection of the pool, with the inbox's data that an engine needs to run statements on it.
+type Connection struct {
 	Conn   *sqlx.Conn
 	Tables Tables
-	Server *atomic.Value // the engine's description of the server, shared by all sessions of the inbox
+	Server *atomic.Value // the engine's description of the server, shared by all connections of the inbox
 }
 
 // Proxied is an engine whose server may be a proxy in front of other servers.
@@ -211,8 +211,8 @@ type Proxied interface {
 // ErrUnsafeSetup means that the database is set up in a way that would break the guarantees. It is not an outage.
 var ErrUnsafeSetup = errors.New("unsafe database set-up")
 
-func (db *DB) sessionOn(conn *sqlx.Conn) Session {
-	return Session{Conn: conn, Tables: db.Tables, Server: db.server}
+func (db *DB) connectionOf(conn *sqlx.Conn) Connection {
+	return Connection{Conn: conn, Tables: db.Tables, Server: db.server}
 }
 
 func (db *DB) isBackendLost(err error) bool {
@@ -221,11 +221,11 @@ func (db *DB) isBackendLost(err error) bool {
 	return ok && proxied.IsBackendLost(err)
 }
 
-// inSession calls fn with a connection outside any transaction. Its errors count as failures to begin a transaction.
-func (db *DB) inSession(ctx context.Context, fn func(s Session) error) error {
+// withConnection calls fn with a connection outside any transaction. Its errors count as failures to begin a transaction.
+func (db *DB) withConnection(ctx context.Context, fn func(conn Connection) error) error {
 	conn, err := db.connectForInbox(ctx)
 	if err == nil {
-		err = fn(db.sessionOn(conn))
+		err = fn(db.connectionOf(conn))
 		_ = conn.Close()
 	} else if _, all := db.poolInUse(); all {
 		err = fmt.Errorf("%w: %w", ErrPoolInUse, err)

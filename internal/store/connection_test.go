@@ -44,7 +44,7 @@ func TestConnect_tells_a_silent_server_from_a_busy_pool(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 
-			return errors.Is(db.inSession(ctx, func(Session) error { return io.EOF }), ErrPoolInUse)
+			return errors.Is(db.withConnection(ctx, func(Connection) error { return io.EOF }), ErrPoolInUse)
 		}
 
 		for _, caller := range []string{"connects", "waits for that connection"} {

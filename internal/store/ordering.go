@@ -51,7 +51,7 @@ type HeldKeyStatements interface {
 type LockingClaimer interface {
 	// ClaimUnlessHeld returns a statement that claims an event and tests its ordering key, or "" if the server has no
 	// such statement. The statement works only for a transaction's first and only event.
-	ClaimUnlessHeld(s Session) string
+	ClaimUnlessHeld(conn Connection) string
 }
 
 // PrepareClaim decides how the ordering keys of the next transaction's events are tested. If Claim can test them, it
@@ -63,7 +63,7 @@ func (db *DB) PrepareClaim(ctx context.Context, order []OrderingKey, shardKey Sh
 		return nil, true, nil
 	}
 
-	if statement := engine.ClaimUnlessHeld(db.sessionOn(nil)); statement != "" && alone && shardKey == nil {
+	if statement := engine.ClaimUnlessHeld(db.connectionOf(nil)); statement != "" && alone && shardKey == nil {
 		db.prepareAlso(ctx, statement)
 
 		return nil, true, nil

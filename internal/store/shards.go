@@ -31,9 +31,9 @@ type Sharder interface {
 	// HomeKey returns the shard key of the rows that belong to no event.
 	HomeKey() ShardKey
 	// ListShards returns the names of the shards that serve. A name always stands for the same shard keys.
-	ListShards(ctx context.Context, s Session) ([]string, error)
+	ListShards(ctx context.Context, conn Connection) ([]string, error)
 	// LocateKeys returns the name of each key's shard. Like ListShards, it works while shards are down.
-	LocateKeys(ctx context.Context, s Session, keys []ShardKey) ([]string, error)
+	LocateKeys(ctx context.Context, conn Connection, keys []ShardKey) ([]string, error)
 	// LatestKeys returns the keys of the events that a pinned transaction's shard has processed last.
 	LatestKeys(ctx context.Context, tx *Tx, limit int) ([]identity.Key, error)
 }
@@ -94,10 +94,10 @@ func (c *cluster) readTopology(ctx context.Context, maxAge time.Duration) (*topo
 
 	start := time.Now()
 
-	err := c.root.inSession(ctx, func(s Session) (err error) {
-		names, err = c.sharder.ListShards(ctx, s)
+	err := c.root.withConnection(ctx, func(conn Connection) (err error) {
+		names, err = c.sharder.ListShards(ctx, conn)
 		if home = names; err == nil && len(names) > 1 {
-			home, err = c.sharder.LocateKeys(ctx, s, []ShardKey{c.sharder.HomeKey()})
+			home, err = c.sharder.LocateKeys(ctx, conn, []ShardKey{c.sharder.HomeKey()})
 		}
 
 		return err
@@ -243,8 +243,8 @@ func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 
 	var names []string
 
-	err = db.inSession(ctx, func(s Session) (err error) {
-		names, err = db.cluster.sharder.LocateKeys(ctx, s, keys)
+	err = db.withConnection(ctx, func(conn Connection) (err error) {
+		names, err = db.cluster.sharder.LocateKeys(ctx, conn, keys)
 
 		return err
 	})

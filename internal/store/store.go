@@ -9,9 +9,8 @@
 //
 //	retry.go     repeat the work after an outage or a conflict
 //	gate.go      wait for a connection
-//	tx.go        begin the transaction, and run statements
+//	tx.go        begin and commit the transaction
 //	ledger.go    claim the event
-//	commit.go    commit
 //	failure.go   after an error, decide whether the message or the database is responsible
 //	outage.go    probe the database until it is available again
 package store

@@ -16,7 +16,7 @@ import (
 
 // Tx is a transaction and the connection that it runs on. The caller must call [Tx.End], also after a commit.
 type Tx struct {
-	Session
+	Connection
 
 	SQL *sqlx.Tx
 

@@ -84,7 +84,7 @@ func (s *subscription) complete(c completion) {
 // time for which handlers have been refused.
 func (s *subscription) backoff(c completion) time.Duration {
 	if c.Outcome == queue.Postponed {
-		return jitter(min(max(s.settings.InitialBackoff, s.postponing.failure(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
+		return jitter(min(max(s.settings.InitialBackoff, s.postponing.noteRefusal(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
 	}
 
 	return jitter(s.settings.backoffAfter(c.delivery.claim().Retries))
@@ -106,12 +106,12 @@ func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 // postponing is how long attempts have been failing for reasons that are not the fault of their messages, as while a circuit breaker is open.
 type postponing struct {
 	mu    sync.Mutex
-	since time.Time // the first one after a success, or after a long time without any; zero: there is none
+	since time.Time // the first refusal after a success, or after a long time without any; zero: there is none
 	last  time.Time
 }
 
-// failure counts one, and returns how long it is since the first refusal, which may be this one. longest is the longest pause between two attempts.
-func (r *postponing) failure(longest time.Duration) time.Duration {
+// noteRefusal records a refusal, and returns the time since the first refusal. longest is the longest pause between two attempts.
+func (r *postponing) noteRefusal(longest time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -125,8 +125,8 @@ func (r *postponing) failure(longest time.Duration) time.Duration {
 	return now.Sub(r.since)
 }
 
-// success is called after a success.
-func (r *postponing) success() {
+// noteSuccess ends a series of refusals.
+func (r *postponing) noteSuccess() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 

@@ -38,8 +38,8 @@ const claimOneUnlessHeld = `BEGIN NOT ATOMIC
 	END`
 
 // ClaimUnlessHeld returns "" for MySQL and Vitess, which have no compound statements outside stored programs.
-func (Engine) ClaimUnlessHeld(s store.Session) string {
-	if found, _ := s.Server.Load().(server); found.hasCompounds {
+func (Engine) ClaimUnlessHeld(conn store.Connection) string {
+	if found, _ := conn.Server.Load().(server); found.hasCompounds {
 		return claimOneUnlessHeld
 	}
 

@@ -49,8 +49,8 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 	return lock(ctx, tx, find+` FOR UPDATE`, append([]any{keysOf(idle)}, args...), then...)
 }
 
-// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. REPLACE needs the
-// privilege to delete, without which a user could not resume the consumer.
+// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
+// REPLACE needs the privilege to delete, without which a user could not resume the consumer.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
 	statement, args := `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`, []any{consumer}
 	if paused {
@@ -327,7 +327,7 @@ func (Engine) ScanExpiredByKey(
 		int64(before), after[:], limit)
 }
 
-// ScanExpiredByTime reads an index that has all events. Old ones with a time have left before.
+// ScanExpiredByTime reads an index that has all events. ScanExpiredByKey has already found the expired events whose keys contain a time.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {

@@ -18,15 +18,15 @@ type server struct {
 var errUnsupported = errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB")
 
 // inspectServer asks MariaDB and MySQL once per inbox. It asks Vitess again after keyspaceTTL.
-func inspectServer(ctx context.Context, s store.Session) (found server, err error) {
-	found, known := s.Server.Load().(server)
+func inspectServer(ctx context.Context, conn store.Connection) (found server, err error) {
+	found, known := conn.Server.Load().(server)
 	if known && (found.keyspace == nil || time.Since(found.keyspace.readAt) < keyspaceTTL) {
 		return found, nil
 	}
 
 	var version, comment string
-	if err := s.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment); err != nil {
-		if number(err) == 0 && s.Conn.PingContext(ctx) == nil {
+	if err := conn.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment); err != nil {
+		if number(err) == 0 && conn.Conn.PingContext(ctx) == nil {
 			err = errors.Join(errUnsupported, err)
 		}
 
@@ -36,13 +36,13 @@ func inspectServer(ctx context.Context, s store.Session) (found server, err erro
 	found = server{} // without the expired keyspace
 
 	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") { // vtgate's version can be configured
-		if found.keyspace, err = inspectKeyspace(ctx, s); err != nil {
+		if found.keyspace, err = inspectKeyspace(ctx, conn); err != nil {
 			return found, err
 		}
 	}
 
 	found.hasCompounds = found.keyspace == nil && strings.Contains(version, "MariaDB")
-	s.Server.Store(found)
+	conn.Server.Store(found)
 
 	return found, nil
 }

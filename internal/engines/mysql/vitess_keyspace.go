@@ -33,8 +33,8 @@ func unsafeSetup(format string, args ...any) error {
 	return fmt.Errorf("%w: %s (see docs/scale.md)", store.ErrUnsafeSetup, fmt.Sprintf(format, args...))
 }
 
-func inspectKeyspace(ctx context.Context, s store.Session) (*keyspace, error) {
-	session, err := queryTexts(ctx, s, `SELECT DATABASE(), @@transaction_mode`)
+func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, error) {
+	session, err := queryTexts(ctx, conn, `SELECT DATABASE(), @@transaction_mode`)
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +46,9 @@ func inspectKeyspace(ctx context.Context, s store.Session) (*keyspace, error) {
 	}
 
 	connected, _, _ := strings.Cut(k.target, "@")
-	k.name = cmp.Or(s.Tables.Ledger.Schema, connected)
+	k.name = cmp.Or(conn.Tables.Ledger.Schema, connected)
 
-	all, err := queryTexts(ctx, s, `SHOW VSCHEMA KEYSPACES`)
+	all, err := queryTexts(ctx, conn, `SHOW VSCHEMA KEYSPACES`)
 	if err != nil {
 		return nil, err
 	}
@@ -56,16 +56,16 @@ func inspectKeyspace(ctx context.Context, s store.Session) (*keyspace, error) {
 	// If the DSN names no keyspace, the tables may be in any keyspace.
 	k.sharded = slices.ContainsFunc(all, func(row []string) bool { return (row[0] == k.name || k.name == "") && row[1] == "true" })
 	if k.sharded && k.name != "" {
-		k.vindex, err = findVindex(ctx, s, k.name)
+		k.vindex, err = findVindex(ctx, conn, k.name)
 	}
 
 	return k, err
 }
 
 // findVindex returns the vindex by which all tables are sharded on shard_key, or "".
-func findVindex(ctx context.Context, s store.Session, keyspace string) (vindex string, err error) {
-	for _, table := range s.Tables.All() {
-		rows, err := queryTexts(ctx, s, `SHOW VSCHEMA VINDEXES ON `+quote(keyspace)+`.`+quote(table))
+func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vindex string, err error) {
+	for _, table := range conn.Tables.All() {
+		rows, err := queryTexts(ctx, conn, `SHOW VSCHEMA VINDEXES ON `+quote(keyspace)+`.`+quote(table))
 		if err != nil && !isAbsent(err) {
 			return "", err
 		}
@@ -100,13 +100,13 @@ func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
 }
 
 // checkedKeyspace returns nil if the server is not Vitess.
-func checkedKeyspace(ctx context.Context, s store.Session, hasShardKey bool) (*keyspace, error) {
-	found, err := inspectServer(ctx, s)
+func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey bool) (*keyspace, error) {
+	found, err := inspectServer(ctx, conn)
 	if err != nil || found.keyspace == nil {
 		return nil, err
 	}
 
-	if err := found.keyspace.check(s.Tables, hasShardKey); err != nil {
+	if err := found.keyspace.check(conn.Tables, hasShardKey); err != nil {
 		return nil, err
 	}
 
@@ -114,13 +114,13 @@ func checkedKeyspace(ctx context.Context, s store.Session, hasShardKey bool) (*k
 }
 
 // ListShards returns one shard without a name if the server is not Vitess.
-func (Sharded) ListShards(ctx context.Context, s store.Session) (names []string, err error) {
-	k, err := checkedKeyspace(ctx, s, true)
+func (Sharded) ListShards(ctx context.Context, conn store.Connection) (names []string, err error) {
+	k, err := checkedKeyspace(ctx, conn, true)
 	if k == nil {
 		return []string{""}, err
 	}
 
-	rows, err := queryTexts(ctx, s, `SHOW VITESS_SHARDS`)
+	rows, err := queryTexts(ctx, conn, `SHOW VITESS_SHARDS`)
 	for _, row := range rows {
 		if name, ok := strings.CutPrefix(row[0], k.name+"/"); ok {
 			names = append(names, name)
@@ -135,8 +135,8 @@ func (Sharded) ListShards(ctx context.Context, s store.Session) (names []string,
 }
 
 // LocateKeys queries the vindex, see https://vitess.io/docs/reference/features/vindexes/#query-vindex-functions.
-func (Sharded) LocateKeys(ctx context.Context, s store.Session, keys []store.ShardKey) ([]string, error) {
-	k, err := checkedKeyspace(ctx, s, true)
+func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []store.ShardKey) ([]string, error) {
+	k, err := checkedKeyspace(ctx, conn, true)
 	if k == nil {
 		return make([]string, len(keys)), err
 	}
@@ -146,7 +146,7 @@ func (Sharded) LocateKeys(ctx context.Context, s store.Session, keys []store.Sha
 		args[i] = key
 	}
 
-	rows, err := queryTexts(ctx, s, `SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`, args...)
+	rows, err := queryTexts(ctx, conn, `SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -167,8 +167,8 @@ func (Sharded) LocateKeys(ctx context.Context, s store.Session, keys []store.Sha
 }
 
 // queryTexts returns all rows of a query. NULL is "".
-func queryTexts(ctx context.Context, s store.Session, query string, args ...any) (texts [][]string, err error) {
-	rows, err := s.Conn.QueryxContext(ctx, query, args...)
+func queryTexts(ctx context.Context, conn store.Connection, query string, args ...any) (texts [][]string, err error) {
+	rows, err := conn.Conn.QueryxContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 
 // PrepareSession refuses a sharded keyspace.
 func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
-	k, err := checkedKeyspace(ctx, tx.Session, false)
+	k, err := checkedKeyspace(ctx, tx.Connection, false)
 	if k == nil {
 		return opts, err
 	}
@@ -23,7 +23,7 @@ func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOpti
 
 // PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without planning them.
 func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
-	k, err := checkedKeyspace(ctx, tx.Session, true)
+	k, err := checkedKeyspace(ctx, tx.Connection, true)
 	if k == nil {
 		return opts, err
 	}

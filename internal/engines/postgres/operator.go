@@ -60,8 +60,9 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 	return err
 }
 
-// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties. It always deletes
-// the row first: a role without that privilege could not resume the consumer.
+// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
+// Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would also need
+// the privilege to update, which a service may lack.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
 	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
 	if err == nil && paused {

@@ -48,7 +48,7 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 	return err
 }
 
-// Pause keeps a row for a paused consumer in the table of the upkeep. Its owner tells it from duties.
+// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
 	statement, args := `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`, []any{consumer}
 	if paused {
