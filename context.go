@@ -123,13 +123,13 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 		return tx.InSavepoint(fn)
 	}
 
-	return completeInTx(ctx, func(tx *process.Tx) error { return fn(tx.SQL()) })
+	return completeInTx(ctx, func(tx *process.Member) error { return fn(tx.SQL()) })
 }
 
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
-func completeInTx(ctx context.Context, fn func(tx *process.Tx) error) error {
+func completeInTx(ctx context.Context, fn func(tx *process.Member) error) error {
 	if p := attempt.From(ctx); p.Attempt != nil && p.Call == nil {
-		return p.Attempt.Source.RunInTx(ctx, func(tx attempt.Tx) error { return fn(tx.(*process.Tx)) })
+		return p.Attempt.Source.RunInTx(ctx, func(tx attempt.Tx) error { return fn(tx.(*process.Member)) })
 	}
 
 	return fmt.Errorf("inbox: %w", errNoTx)
@@ -157,7 +157,7 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 		}
 
 		ctx := msg.Context()
-		collect := func(tx *process.Tx) error { return tx.CallBatchFunc(ctx, &batchFunc, msg) }
+		collect := func(tx *process.Member) error { return tx.CallBatchFunc(ctx, &batchFunc, msg) }
 
 		if tx := openTx(ctx); tx != nil {
 			return collect(tx)
@@ -168,7 +168,7 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 }
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
-func openTx(ctx context.Context) *process.Tx {
+func openTx(ctx context.Context) *process.Member {
 	tx := process.TxAt(attempt.From(ctx))
 	if tx == nil || !tx.Open() {
 		return nil

@@ -30,7 +30,7 @@ func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		dog := attempt.NewWatchdog(10 * time.Second)
-		c := &process.Call{Attempt: attempt.New(attempt.Setup{Watchdog: dog}, attempt.State{}), Run: func(context.Context, *process.Tx) ([]*message.Message, error) {
+		c := &process.Call{Attempt: attempt.New(attempt.Setup{Watchdog: dog}, attempt.State{}), Run: func(context.Context, *process.Member) ([]*message.Message, error) {
 			time.Sleep(6 * time.Second)
 
 			return nil, nil

@@ -127,8 +127,8 @@ type member struct {
 
 // turn ends a member's wait. If both fields are nil, the member is refused because of its predecessor.
 type turn struct {
-	tx   *process.Tx // the member's part of the batch that has processed it
-	slot *slot       // otherwise, the slot in which the member is to run alone
+	tx   *process.Member // the member's part of the batch that has processed it
+	slot *slot           // otherwise, the slot in which the member is to run alone
 }
 
 // process processes an event in a batch, or alone once it has got a slot. used is the result of meterAlone.
@@ -314,7 +314,7 @@ type slot struct {
 }
 
 // runAlone processes an event in its slot, and then releases the slot.
-func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (tx *process.Tx, err error) {
+func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (tx *process.Member, err error) {
 	*used = usage{}
 
 	err = call.Observe(func() (err error) {

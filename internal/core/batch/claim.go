@@ -17,7 +17,7 @@ import (
 // needs more than that unclaimed, and the event then runs alone.
 
 // orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
-func orderingKeyOf(tx *process.Tx) store.OrderingKey {
+func orderingKeyOf(tx *process.Member) store.OrderingKey {
 	if claimer, ok := tx.Call.Claimer.(*claims.UnlessHeld); ok {
 		return claimer.Key
 	}
@@ -45,7 +45,7 @@ func (r *batch) findHolds(ctx context.Context) (err error) {
 // claim sets the outcome of each member to Claimed, Duplicate or Held, or leaves it Unclaimed.
 func (r *batch) claim(ctx context.Context) error {
 	byKey := slices.Clone(r.Members) // every batch claims in this order, so batches cannot deadlock here
-	slices.SortFunc(byKey, func(a, b *process.Tx) int { return a.Call.Event.Key.Compare(b.Call.Event.Key) })
+	slices.SortFunc(byKey, func(a, b *process.Member) int { return a.Call.Event.Key.Compare(b.Call.Event.Key) })
 
 	fresh, err := r.claimNew(ctx, byKey)
 	if err != nil {
@@ -83,7 +83,7 @@ func (r *batch) claim(ctx context.Context) error {
 }
 
 // claimNew inserts the records of new events, and claims stored messages under their leases. It returns the claimed keys.
-func (r *batch) claimNew(ctx context.Context, members []*process.Tx) (fresh store.Keys, err error) {
+func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh store.Keys, err error) {
 	var (
 		ledger = r.batches.p.DB.Ledger
 		events []store.Event
@@ -116,14 +116,14 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Tx) (fresh stor
 
 // markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If the batch
 // has claimed another event of the same key, the key is free, and the member stays unclaimed.
-func markHeld(members []*process.Tx) {
+func markHeld(members []*process.Member) {
 	for _, tx := range members {
 		key := orderingKeyOf(tx)
 		if tx.Outcome != attempt.Unclaimed || key == 0 {
 			continue
 		}
 
-		isFree := slices.ContainsFunc(members, func(other *process.Tx) bool {
+		isFree := slices.ContainsFunc(members, func(other *process.Member) bool {
 			return other.Outcome == attempt.Claimed && orderingKeyOf(other) == key
 		})
 		if !isFree {
@@ -133,7 +133,7 @@ func markHeld(members []*process.Tx) {
 }
 
 // setWrote records whether the user's code may have written something for a member.
-func (r *batch) setWrote(tx *process.Tx, wrote bool) {
+func (r *batch) setWrote(tx *process.Member, wrote bool) {
 	r.writesMu.Lock()
 	defer r.writesMu.Unlock()
 

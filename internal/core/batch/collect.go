@@ -13,13 +13,13 @@ import (
 // collection has the messages of a batch for which one function of inbox.Batch is called before the commit.
 type collection struct {
 	fn       *process.BatchFunc
-	members  []*process.Tx
+	members  []*process.Member
 	messages []*message.Message // copies of the messages as the handlers had them
 }
 
 // Collect implements [process.Collector] for an event that runs alone. From now on, the handler gets only one message of each
 // ordering key at a time.
-func (b *Batches) Collect(*process.Tx, *process.BatchFunc, *message.Message) bool {
+func (b *Batches) Collect(*process.Member, *process.BatchFunc, *message.Message) bool {
 	b.collects.Store(true)
 
 	return false
@@ -27,7 +27,7 @@ func (b *Batches) Collect(*process.Tx, *process.BatchFunc, *message.Message) boo
 
 // Collect implements [process.Collector]. It takes no message inside a savepoint, whose rollback must undo the function's writes,
 // or if the batch has several messages of one ordering key, which would get out of order.
-func (r *batch) Collect(tx *process.Tx, fn *process.BatchFunc, msg *message.Message) bool {
+func (r *batch) Collect(tx *process.Member, fn *process.BatchFunc, msg *message.Message) bool {
 	r.batches.collects.Store(true)
 
 	if r.ordered || r.Session.IsInSavepoint() {

@@ -57,7 +57,7 @@ func (b *Batches) measure(u *usage, s *session.Session, run func() error) error 
 func (b *Batches) meterAlone(c *process.Call) *usage {
 	used, run := new(usage), c.Run
 
-	c.Run = func(ctx context.Context, tx *process.Tx) (outputs []*message.Message, err error) {
+	c.Run = func(ctx context.Context, tx *process.Member) (outputs []*message.Message, err error) {
 		if tx.StoreTx().Batch { // the batch measures its members
 			return run(ctx, tx)
 		}
@@ -167,7 +167,7 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 
 // checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because timing them in
 // the commit would be too late.
-func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Tx) error {
+func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Member) error {
 	limiter, ok := r.batches.p.DB.Engine.(batchLimiter)
 	if !ok || r.Store.LockTimeout == 0 {
 		return tx.CheckClaim(ctx, true)

@@ -35,12 +35,12 @@ type batch struct {
 	collections []*collection
 
 	writesMu sync.Mutex
-	wrote    map[*process.Tx]bool // the members whose user code may have written something
+	wrote    map[*process.Member]bool // the members whose user code may have written something
 
 	// Guarded by Batches.mu.
-	waiting    []*member   // in the order of Members; nil for a member that has left
-	running    *process.Tx // the member whose handler is running, or nil
-	started    bool        // the events are claimed
+	waiting    []*member       // in the order of Members; nil for a member that has left
+	running    *process.Member // the member whose handler is running, or nil
+	started    bool            // the events are claimed
 	committing bool
 	overdue    bool // the batch is given up
 }
@@ -60,7 +60,7 @@ func (b *Batches) start(s *slot, members []*member) {
 
 	r := &batch{
 		Transaction: b.p.NewTransaction(calls...), batches: b, waiting: members, slot: s, timeout: b.chooseLockTimeout(len(members)),
-		wrote: make(map[*process.Tx]bool, len(members)),
+		wrote: make(map[*process.Member]bool, len(members)),
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.OnFailure(r.unclaim)
@@ -79,7 +79,7 @@ func (r *batch) run() {
 	defer cancel()
 
 	// An unfinished predecessor is always in this batch, see take.
-	r.ordered = slices.ContainsFunc(r.Members, func(tx *process.Tx) bool { return tx.Call.Ticket.MustWait() })
+	r.ordered = slices.ContainsFunc(r.Members, func(tx *process.Member) bool { return tx.Call.Ticket.MustWait() })
 
 	_ = call.Observe(func() error { return r.Run(ctx, r.findHolds, r.claimRunCommit) }, func(_ call.Ending, err error) { r.finish(err) })
 }
@@ -111,7 +111,7 @@ func (r *batch) claimRunCommit(ctx context.Context) error {
 
 // mayCommit is checkBeforeCommit, but accepts a second transaction that a handler has begun after it has committed the claims. A
 // rollback would lose the writes of the later handlers, whose events count as processed.
-func (r *batch) mayCommit(ctx context.Context, tx *process.Tx) error {
+func (r *batch) mayCommit(ctx context.Context, tx *process.Member) error {
 	err := r.checkBeforeCommit(ctx, tx)
 
 	detector, ok := r.batches.p.DB.Engine.(store.CommitDetector)
@@ -133,8 +133,8 @@ var errUnclaimed = errors.New("an event cannot be claimed in a batch, and others
 var errPublishes = errors.New("a handler publishes, so the events of an ordering key cannot share a transaction")
 
 // runHandlers runs the handler of each claimed event, and returns these members.
-func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Tx, err error) {
-	claimed = make([]*process.Tx, 0, len(r.Members))
+func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Member, err error) {
+	claimed = make([]*process.Member, 0, len(r.Members))
 
 	for _, tx := range r.Members {
 		if tx.Outcome == attempt.Unclaimed && r.ordered {
@@ -169,7 +169,7 @@ func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Tx, err err
 }
 
 // runHandler recovers a panic, because no router protects the batch's goroutine. The panic recurs when the event runs alone.
-func (r *batch) runHandler(ctx context.Context, tx *process.Tx) error {
+func (r *batch) runHandler(ctx context.Context, tx *process.Member) error {
 	r.setWrote(tx, true)
 
 	err := call.Recover(func() error {
@@ -195,7 +195,7 @@ func (r *batch) confirmDuplicates(ctx context.Context) error {
 }
 
 // prepareCommit writes everything that follows from the handlers' results.
-func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Tx) error {
+func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Member) error {
 	if err := r.advance(nil, false); err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Tx) error 
 		return err
 	}
 
-	var finished []*process.Tx // stored messages that have nothing left to do
+	var finished []*process.Member // stored messages that have nothing left to do
 
 	for _, tx := range claimed {
 		if err := tx.PrepareCommit(ctx); err != nil {
@@ -225,7 +225,7 @@ func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Tx) error 
 
 // advance records the batch's next step and restarts the slot's timer, or returns an error if the batch is given up. A batch that is
 // committing cannot be given up.
-func (r *batch) advance(running *process.Tx, committing bool) error {
+func (r *batch) advance(running *process.Member, committing bool) error {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 
@@ -268,7 +268,7 @@ func (r *batch) giveUp() {
 	r.batches.releaseLocked(r.slot, observation{})
 }
 
-func (r *batch) cancelUnlessCommitting() (running *process.Tx, started, committing bool) {
+func (r *batch) cancelUnlessCommitting() (running *process.Member, started, committing bool) {
 	r.batches.mu.Lock()
 	defer r.batches.mu.Unlock()
 

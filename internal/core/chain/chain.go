@@ -43,7 +43,7 @@ const maxInspections = 64
 //
 // found is the known code that ran in h. Without inspect, only Retry and PoisonQueue are found. PoolWrite is found only if h
 // never looked up the transaction.
-func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
+func observe(tx *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
 	o := &observer{Context: msg.Context(), tx: tx, msg: msg}
 	if inspect {
 		o.inspections.Store(maxInspections)
@@ -83,7 +83,7 @@ func observe(tx *process.Tx, h message.HandlerFunc, msg *message.Message, inspec
 // observer is the context of one call of a handler. It is safe for concurrent use.
 type observer struct {
 	context.Context
-	tx  *process.Tx
+	tx  *process.Member
 	msg *message.Message
 
 	inspections atomic.Int32 // remaining stack walks

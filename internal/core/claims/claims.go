@@ -41,7 +41,7 @@ type Leased struct {
 }
 
 // Claim implements [process.Claimer].
-func (l Leased) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+func (l Leased) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome, error) {
 	ledger, event, tokens := tx.DB().Ledger, tx.Call.Event, []store.Token{l.Token}
 
 	tx.BeforeCommit = func(ctx context.Context) error {
@@ -49,7 +49,7 @@ func (l Leased) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, err
 			return nil
 		}
 
-		return DeleteMessages(ctx, []*process.Tx{tx})
+		return DeleteMessages(ctx, []*process.Member{tx})
 	}
 
 	for range process.ClaimTries {
@@ -78,10 +78,10 @@ func (l Leased) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, err
 }
 
 // IsFinishedBy reports whether the commit of tx leaves nothing to do for the stored message.
-func (l Leased) IsFinishedBy(tx *process.Tx) bool { return !l.Ordered && !tx.Publishes() }
+func (l Leased) IsFinishedBy(tx *process.Member) bool { return !l.Ordered && !tx.Publishes() }
 
 // DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the ack.
-func DeleteMessages(ctx context.Context, finished []*process.Tx) error {
+func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 	first, t := finished[0], finished[0].Transaction()
 
 	keys := make([]identity.Key, len(finished))
@@ -118,7 +118,7 @@ type foreignLease struct {
 }
 
 // Claim implements [process.Claimer].
-func (f foreignLease) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+func (f foreignLease) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome, error) {
 	outcome, err := tx.InsertOrLookUp(ctx)
 	if err != nil || outcome != attempt.Stored {
 		return outcome, err

@@ -26,7 +26,7 @@ func (u *UnlessHeld) Prepare(ctx context.Context) (err error) {
 }
 
 // Claim implements [process.Claimer].
-func (u *UnlessHeld) Claim(ctx context.Context, tx *process.Tx) (attempt.Outcome, error) {
+func (u *UnlessHeld) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome, error) {
 	if event, ok := u.holds.Claimable(tx.Call.Event, u.Key); ok {
 		if inserted, err := tx.InsertRecord(ctx, event); err != nil || inserted {
 			return attempt.Claimed, err

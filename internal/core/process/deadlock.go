@@ -72,13 +72,13 @@ func (w *deadlockWatch) check() bool {
 }
 
 // mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit.
-func (w *deadlockWatch) mayRollBack(tx *Tx) bool {
+func (w *deadlockWatch) mayRollBack(tx *Member) bool {
 	return tx != nil && tx.Open() && w.t.Session.CanGiveWay() && w.t.p.Timeout == 0 && !w.handler.IsWatched()
 }
 
 // rollBack frees the transaction's locks and its connection. It leaves the handler's context alone, because a cancelled
 // context would also make a slow handler return at once.
-func (w *deadlockWatch) rollBack(tx *Tx, demand session.Demand) {
+func (w *deadlockWatch) rollBack(tx *Member, demand session.Demand) {
 	t, wanted := w.t, "one of its locks"
 
 	if demand == session.ConnectionDemand {

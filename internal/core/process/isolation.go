@@ -42,8 +42,8 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 
 	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
 	t.isolation = sql.LevelSerializable
-	if slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.reads.Load() }) &&
-		!slices.ContainsFunc(t.Members, func(tx *Tx) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
+	if slices.ContainsFunc(t.Members, func(tx *Member) bool { return tx.Call.consumer.reads.Load() }) &&
+		!slices.ContainsFunc(t.Members, func(tx *Member) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
 		t.isolation = sql.LevelReadCommitted
 	}
 
@@ -104,7 +104,7 @@ func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
 }
 
 // NoteSerializable implements [session.Handler].
-func (tx *Tx) NoteSerializable() {
+func (tx *Member) NoteSerializable() {
 	site := bypass.CallSite()
 
 	tx.transaction.p.Advice.WarnIn(tx.Call.Event.Consumer, advice.Serializable, errors.New("the statement at "+site+" needs this level"),
@@ -112,7 +112,7 @@ func (tx *Tx) NoteSerializable() {
 }
 
 // NoteUnfitIsolation implements [session.Handler].
-func (tx *Tx) NoteUnfitIsolation(kept sql.IsolationLevel) {
+func (tx *Member) NoteUnfitIsolation(kept sql.IsolationLevel) {
 	warning := advice.OutdatedSnapshot
 	if kept == sql.LevelSerializable {
 		warning = advice.Polling

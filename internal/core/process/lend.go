@@ -19,7 +19,7 @@ import (
 // delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of the metadata and the
 // payload, and the message is restored afterwards.
 type Loan struct {
-	tx       *Tx
+	tx       *Member
 	ctx      context.Context // the context that the handler gets
 	cancel   context.CancelFunc
 	nesting  *attempt.Nesting // nil unless the handler also runs in another inbox
@@ -35,7 +35,7 @@ type Loan struct {
 
 // Lend puts the transaction into the context of the call's message. ctx is the transaction's context. The caller must defer
 // [Loan.End], and call [Loan.Return] when the handler has returned.
-func (tx *Tx) Lend(ctx context.Context) Loan {
+func (tx *Member) Lend(ctx context.Context) Loan {
 	c, msg := tx.Call, tx.Call.Message
 	l := Loan{
 		tx: tx, nesting: c.BeginNesting(c.Context, msg), start: tx.steps.now(),
@@ -61,7 +61,7 @@ func (tx *Tx) Lend(ctx context.Context) Loan {
 
 // interruptible returns a context that ends when the transaction cannot continue. That stops a repository which retries every
 // error until its context ends.
-func (tx *Tx) interruptible(parent context.Context) context.Context {
+func (tx *Member) interruptible(parent context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
 	tx.transaction.Session.SetInterrupt(cancel)
 

@@ -85,7 +85,7 @@ func failsIfUnpublished(c *Call, result *attempt.Result) bool {
 
 // Run implements the default [Scheduler]. While the database is unavailable, it waits and then tries again.
 func (p *Processor) Run(c *Call) attempt.Result {
-	var tx *Tx
+	var tx *Member
 
 	err := p.DB.Outages.For(c.Event.ShardKey).Hold(c.Context, func() (err error) {
 		tx, err = p.RunAlone(c)
@@ -101,7 +101,7 @@ func (p *Processor) Run(c *Call) attempt.Result {
 
 // RunAlone processes an event in a transaction of its own. It repeats the transaction after a deadlock or a serialization
 // failure, and when the handler needs other transaction settings.
-func (p *Processor) RunAlone(c *Call) (tx *Tx, err error) {
+func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
 	retried := func(err error) { p.Reporter.Retried(c.Context, c.Event.Event, err) }
 
 	err = p.DB.Retry(func() error {
@@ -176,7 +176,7 @@ func (t *Transaction) Run(ctx context.Context, prepare, body func(ctx context.Co
 }
 
 // claimRunCommit is the inbox pattern.
-func (tx *Tx) claimRunCommit(ctx context.Context) error {
+func (tx *Member) claimRunCommit(ctx context.Context) error {
 	if err := tx.claim(ctx); err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (tx *Tx) claimRunCommit(ctx context.Context) error {
 
 // claim sets the outcome to Claimed, or to the reason why the handler must not run. It waits for any other transaction that
 // has claimed the event.
-func (tx *Tx) claim(ctx context.Context) error {
+func (tx *Member) claim(ctx context.Context) error {
 	tx.transaction.Store.WantsSpare = tx.Call.consumer.beginsWithSavepoint.Load()
 
 	outcome, err := tx.Call.Claimer.Claim(ctx, tx)
@@ -231,7 +231,7 @@ type Insert struct{}
 func (Insert) Prepare(context.Context) error { return nil }
 
 // Claim implements [Claimer].
-func (Insert) Claim(ctx context.Context, tx *Tx) (attempt.Outcome, error) {
+func (Insert) Claim(ctx context.Context, tx *Member) (attempt.Outcome, error) {
 	outcome, err := tx.InsertOrLookUp(ctx)
 	if err == nil && outcome == attempt.Stored {
 		return tx.ClaimOrphan(ctx, tx.Call.Event.Key)
@@ -241,7 +241,7 @@ func (Insert) Claim(ctx context.Context, tx *Tx) (attempt.Outcome, error) {
 }
 
 // InsertOrLookUp inserts the event's record and returns Claimed. If the record exists, it returns Duplicate or Stored.
-func (tx *Tx) InsertOrLookUp(ctx context.Context) (attempt.Outcome, error) {
+func (tx *Member) InsertOrLookUp(ctx context.Context) (attempt.Outcome, error) {
 	for range ClaimTries {
 		if inserted, err := tx.InsertRecord(ctx, tx.Call.Event); err != nil || inserted {
 			return attempt.Claimed, err

@@ -13,7 +13,7 @@ import (
 // runUserCode calls the handler. If the session has met a failure that needs a new transaction, such as a deadlock, that failure
 // is the result. The handler would not have met it on a pool, so its reaction does not count: its error, ErrSkip, a verdict such
 // as inbox.Reject, or a panic. Any other panic continues.
-func (tx *Tx) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
+func (tx *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
 	defer func() {
 		session := tx.transaction.Session
 		if session.Explain(nil) == nil {

@@ -63,7 +63,7 @@ func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 	return t.Store.Stamp != "" && (ctx.Err() != nil || t.Store.Guard != nil && t.Store.Guard.IsEngaged())
 }
 
-func (tx *Tx) noteSuccess() {
+func (tx *Member) noteSuccess() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 
@@ -71,7 +71,7 @@ func (tx *Tx) noteSuccess() {
 }
 
 // finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.
-func (tx *Tx) finalOutputs() wire.Outputs {
+func (tx *Member) finalOutputs() wire.Outputs {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 

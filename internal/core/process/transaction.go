@@ -19,7 +19,7 @@ import (
 // Transaction is a database transaction for one event, or for the events of a batch. It belongs to the goroutine that calls
 // [Transaction.Run], but any goroutine may call Stop.
 type Transaction struct {
-	Members []*Tx            // one for each event
+	Members []*Member        // one for each event
 	Store   *store.Tx        // nil until the transaction has begun
 	Session *session.Session // the handlers' access to Store; nil until then too
 
@@ -29,8 +29,8 @@ type Transaction struct {
 	steps     *stopwatch
 	began     time.Time
 
-	running    atomic.Pointer[Tx] // the member whose handler was called last; nil if no user code has run
-	unfinished *Tx                // the member whose handler is running or has failed, or nil
+	running    atomic.Pointer[Member] // the member whose handler was called last; nil if no user code has run
+	unfinished *Member                // the member whose handler is running or has failed, or nil
 
 	idleLimitLifted bool // see learnIdleLimit
 	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
@@ -47,12 +47,12 @@ type Transaction struct {
 
 // NewTransaction returns a transaction that has not begun. All calls must have the same transaction options.
 func (p *Processor) NewTransaction(calls ...*Call) *Transaction {
-	t := &Transaction{p: p, Members: make([]*Tx, len(calls)), steps: p.Timed.stopwatch(calls...)}
+	t := &Transaction{p: p, Members: make([]*Member, len(calls)), steps: p.Timed.stopwatch(calls...)}
 	t.options, t.isolation = p.txOptions(calls[0])
 	t.ended.Add(1)
 
 	for i, c := range calls {
-		t.Members[i] = &Tx{Call: c, Collector: c.Collector, transaction: t, guarded: c.settings.guarded}
+		t.Members[i] = &Member{Call: c, Collector: c.Collector, transaction: t, guarded: c.settings.guarded}
 	}
 
 	return t
@@ -97,7 +97,7 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 }
 
 // Commit calls check, and commits unless that fails. Errors name the event of the member first.
-func (t *Transaction) Commit(ctx context.Context, first *Tx, check func(ctx context.Context) error) error {
+func (t *Transaction) Commit(ctx context.Context, first *Member, check func(ctx context.Context) error) error {
 	start := t.steps.now()
 
 	err := check(ctx)

@@ -20,9 +20,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Tx is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can reach are safe for
+// Member is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can reach are safe for
 // concurrent use.
-type Tx struct {
+type Member struct {
 	Call *Call
 
 	// These fields belong to the transaction's goroutine.
@@ -50,14 +50,14 @@ type Tx struct {
 }
 
 // TxAt returns the transaction that code at a position uses, or nil. The transaction may have ended.
-func TxAt(p *attempt.Position) *Tx {
-	tx, _ := p.Tx().(*Tx)
+func TxAt(p *attempt.Position) *Member {
+	tx, _ := p.Tx().(*Member)
 
 	return tx
 }
 
 // RunHandler runs the user's code for a claimed event.
-func (tx *Tx) RunHandler(ctx context.Context) (err error) {
+func (tx *Member) RunHandler(ctx context.Context) (err error) {
 	t, c := tx.transaction, tx.Call
 
 	tx.ran, tx.steps = true, t.p.Timed.stopwatch(c)
@@ -79,15 +79,15 @@ func (tx *Tx) RunHandler(ctx context.Context) (err error) {
 }
 
 // HasRun reports whether RunHandler was called.
-func (tx *Tx) HasRun() bool { return tx.ran }
+func (tx *Member) HasRun() bool { return tx.ran }
 
 // CheckOpen returns an error if the handler has ended the transaction, or has left it in a state that must not be committed.
-func (tx *Tx) CheckOpen(ctx context.Context) error {
+func (tx *Member) CheckOpen(ctx context.Context) error {
 	return tx.CheckClaim(ctx, false)
 }
 
 // CheckClaim is CheckOpen. If thorough, it also detects that the handler has begun another transaction.
-func (tx *Tx) CheckClaim(ctx context.Context, thorough bool) error {
+func (tx *Member) CheckClaim(ctx context.Context, thorough bool) error {
 	if err := tx.Check(); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (tx *Tx) CheckClaim(ctx context.Context, thorough bool) error {
 var ErrHeld = fmt.Errorf("inbox: the message waits behind a stored message of its ordering key: %w", ErrSkip)
 
 // Result returns the event's result once the transaction has ended.
-func (tx *Tx) Result() attempt.Result {
+func (tx *Member) Result() attempt.Result {
 	r := attempt.Result{Outcome: tx.Outcome, Err: tx.err}
 
 	switch tx.Outcome {
@@ -130,15 +130,15 @@ func (tx *Tx) Result() attempt.Result {
 }
 
 // collides reports whether the recorded event has another payload. With a foreign lease, the other inbox reports that.
-func (tx *Tx) collides() bool {
+func (tx *Member) collides() bool {
 	return tx.Call.Event.Fingerprint.Differs(tx.Record.Fingerprint) && tx.Call.State().Claim.ForeignLease == nil
 }
 
 // Grant lets user code use the transaction.
-func (tx *Tx) Grant() { tx.open.Store(true) }
+func (tx *Member) Grant() { tx.open.Store(true) }
 
 // Revoke takes the transaction away from the user's code. It waits for a running statement, but does not end the transaction.
-func (tx *Tx) Revoke() {
+func (tx *Member) Revoke() {
 	if !tx.Open() {
 		return
 	}
@@ -151,26 +151,26 @@ func (tx *Tx) Revoke() {
 }
 
 // Open reports whether the handler is still running.
-func (tx *Tx) Open() bool { return tx.open.Load() }
+func (tx *Member) Open() bool { return tx.open.Load() }
 
 // Abort implements [attempt.Tx].
-func (tx *Tx) Abort() { tx.transaction.Store.End(nil) }
+func (tx *Member) Abort() { tx.transaction.Store.End(nil) }
 
 // Check returns why the transaction must not be committed, or nil.
-func (tx *Tx) Check() error { return tx.transaction.Session.Check() }
+func (tx *Member) Check() error { return tx.transaction.Session.Check() }
 
 // SQL returns the transaction for the user's code.
-func (tx *Tx) SQL() *sql.Tx { return tx.SQLX().Tx }
+func (tx *Member) SQL() *sql.Tx { return tx.SQLX().Tx }
 
 // SQLX is SQL for sqlx.
-func (tx *Tx) SQLX() *sqlx.Tx {
+func (tx *Member) SQLX() *sqlx.Tx {
 	_ = tx.transaction.Session.Expose() // statements fail after that error, and Check returns it
 
 	return tx.transaction.Store.SQL
 }
 
 // Raw calls the user's function with the driver's connection.
-func (tx *Tx) Raw(fn func(driverConn any) error) error {
+func (tx *Member) Raw(fn func(driverConn any) error) error {
 	if err := tx.transaction.Session.Expose(); err != nil {
 		return err
 	}
@@ -179,27 +179,27 @@ func (tx *Tx) Raw(fn func(driverConn any) error) error {
 }
 
 // Scope returns the handler's serialised access to the transaction.
-func (tx *Tx) Scope() *session.Scope { return tx.transaction.Session.Scope(tx) }
+func (tx *Member) Scope() *session.Scope { return tx.transaction.Session.Scope(tx) }
 
 // DB returns the database of the inbox.
-func (tx *Tx) DB() *store.DB { return tx.transaction.p.DB }
+func (tx *Member) DB() *store.DB { return tx.transaction.p.DB }
 
 // StoreTx returns the transaction for the inbox's own statements.
-func (tx *Tx) StoreTx() *store.Tx { return tx.transaction.Store }
+func (tx *Member) StoreTx() *store.Tx { return tx.transaction.Store }
 
 // Transaction returns the transaction of which tx is a member.
-func (tx *Tx) Transaction() *Transaction { return tx.transaction }
+func (tx *Member) Transaction() *Transaction { return tx.transaction }
 
 // GuardsStatements implements [session.Handler].
-func (tx *Tx) GuardsStatements() bool { return tx.guarded || tx.Call.consumer.guarded.Load() }
+func (tx *Member) GuardsStatements() bool { return tx.guarded || tx.Call.consumer.guarded.Load() }
 
 // NoteEarlyUnlock implements [session.Handler].
-func (tx *Tx) NoteEarlyUnlock() {
+func (tx *Member) NoteEarlyUnlock() {
 	tx.transaction.p.Advice.WarnAt(advice.EarlyUnlock, tx.Call.Event.Event, nil)
 }
 
 // AfterCommit registers a function, and returns false if the handler has already returned.
-func (tx *Tx) AfterCommit(fn func(context.Context)) bool {
+func (tx *Member) AfterCommit(fn func(context.Context)) bool {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 
@@ -212,7 +212,7 @@ func (tx *Tx) AfterCommit(fn func(context.Context)) bool {
 	return true
 }
 
-func (tx *Tx) afterCommitFuncs() []func(context.Context) {
+func (tx *Member) afterCommitFuncs() []func(context.Context) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 
@@ -220,7 +220,7 @@ func (tx *Tx) afterCommitFuncs() []func(context.Context) {
 }
 
 // AfterRollback calls fn once the transaction has ended without committing the event. If it already has, fn runs at once.
-func (tx *Tx) AfterRollback(fn func()) {
+func (tx *Member) AfterRollback(fn func()) {
 	tx.mu.Lock()
 	tx.afterRollback = append(tx.afterRollback, fn)
 	rolledBack := tx.rolledBack
@@ -232,7 +232,7 @@ func (tx *Tx) AfterRollback(fn func()) {
 }
 
 // runAfterRollback follows such an end of the transaction, and calls each function of AfterRollback once.
-func (tx *Tx) runAfterRollback() {
+func (tx *Member) runAfterRollback() {
 	tx.mu.Lock()
 	due := tx.afterRollback
 	tx.afterRollback, tx.rolledBack = nil, true
@@ -244,7 +244,7 @@ func (tx *Tx) runAfterRollback() {
 }
 
 // AddOnceName adds the name of a step of inbox.Once, and reports whether the name is new.
-func (tx *Tx) AddOnceName(name string) bool {
+func (tx *Member) AddOnceName(name string) bool {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 
@@ -257,11 +257,11 @@ type BatchFunc func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) er
 // Collector gathers the messages of a shared transaction for a [BatchFunc].
 type Collector interface {
 	// Collect reports whether it has taken msg, and will call fn before the commit.
-	Collect(tx *Tx, fn *BatchFunc, msg *message.Message) bool
+	Collect(tx *Member, fn *BatchFunc, msg *message.Message) bool
 }
 
 // CallBatchFunc calls fn with a copy of msg, unless the collector takes the message for a later call.
-func (tx *Tx) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.Message) error {
+func (tx *Member) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.Message) error {
 	if tx.Call.InTx { // under the middleware, the handler already has a copy of the payload
 		msg = msg.CopyWithContext()
 		msg.Payload = bytes.Clone(msg.Payload)
@@ -278,7 +278,7 @@ func (tx *Tx) CallBatchFunc(ctx context.Context, fn *BatchFunc, msg *message.Mes
 
 // InSavepoint runs fn in a savepoint. If fn returns an error or panics, its writes are undone, and its messages
 // and AfterCommit functions are dropped.
-func (tx *Tx) InSavepoint(fn func(*sql.Tx) error) (err error) {
+func (tx *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 	savepoint, err := tx.Scope().BeginInTx()
 	if err != nil {
 		return fmt.Errorf("inbox: InTx: %w", err)
@@ -314,7 +314,7 @@ func (tx *Tx) InSavepoint(fn func(*sql.Tx) error) (err error) {
 
 // Checkpoint sets a savepoint and returns a function that rolls back to it, which also drops the messages, AfterCommit
 // functions and Once names added since. The savepoint lasts until the transaction ends or its level is used again.
-func (tx *Tx) Checkpoint(level int) (restore func() error, err error) {
+func (tx *Member) Checkpoint(level int) (restore func() error, err error) {
 	rollBack, err := tx.transaction.Session.Checkpoint(level)
 	if err != nil {
 		return nil, err

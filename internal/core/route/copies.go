@@ -19,7 +19,7 @@ var errOwnCopy = errors.New("the message has the id of the event that is being h
 
 // Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of the handled event.
 func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {
-	c := keeper.(*process.Tx).Call
+	c := keeper.(*process.Member).Call
 	if topic == "" || topic != message.SubscribeTopicFromCtx(c.Context) ||
 		areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker)) ||
 		!slices.ContainsFunc(messages, func(msg *message.Message) bool { return m.IsCopy(c.Context, msg, c.Event.Event) }) {

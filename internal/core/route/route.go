@@ -97,7 +97,7 @@ type Messages struct {
 func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	innermost := attempt.From(msg.Context())
 
-	var tx *process.Tx // read once, because the transaction may end meanwhile
+	var tx *process.Member // read once, because the transaction may end meanwhile
 
 	own := innermost.Enclosing(func(p *attempt.Position) bool {
 		tx = process.TxAt(p)
@@ -120,7 +120,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	return nil
 }
 
-func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *process.Tx) publish.Keeper {
+func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *process.Member) publish.Keeper {
 	switch {
 	case p.InOnce, publish.IsErrorReply(msg): // the next attempt skips a step, so its messages must not be dropped
 		return nil
