@@ -10,7 +10,7 @@ test_short: ## Run the unit tests of all modules with -race; needs no servers
 .PHONY: test_oldest
 test_oldest: $(SERVERS) ## Run make test on the oldest Go, with the minimum versions in the libraries' go.mod files; installs PostgreSQL
 	@$(SERVERS) -with postgres -install
-	@GOTOOLCHAIN=go1.25.12 $(MAKE) --no-print-directory test QUICK='$(QUICK) ./metrics'
+	@GOTOOLCHAIN=go1.25.12 $(MAKE) --no-print-directory test QUICK='$(or $(SUITES),$(QUICK)) ./metrics'
 
 .PHONY: test_release
 test_release: $(SERVERS) ## Install every module of HEAD outside the checkout, from a git URL and from a trial release
