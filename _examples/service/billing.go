@@ -11,7 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// addBilling adds a handler that only writes to the database, and so runs in the inbox's transaction.
+// addBilling adds a handler that only writes to the database, and so runs in the inbox's transaction. Invoices are published at least
+// once, so their consumer needs an inbox too. On RabbitMQ, publishing is retried until that consumer has declared its queue.
 func addBilling(ib *inbox.Inbox, router *message.Router, orders message.Subscriber, cfg config) error {
 	publisher, err := newPublisher(cfg.brokerURL)
 	if err != nil {

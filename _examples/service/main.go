@@ -1,5 +1,5 @@
 // Command service charges customers for their orders and mails them. It is a template for a production service, explained
-// in docs/production.md. BROKER_URL selects RabbitMQ, Kafka or NATS.
+// in docs/rules.md. BROKER_URL selects RabbitMQ, Kafka or NATS.
 //
 //	export DATABASE_URL='postgres://localhost/shop?sslmode=disable&connect_timeout=5'
 //	export BROKER_URL=amqp://guest:guest@localhost/
@@ -59,6 +59,8 @@ func start(ctx context.Context) error {
 	return run(ctx, config{os.Getenv("DATABASE_URL"), os.Getenv("BROKER_URL"), os.Getenv("MAIL_URL")}, listener)
 }
 
+// Billing needs up to 16 connections for prefetched messages and 16 for retries, the mailer 8, and each subscriber 4. These peaks
+// rarely coincide, and 30 lets three processes fit PostgreSQL's default limit.
 const poolSize = 30
 
 // tables are created in one transaction. The lock serialises processes that start at the same time.
@@ -90,7 +92,7 @@ func run(ctx context.Context, cfg config, listener net.Listener) error {
 		inbox.WithTxTimeout(30*time.Second),
 		inbox.WithRetention(14*24*time.Hour),
 		inbox.WithRefuseOlderThan(13*24*time.Hour),
-		inbox.WithDeadLetterRetention(90*24*time.Hour),
+		inbox.WithDeadLetterRetention(90*24*time.Hour), // they contain customer data; an expired order is never charged
 		inbox.WithHooks(m.Hooks()))
 	if err != nil {
 		return err

@@ -141,7 +141,8 @@ func (r *batch) setWrote(tx *process.Member, wrote bool) {
 }
 
 // unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of members for
-// which nothing was written. unclaim makes these events unprocessed again.
+// which nothing was written. unclaim makes these events unprocessed again. They are lost if the process dies first, or on PostgreSQL
+// if the handler has begun another transaction.
 func (r *batch) unclaim() error {
 	var keys []identity.Key
 

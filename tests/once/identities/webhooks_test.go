@@ -17,7 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-// UnmarshalGitHub is the example in docs/webhooks.md; tests/repository/docs keeps both copies equal.
+// UnmarshalGitHub is the example in docs/recipes.md; tests/repository/docs keeps both copies equal.
 func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 	t.Parallel()
 

@@ -29,12 +29,7 @@ func TestCodeCompiles(t *testing.T) {
 	for _, p := range readChapters(t) {
 		t.Run(p.path, func(t *testing.T) {
 			t.Parallel()
-
-			if example := cutFrom[p.path]; example != "" {
-				report(t, changedExcerpts(t, p, example))
-			} else {
-				report(t, brokenCode(t, p))
-			}
+			report(t, brokenCode(t, p))
 		})
 	}
 }
@@ -55,12 +50,8 @@ func settingsOf(path string) settings {
 		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
 		return settings{"tests", []string{"service.go", "replies.go"}}
-	case "docs/monitoring.md":
-		return settings{"metrics", []string{"service.go"}}
 	case "docs/console.md":
 		return settings{"console", []string{"service.go", "console.go"}}
-	case "docs/tracing.md":
-		return settings{"otelinbox", []string{"service.go"}}
 	case "docs/retention.md":
 		return settings{"_examples/archive", []string{"service.go"}}
 	default:

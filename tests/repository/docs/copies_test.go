@@ -12,7 +12,7 @@ import (
 // copies are files whose code a chapter offers for copying. The files have tests.
 var copies = map[string]string{
 	"tests/brokers/foreign/googleid_test.go":  "docs/brokers.md",
-	"tests/once/identities/signature_test.go": "docs/webhooks.md",
+	"tests/once/identities/signature_test.go": "docs/recipes.md",
 
 	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
 	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",

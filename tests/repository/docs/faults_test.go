@@ -38,9 +38,6 @@ func TestFaultsAreFound(t *testing.T) {
 		{"a fragment declares a handler that others take for granted", code("func charge(msg *message.Message) error { return nil }"), brokenCode, ""},
 		{"code in other languages is not looked at", "```\ninbox.Nothing()\n```", brokenCode, ""},
 
-		{"an excerpt that the example no longer has", code("func charge()"), excerpts, "docs/page.md:2: this code is not in _examples/service"},
-		{"an excerpt from the middle of a function", code("db.SetMaxOpenConns(poolSize)"), excerpts, ""},
-
 		{
 			"a sentence on two lines is said again in a list", "One two three four\nfive six seven eight. Then.\n\n- One two three four five `six` seven, eight",
 			repeated, "docs/page.md:4: \"One two three four five six seven, eight\" is said at docs/page.md:1 already",
@@ -72,11 +69,5 @@ func TestFaultsAreFound(t *testing.T) {
 func code(s string) string { return fmt.Sprintf("```go\n%s\n```", s) }
 
 func links(_ testing.TB, p *page) []string { return deadLinks(p) }
-
-func excerpts(t testing.TB, p *page) []string {
-	t.Helper()
-
-	return changedExcerpts(t, p, "_examples/service")
-}
 
 func repeated(_ testing.TB, p *page) []string { return repetitions([]*page{p}) }
