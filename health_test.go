@@ -20,7 +20,7 @@ func TestVerdicts(t *testing.T) {
 	job := heartbeat.Mark{Kind: string(MarkScalesToZero)}
 
 	failed := func(first, last, success int64) evidence {
-		state := heartbeat.ConsumerState{Subscribed: true, FailingSince: ago(first), LastFailure: ago(last)}
+		state := heartbeat.ConsumerState{Subscribed: true, FirstFailure: ago(first), LastFailure: ago(last)}
 
 		return evidence{Ready: []heartbeat.Run{{State: state}}, LastFailure: ago(last), LastSuccess: ago(success)}
 	}

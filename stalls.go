@@ -30,8 +30,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 
 	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot succeed.
 	for _, r := range a.Ready {
-		since := max(r.State.FailingSince, a.LastSuccess).Time()
-		if !isPaused && r.State.FailingSince != 0 && r.State.LastFailure > a.LastSuccess && a.LastFailure.Time().Sub(since) > time.Minute {
+		since := max(r.State.FirstFailure, a.LastSuccess).Time()
+		if !isPaused && r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess && a.LastFailure.Time().Sub(since) > time.Minute {
 			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(a.LastFailure.Time()).Round(time.Second))
 			stalls = append(stalls, stall{HealthFailing, cause, "", now.Sub(since), time.Minute})
 		}

@@ -38,7 +38,7 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 	m := &Metrics{config: c, counters: newCounters(c), gauges: newGauges(c), subscribers: newSubscribers(c)}
 	m.labels = consumerLabels{max: c.maxConsumers, onNew: m.counters.startAtZero}
 	m.gauges.label = m.labels.of
-	m.gauges.states.labels.onNew = m.counters.startAtZero
+	m.gauges.states.startCounters = m.counters.startAtZero
 
 	// The gauges find the consumers whose counters start at zero in the same scrape.
 	all := []prometheus.Collector{append(inOrder{m.gauges}, m.counters.all()...), m.subscribers}

@@ -14,14 +14,15 @@ type states struct {
 	state, scalesToZero *prometheus.Desc
 
 	// Health also lists other services' consumers, which must not use up the labels of this process's events.
-	labels consumerLabels
+	labels        consumerLabels
+	startCounters func(label string)
 }
 
 func newStates(c config) *states {
 	return &states{
 		state:        c.desc("consumer_state", "1 for the current state of each consumer, across all processes.", "consumer", "state"),
 		scalesToZero: c.desc("scales_to_zero", "Whether all consumers of this process are marked as scaling to zero or as retired."),
-		labels:       consumerLabels{max: c.maxConsumers},
+		labels:       consumerLabels{max: c.maxConsumers, onNew: func(string) {}},
 	}
 }
 
@@ -34,11 +35,13 @@ func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
 	own, allMarked := ownConsumers(h), true
 
 	for _, c := range h.Consumers {
-		series[[2]string{s.labels.of(c.Consumer), string(c.State)}] = true
+		label := s.labels.of(c.Consumer)
+		series[[2]string{label, string(c.State)}] = true
 
 		// A process that has not reported its consumers may run any consumer.
-		if c.Mark == inbox.MarkNone && (own[c.Consumer] || len(own) == 0) {
-			allMarked = false
+		if own[c.Consumer] || len(own) == 0 {
+			allMarked = allMarked && c.Mark != inbox.MarkNone
+			s.startCounters(label)
 		}
 	}
 

@@ -3,6 +3,8 @@ package otelinbox
 import (
 	"context"
 	"errors"
+	"os"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -102,12 +104,9 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 
 	for _, c := range health.Consumers {
 		o.ObserveInt64(g.state, 1, g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(c.State))))
-
-		// A backend sees no increase when a counter first appears as 1.
-		for _, counter := range []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost} {
-			counter.Add(ctx, 0, g.ofConsumer(c.Consumer))
-		}
 	}
+
+	g.startCounters(ctx, health)
 
 	for _, c := range stats.Consumers {
 		for state, count := range map[inbox.State]int64{
@@ -138,6 +137,28 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 
 		if !u.LastFailure.IsZero() {
 			o.ObserveInt64(g.failed, u.LastFailure.Unix(), duty)
+		}
+	}
+}
+
+// startCounters adds 0 for this process's consumers, because a backend sees no increase when a counter first appears as 1. A process
+// that has not reported its consumers may run any consumer.
+func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
+	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
+
+	var own []inbox.ProcessConsumer
+
+	for _, p := range health.Processes {
+		if p.Host == host && p.PID == os.Getpid() {
+			own = append(own, p.Consumers...)
+		}
+	}
+
+	for _, c := range health.Consumers {
+		if len(own) == 0 || slices.ContainsFunc(own, func(o inbox.ProcessConsumer) bool { return o.Consumer == c.Consumer }) {
+			for _, counter := range []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost} {
+				counter.Add(ctx, 0, g.ofConsumer(c.Consumer))
+			}
 		}
 	}
 }

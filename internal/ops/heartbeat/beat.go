@@ -87,7 +87,8 @@ type ConsumerState struct {
 
 	LastSuccess  store.Time `json:"last_success,omitempty"`
 	LastFailure  store.Time `json:"last_failure,omitempty"`
-	FailingSince store.Time `json:"failing_since,omitempty"`
+	FailingSince store.Time `json:"failing_since,omitempty"` // restarts after a pause between failures
+	FirstFailure store.Time `json:"first_failure,omitempty"` // since the last success
 
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
@@ -104,14 +105,16 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess, s.LastFailure, s.FailingSince = previous.LastSuccess, previous.LastFailure, previous.FailingSince
 
+	if s.FirstFailure = previous.FirstFailure; between(s.LastFailure, now) > maxRepeatPause {
+		s.FailingSince = 0
+	}
+
 	if added.Failed > 0 {
-		if s.LastFailure = now; s.FailingSince == 0 {
-			s.FailingSince = now
-		}
+		s.LastFailure, s.FailingSince, s.FirstFailure = now, cmp.Or(s.FailingSince, now), cmp.Or(s.FirstFailure, now)
 	}
 
 	if added.Succeeded > 0 {
-		s.LastSuccess, s.FailingSince = now, 0
+		s.LastSuccess, s.FailingSince, s.FirstFailure = now, 0, 0
 	}
 
 	return added

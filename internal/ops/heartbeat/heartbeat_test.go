@@ -161,12 +161,12 @@ func TestTheLongestAttemptAndAStuckMessage(t *testing.T) {
 	})
 }
 
-func TestSilenceDoesNotEndFailures(t *testing.T) {
+func TestRareFailuresAreNoStall(t *testing.T) {
 	t.Parallel()
 
 	var state ConsumerState
 
-	for i, step := range []struct{ at, want time.Duration }{{time.Hour, 0}, {time.Minute, 59 * time.Minute}, {0, time.Hour}} {
+	for i, step := range []struct{ at, want time.Duration }{{time.Hour, 0}, {50 * time.Second, 0}, {0, 50 * time.Second}} {
 		next := ConsumerState{Counts: Counts{Failed: int64(i + 1)}}
 		next.follow(state, ago(step.at))
 
@@ -205,5 +205,18 @@ func BenchmarkTrackingAnAttempt(b *testing.B) {
 	for b.Loop() {
 		tracker.Of("billing").Begin("e1").End()
 		tracker.Of("billing").Succeeded.Add(1)
+	}
+}
+
+func TestOnlyASuccessEndsTheFirstFailure(t *testing.T) {
+	t.Parallel()
+
+	before := ConsumerState{Counts: Counts{Failed: 1}, FirstFailure: ago(time.Hour), LastFailure: ago(time.Hour)}
+
+	for counts, want := range map[Counts]store.Time{{Failed: 1}: ago(time.Hour), {Failed: 2}: ago(time.Hour), {Failed: 1, Succeeded: 1}: 0} {
+		next := ConsumerState{Counts: counts}
+		if next.follow(before, ago(0)); next.FirstFailure != want {
+			t.Errorf("%+v: the first failure is at %d, want %d", counts, next.FirstFailure, want)
+		}
 	}
 }
