@@ -47,7 +47,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 
 	for _, u := range h.Stats.Unpublished {
 		if age := u.Oldest; u.Consumer == consumer {
-			stalls = append(stalls, stall{HealthBehind, fmt.Sprintf("has messages that have waited for %s to be published", age.Round(time.Second)), "", age, normal})
+			cause := fmt.Sprintf("has messages that have waited for %s to be published; check its broker and its Inbox.Plugin", age.Round(time.Second))
+			stalls = append(stalls, stall{HealthBehind, cause, "", age, normal})
 		}
 	}
 

@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/core/process"
@@ -36,7 +37,7 @@ type Admission struct {
 // Admit returns the call for a message. The caller must pass the call to [process.Processor.Process]. If both results are nil, the
 // message's subscriber stores or nacks the message.
 func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
-	if process.IsAcked(msg) || process.IsNacked(msg) {
+	if routed.IsAcked(msg) || routed.IsNacked(msg) {
 		a.Advice.Warn(advice.AlreadyAcked, message.HandlerNameFromCtx(msg.Context()))
 
 		return nil, fmt.Errorf("inbox: %w: message %q", ErrAlreadyAcked, identity.Printable(msg.UUID))

@@ -47,9 +47,9 @@ const (
 // answer reads the router's answer. An ack alone is no proof, because the router also acks if a middleware has dropped the messages.
 func (h *handover) answer() answer {
 	switch {
-	case isClosed(h.msg.Nacked()):
+	case routed.IsNacked(h.msg):
 		return nacked
-	case !isClosed(h.msg.Acked()):
+	case !routed.IsAcked(h.msg):
 		return unanswered
 	}
 

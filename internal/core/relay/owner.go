@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"hash/crc32"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -17,14 +16,7 @@ import (
 // consumers. Without inbox.Plugin it does not know them before their first message, and the program's name is its last resort.
 
 // program identifies this process's main package. It is 0 if the package has no name of its own.
-var program = sync.OnceValue(func() uint32 {
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return 0
-	}
-
-	return hashProgram(info.Path)
-})
+var program = sync.OnceValue(func() uint32 { return hashProgram(heartbeat.Program()) })
 
 func hashProgram(path string) uint32 {
 	if path == "command-line-arguments" { // every binary from `go build main.go`

@@ -203,7 +203,7 @@ func (p *progress) noteResult(result publish.Result) {
 	p.noteFailure(identity.LastError(result.Err), true)
 
 	switch {
-	case result.Publisher == "" || !slices.Equal(uuidsOf(result.Messages), uuidsOf(p.left.Returned)):
+	case result.Publisher == "" || !slices.Equal(message.Messages(result.Messages).IDs(), message.Messages(p.left.Returned).IDs()):
 	case errors.Is(result.Err, publish.ErrRefused) && p.left.Stamp != 0 && p.turn == nil:
 		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take the event.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
@@ -274,7 +274,7 @@ func (p *progress) dropPublished(known wire.Outputs) {
 }
 
 func shareUUID(a, b []*message.Message) bool {
-	uuids := uuidsOf(b)
+	uuids := message.Messages(b).IDs()
 
 	return slices.ContainsFunc(a, func(msg *message.Message) bool { return slices.Contains(uuids, msg.UUID) })
 }
@@ -296,13 +296,4 @@ func withoutCancel(messages []*message.Message) []*message.Message {
 	}
 
 	return messages
-}
-
-func isClosed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
 }

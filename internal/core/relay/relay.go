@@ -26,6 +26,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -250,9 +251,9 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 		return
 	}
 
-	uuids := uuidsOf(returned)
+	uuids := message.Messages(returned).IDs()
 
-	if topic != "" && d.ReturnTo == Router && !isClosed(d.Message.Acked()) {
+	if topic != "" && d.ReturnTo == Router && !routed.IsAcked(d.Message) {
 		h := newHandover(d.Message, returned, r.beginCall(p, d, returned))
 		h.withError = withError && d.NoteError == nil // a subscriber of the inbox keeps the error from the router
 
@@ -264,17 +265,8 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 			d.NoteError(result.Err)
 		}
 
-		if topic != "" && result.Topic == topic && slices.Equal(uuidsOf(result.Messages), uuids) {
+		if topic != "" && result.Topic == topic && slices.Equal(message.Messages(result.Messages).IDs(), uuids) {
 			r.update(p, func() { p.noteResult(result) })
 		}
 	})
-}
-
-func uuidsOf(messages []*message.Message) []string {
-	uuids := make([]string, len(messages))
-	for i, msg := range messages {
-		uuids[i] = msg.UUID
-	}
-
-	return uuids
 }

@@ -212,6 +212,9 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 
 const libraryPath = "github.com/watermill-inbox/inbox"
 
+// Program returns the path of this process's main package, or "".
+func Program() string { return describeProcess().Program }
+
 func describeProcess() Beat {
 	host, _ := os.Hostname() // a process without a name is still worth reporting
 	b := Beat{ID: strings.ToLower(rand.Text()), Host: identity.Printable(host), PID: os.Getpid()}

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
@@ -130,7 +130,7 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 		}
 
 		current := record{
-			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource, Program: programName(), Schema: schema,
+			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource, Program: heartbeat.Program(), Schema: schema,
 			Recorded: now, Conflict: stored[s.consumer].Conflict, Sample: &s.sample,
 		}
 
@@ -148,14 +148,6 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 	})
 
 	return found, err
-}
-
-func programName() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		return info.Path
-	}
-
-	return ""
 }
 
 func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]record, now store.Time, err error) {
