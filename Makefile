@@ -19,7 +19,7 @@ REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/ou
 # The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
 QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tests/once/conformance ./tests/storing/crash \
 	./tests/once/joining ./tests/storing/onfailure ./tests/watermill/wiring ./tests/storing/modes ./tests/brokers/delivery \
-	./tests/storing/... ./tests/ordinary/... ./tests/watermill/... ./tests/once/... $(UNITS)
+	$(wildcard ./tests/storing/*) ./tests/ordinary/... ./tests/watermill/... ./tests/once/... $(UNITS)
 UNITS = ./... ./inboxtest/... ./otelinbox/... ./pgxinbox/... ./console/... ./brokers/amqp/... ./brokers/kafka/... ./brokers/nats/...
 # How often the targets run each test, and which.
 COUNT ?= 1
