@@ -270,7 +270,8 @@ func TestGuardEngagesInTheMiddleOfABatch(t *testing.T) {
 		failures := deliver(t, ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 			var claims, effects int
 
-			require.OK(t, ib.DB().QueryRowContext(msg.Context(), "SELECT (SELECT COUNT(*) FROM inbox), COUNT(*) FROM effects").Scan(&claims, &effects))
+			// With a plain read beside InTx, the handler would leave the batches.
+			require.OK(t, ib.DB().QueryRowContext(msg.Context(), "SELECT (SELECT COUNT(*) FROM inbox), COUNT(*) FROM effects FOR UPDATE").Scan(&claims, &effects))
 
 			if isLast := claims == effects+1; !inBatch.Swap(!isLast) || !isLast {
 				return nil, runIn(msg.Context(), ib.DB())(insertEffect(msg.UUID))

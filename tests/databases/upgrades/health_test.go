@@ -2,9 +2,7 @@ package upgrades_test
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,12 +16,6 @@ import (
 
 func TestHeartbeatsOfBothVersions(t *testing.T) {
 	t.Parallel()
-
-	latestBinary := sync.OnceValues(func() (string, error) {
-		binary := filepath.Join(buildDir, "latest-publisher")
-
-		return binary, released.Build(t.Context(), released.Latest, "tests/internal/released/testdata/publisher", binary)
-	})
 
 	for commit, build := range map[string]func() (string, error){"43e14983": publisherBinary, released.Latest: latestBinary} {
 		testdb.ForEach(t, publishingEngines, "are exchanged with "+commit, func(t *testing.T, db *testdb.DB) {

@@ -31,6 +31,11 @@ var (
 
 		return binary, released.BuildPublisher(context.Background(), binary)
 	})
+	latestBinary = sync.OnceValues(func() (string, error) {
+		binary := filepath.Join(buildDir, "latest-publisher")
+
+		return binary, released.Build(context.Background(), released.Latest, "tests/internal/released/testdata/publisher", binary)
+	})
 )
 
 // startVersion8 returns a released process that has created the tables, and a current inbox that has not migrated them.
@@ -177,8 +182,8 @@ func TestVersion8BesideTheCurrentVersion(t *testing.T) {
 func TestMessagesThatTheLastReleaseHasLeftWaiting(t *testing.T) {
 	t.Parallel()
 
-	binary := filepath.Join(buildDir, "latest-publisher")
-	require.OK(t, released.Build(t.Context(), released.Latest, "tests/internal/released/testdata/publisher", binary))
+	binary, err := latestBinary()
+	require.OK(t, err)
 
 	testdb.ForEach(t, publishingEngines, "go out through their consumer's router, and through no other program", func(t *testing.T, db *testdb.DB) {
 		old := released.Launch(t, binary, db, "-table", db.Inbox())
