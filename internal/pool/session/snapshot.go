@@ -62,7 +62,7 @@ func (a *accesses) admit(access sqltext.Access) (ok bool) {
 
 // NoteResult records a write's result. Only the function that is passed to [Scope.Exec] may call it.
 func (sc *Scope) NoteResult(query *sqltext.Statement, result sql.Result) {
-	if sc.savepoint == nil || query.Access != sqltext.RowWrite {
+	if sc.savepoint == nil || query.Access != sqltext.RowWrite || query.TakesLock || query.ReleasesLock {
 		return
 	}
 
