@@ -21,7 +21,7 @@ func withInbox(service ...fx.Option) fx.Option {
 			fx.Decorate(func(ib *inbox.Inbox, pub message.Publisher) (message.Publisher, error) {
 				return ib.Publisher("events", pub)
 			}),
-			fx.Module("upkeep", fx.Invoke(migrateInbox)), // starts before the service, and stops after it
+			fx.Module("migration", fx.Invoke(migrateInbox)), // runs before the service starts
 			fx.Module("service", service...),
 			fx.Invoke(func(ib *inbox.Inbox, router *message.Router) {
 				router.AddMiddleware(ib.Middleware) // after the service's middlewares

@@ -141,7 +141,7 @@ func (s fxService) module(t *testing.T) fx.Option {
 
 				return errors.Join(err, pub.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)))
 			}))
-			lc.Append(fx.StartHook(func() { running.Run(t, router) }))
+			lc.Append(fx.StartStopHook(func() { running.Run(t, router) }, router.Close))
 		}),
 	)
 }
@@ -196,7 +196,7 @@ func TestRecipe_for_fx_adds_the_inbox_after_the_middlewares_of_the_service(t *te
 	require.Equal(t, "charges after a failed attempt and its retry", countCharges(t, s.db), 1)
 }
 
-func TestRecipe_for_fx_waits_for_Run(t *testing.T) {
+func TestRecipe_for_fx_stops_with_the_router(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
