@@ -16,7 +16,7 @@ func TestPrograms_keep_no_method_that_nobody_calls(t *testing.T) {
 	t.Parallel()
 
 	program := filepath.Join(t.TempDir(), "program")
-	run(t, "go", "build", "-o", program, "./program")
+	run(t, "go", "build", "-ldflags=-w", "-o", program, "./program")
 
 	symbols := run(t, "go", "tool", "nm", program)
 	if !strings.Contains(symbols, "main.report.String") {
