@@ -22,27 +22,30 @@ var ErrNotAKey = errors.New("inbox: not a key")
 
 // KeyOf returns the key of an event. inbox.KeyOf documents the algorithm, which must never change.
 func KeyOf(ev Event) Key {
-	var (
-		key    Key
-		hashed = hash(ev)
-	)
-
-	t, ok := TimeOf(ev.ID)
-	if !ok {
-		t = ev.Time
+	at, inID := TimeOf(ev.ID)
+	if !inID {
+		at = ev.Time
 	}
 
-	if !isPlausible(t.UnixMilli()) {
-		copy(key[:], hashed[:])
-		key[0] |= 0x80
-
-		return key
+	if !isPlausible(at.UnixMilli()) {
+		return untimedKey(ev)
 	}
 
-	key = FirstKeyAt(t)
+	return timedKey(ev, at)
+}
+
+func timedKey(ev Event, at time.Time) Key {
+	key, hashed := FirstKeyAt(at), hash(ev)
 	copy(key[6:], hashed[:])
 
 	return key
+}
+
+func untimedKey(ev Event) Key {
+	hashed := hash(ev)
+	hashed[0] |= FirstUntimed[0]
+
+	return Key(hashed[:len(Key{})])
 }
 
 func hash(ev Event) [sha256.Size]byte {
@@ -139,25 +142,31 @@ func (k *Key) Scan(src any) error {
 // TimeOf reads the creation time out of ids that carry one: UUIDv7 (RFC 9562) in its 36-character form and ULID
 // (github.com/ulid/spec), both in upper and lower case.
 func TimeOf(id string) (time.Time, bool) {
-	switch len(id) {
-	case 36:
+	if t, ok := anyTimeOf(id); ok && isPlausible(t.UnixMilli()) && !isNumber(id) {
+		return t, true
+	}
+
+	return time.Time{}, false
+}
+
+// anyTimeOf is TimeOf without the plausibility checks.
+func anyTimeOf(id string) (time.Time, bool) {
+	switch {
+	case len(id) == 36 && id[14] == '7':
 		u, err := uuid.Parse(id)
-		if err != nil || u.Version() != 7 || u.Variant() != uuid.RFC4122 {
-			return time.Time{}, false
-		}
 
-		return plausibleTime(u[0:6])
-	case ulid.EncodedSize:
+		return timeOfBits48(u[:6]), err == nil && u.Variant() == uuid.RFC4122
+	case len(id) == ulid.EncodedSize:
 		u, err := ulid.ParseStrict(id)
-		if err != nil || strings.Trim(id, "0123456789") == "" { // a number, such as a date followed by a counter
-			return time.Time{}, false
-		}
 
-		return plausibleTime(u[0:6])
+		return timeOfBits48(u[:6]), err == nil
 	default:
 		return time.Time{}, false
 	}
 }
+
+// isNumber recognises an id that only resembles a ULID, such as a date followed by a counter.
+func isNumber(id string) bool { return strings.Trim(id, "0123456789") == "" }
 
 // A time is plausible from 2^40 to 2^42 milliseconds, November 2004 to May 2109. An id with any other time only looks like
 // a UUIDv7 or ULID.
@@ -167,15 +176,6 @@ const (
 )
 
 func isPlausible(ms int64) bool { return ms >= firstMillisecond && ms < endMillisecond }
-
-// plausibleTime decodes a 48-bit timestamp, and reports whether it is in the plausible range.
-func plausibleTime(b []byte) (time.Time, bool) {
-	if t := timeOfBits48(b); isPlausible(t.UnixMilli()) {
-		return t, true
-	}
-
-	return time.Time{}, false
-}
 
 func timeOfBits48(b []byte) time.Time {
 	ms := uint64(binary.BigEndian.Uint16(b[0:2]))<<32 | uint64(binary.BigEndian.Uint32(b[2:6]))

@@ -148,14 +148,14 @@ func matchCloudEvent(o object) Match {
 
 // NormalizeID returns a hyphenated UUID in lower case. Other ids may be case-sensitive, and stay as they are.
 func NormalizeID(id string) string {
-	const hyphenated = 36
-
-	if len(id) == hyphenated && uuid.Validate(id) == nil {
+	if isHyphenatedUUID(id) {
 		return strings.ToLower(id)
 	}
 
 	return id
 }
+
+func isHyphenatedUUID(id string) bool { return len(id) == 36 && uuid.Validate(id) == nil }
 
 // Suggest returns advice on the option that would probably find a message's id, or "". It contains no values.
 func Suggest(metadata map[string]string, body []byte) string {
@@ -183,9 +183,7 @@ func Suggest(metadata map[string]string, body []byte) string {
 
 // Spellings returns an id, and its forms in lower and in upper case if it is a hyphenated UUID. Otherwise all three are the same.
 func Spellings(id string) [3]string {
-	const hyphenated = 36
-
-	if len(id) != hyphenated || uuid.Validate(id) != nil {
+	if !isHyphenatedUUID(id) {
 		return [3]string{id, id, id}
 	}
 
