@@ -19,22 +19,14 @@ var ErrExited = errors.New("handler ended its goroutine")
 
 // Observe calls fn, and then ended, however fn ends. ended gets fn's error, or an error that describes the panic or the
 // exit. A panic continues afterwards on the same stack, so its trace still begins in fn.
-func Observe(fn func() error, ended func(how Ending, err error)) (err error) {
+func Observe(fn func() error, ended func(how Ending, err error)) error {
 	returned := false
+	defer IfAborted(&returned, ended)
 
-	defer func() {
-		if returned {
-			ended(Returned, err)
-		} else if value := recover(); value != nil {
-			ended(Panicked, newPanicError("handler panicked", value))
-			panic(value)
-		} else {
-			ended(Exited, ErrExited)
-		}
-	}()
-
-	err = fn()
+	err := fn()
 	returned = true
+
+	ended(Returned, err)
 
 	return err
 }
@@ -50,8 +42,8 @@ func Recover(fn func() error) (err error) {
 	return fn()
 }
 
-// IfAborted is [Observe] without a frame on the stack. Defer it, and set *returned before the function returns. It calls
-// aborted if the function panics or exits instead. A panic continues afterwards.
+// IfAborted is the part of [Observe] that needs no frame on the stack. Defer it, and set *returned before the function
+// returns. It calls aborted if the function panics or exits instead. A panic continues afterwards.
 func IfAborted(returned *bool, aborted func(how Ending, err error)) {
 	if *returned {
 		return
