@@ -282,7 +282,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	ctx = context.WithoutCancel(ctx)
 	done := store.Step{Name: step, Result: bytes.Clone(result)}
 
-	if err := keeper.Keep(ctx, event, done, a.Source.HasOutlivedLease()); errors.Is(err, store.ErrStepTimeout) {
+	if err := keeper.Keep(ctx, event, done, dispatched && a.Source.HasOutlivedLease()); errors.Is(err, store.ErrStepTimeout) {
 		advice.SlowStep.Log(db.Settings.Logger, err, stepFields(event, step))
 		tx.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
 	} else {

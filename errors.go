@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/watermill-inbox/inbox/internal/core/admit"
-	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/process"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -54,4 +53,5 @@ var (
 	ErrTooOld = errors.New("event is too old and not on record")
 )
 
-var errNoTx = attempt.ErrNoTx
+// errNoTx is returned for a context that has no running handler.
+var errNoTx = errors.New("InTx, Batch, Once and Raw need the context of a message that an inbox is handling")

@@ -44,7 +44,7 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 		origin = p.Attempt
 	}
 
-	setup, isOwn := attempt.Setup{DB: a.DB, Source: attempt.Broker{}}, origin != nil && origin.DB.Same(a.DB)
+	setup, isOwn := attempt.Setup{DB: a.DB}, origin != nil && origin.DB.Same(a.DB)
 
 	if isOwn && origin.Source.HasMessage(c.Message) {
 		setup.Event = origin.Event

@@ -14,7 +14,7 @@ func (*fakeTx) Open() bool { return true }
 func (*fakeTx) Abort()     {}
 
 // subscriberSource stands for a subscriber of the inbox.
-type subscriberSource struct{ Broker }
+type subscriberSource struct{ Source }
 
 // routed returns ctx as a router passes it to a handler.
 func routed(t *testing.T, ctx context.Context, handler, topic string) (got context.Context) {

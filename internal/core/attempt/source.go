@@ -2,13 +2,11 @@ package attempt
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Source is the subscriber that has dispatched a message, or [Broker].
+// Source is the subscriber that has dispatched a message.
 type Source interface {
 	// HasMessage reports whether msg is the dispatched message or a copy of it, and not a part with an id of its own.
 	HasMessage(msg *message.Message) bool
@@ -34,47 +32,6 @@ type Source interface {
 	// HasOutlivedLease reports whether the attempt runs on although another worker may have the message.
 	HasOutlivedLease() bool
 }
-
-// ErrNoTx is returned for a context that has no running handler.
-var ErrNoTx = errors.New("InTx, Batch, Once and Raw need the context of a message that an inbox is handling")
-
-// Broker is the source of a message that has no inbox subscriber. The broker redelivers the message after a failure.
-type Broker struct{}
-
-// HasMessage implements [Source].
-func (Broker) HasMessage(*message.Message) bool { return false }
-
-// CheckIdentity implements [Source].
-func (Broker) CheckIdentity(*message.Message) {}
-
-// NoteTransactional implements [Source].
-func (Broker) NoteTransactional() {}
-
-// IsSampled implements [Source].
-func (Broker) IsSampled() bool { return false }
-
-// NoteMiddlewares implements [Source].
-func (Broker) NoteMiddlewares(Middlewares) {}
-
-// NoteFailure implements [Source].
-func (Broker) NoteFailure() {}
-
-// Refused implements [Source].
-func (Broker) Refused(error) {}
-
-// RunInTx fails, because only the middleware opens the transaction of such a message.
-func (Broker) RunInTx(context.Context, func(Tx) error) error {
-	return fmt.Errorf("inbox: %w", ErrNoTx)
-}
-
-// Reserve does nothing, because the middleware's claim excludes other copies.
-func (Broker) Reserve() (bool, error) { return false, nil }
-
-// SkipDuplicate implements [Source].
-func (Broker) SkipDuplicate() {}
-
-// HasOutlivedLease implements [Source].
-func (Broker) HasOutlivedLease() bool { return false }
 
 // Middlewares is a set of middlewares that were seen on a handler's stack.
 type Middlewares uint32

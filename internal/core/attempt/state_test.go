@@ -104,7 +104,7 @@ func TestRefusedChanges_leave_the_state_alone(t *testing.T) {
 }
 
 func apply(from State, change func(a *Attempt) error) (State, error) {
-	a := New(Setup{Source: Broker{}}, from)
+	a := New(Setup{}, from)
 	err := change(a)
 
 	return a.State(), err

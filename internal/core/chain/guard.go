@@ -43,7 +43,7 @@ func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 		}
 	}
 
-	if found.Has(CircuitBreaker) {
+	if found.Has(CircuitBreaker) && tx.Call.IsDispatched() {
 		tx.Call.Source.NoteMiddlewares(attempt.InnerBreaker)
 	}
 
