@@ -113,12 +113,12 @@ func EnterOnce(ctx context.Context) context.Context {
 }
 
 // Leave returns the context for a message that the attempt publishes. The context still names the event, but no receiver can
-// join or decide the attempt through it.
+// join or decide the attempt through it, and it does not end with ctx.
 func Leave(ctx context.Context) context.Context {
 	p := *From(ctx)
 	p.Detached, p.left = true, true
 
-	return p.into(ctx)
+	return p.into(context.WithoutCancel(ctx))
 }
 
 // Tx returns the transaction that code at this position uses, or nil. The transaction may have ended.

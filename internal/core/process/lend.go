@@ -100,7 +100,7 @@ func (l *Loan) detach(outputs []*message.Message) []*message.Message {
 		}
 
 		// A Pub/Sub that passes contexts on must not lead the next handler to this attempt.
-		outputs[i].SetContext(attempt.Leave(context.WithoutCancel(output.Context())))
+		outputs[i].SetContext(attempt.Leave(output.Context()))
 	}
 
 	return outputs
