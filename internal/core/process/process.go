@@ -65,22 +65,11 @@ func (p *Processor) Process(c *Call) (result attempt.Result) {
 
 	c.consumer = p.consumerOf(c)
 	result = c.Scheduler.Run(c)
-
-	if err := p.report(c, &result); err != nil && failsIfUnpublished(c, &result) {
-		result = attempt.Result{Outcome: attempt.Failed, Err: err, Outputs: result.Outputs}
-	}
+	p.report(c, &result)
 
 	returned = true
 
 	return result
-}
-
-// failsIfUnpublished reports whether a call fails when its messages could not be published. A subscriber of the inbox retries them
-// whatever the handler answers. So InTx has succeeded once it has committed, and the router may publish the returned messages.
-func failsIfUnpublished(c *Call, result *attempt.Result) bool {
-	routerMayPublish := len(result.Outputs) > 0 && c.IsDispatched()
-
-	return !c.InTx && !routerMayPublish
 }
 
 // Run implements the default [Scheduler]. While the database is unavailable, it waits and then tries again.
