@@ -63,19 +63,12 @@ func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 	return t.Store.Stamp != "" && (ctx.Err() != nil || t.Store.Guard != nil && t.Store.Guard.IsEngaged())
 }
 
-func (tx *Member) noteSuccess() {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
-
-	tx.succeeded = true
-}
-
 // finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.
 func (tx *Member) finalOutputs() wire.Outputs {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 
-	if !tx.succeeded || tx.kept.failure != nil {
+	if !tx.succeeded.Load() || tx.kept.failure != nil {
 		return wire.Outputs{}
 	}
 

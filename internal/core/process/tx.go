@@ -37,12 +37,12 @@ type Member struct {
 	transaction *Transaction
 	guarded     bool // see settings
 	steps       *stopwatch
+	succeeded   atomic.Bool // the handler has returned no error, so outputs.Returned is final
 
 	mu          sync.Mutex  // guards the fields below, and changes of open
 	open        atomic.Bool // the handler is running
 	afterCommit []func(context.Context)
 	kept        keptMessages
-	succeeded   bool          // the handler has returned no error, so outputs.Returned is final
 	onceNames   attempt.Names // of the steps of inbox.Once
 
 	afterRollback []func()
@@ -71,7 +71,7 @@ func (tx *Member) RunHandler(ctx context.Context) (err error) {
 
 	if tx.outputs.Returned, err = tx.runUserCode(ctx); err == nil {
 		t.unfinished = nil
-		tx.noteSuccess()
+		tx.succeeded.Store(true)
 		c.consumer.learnSavepoints(t.Session.SavepointUse(), t.Store.Batch)
 	}
 
