@@ -5,33 +5,41 @@ import (
 	"time"
 )
 
-// Every calls fn after each interval, until fn returns false or stop is called. It has no goroutine between the calls. stop
-// waits for a running call, and may be called again.
+// Every starts a [Repeater], and returns its Stop.
 func Every(interval time.Duration, fn func() (again bool)) (stop func()) {
-	var state struct {
-		sync.Mutex
+	r := new(Repeater)
+	r.Start(interval, fn)
 
-		timer   *time.Timer
-		stopped bool
-	}
+	return r.Stop
+}
 
-	state.Lock()
-	defer state.Unlock()
+// Repeater calls a function at intervals, and has no goroutine between the calls. The zero value is ready to start.
+type Repeater struct {
+	mu      sync.Mutex
+	timer   *time.Timer
+	stopped bool
+}
 
-	state.timer = time.AfterFunc(interval, func() {
-		state.Lock()
-		defer state.Unlock()
+// Start calls fn after each interval, until fn returns false or Stop is called.
+func (r *Repeater) Start(interval time.Duration, fn func() (again bool)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-		if !state.stopped && fn() {
-			state.timer.Reset(interval)
+	r.timer = time.AfterFunc(interval, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+
+		if !r.stopped && fn() {
+			r.timer.Reset(interval)
 		}
 	})
+}
 
-	return func() {
-		state.Lock()
-		defer state.Unlock()
+// Stop follows Start. It waits for a running call, and may be called again.
+func (r *Repeater) Stop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-		state.stopped = true
-		state.timer.Stop()
-	}
+	r.stopped = true
+	r.timer.Stop()
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -27,11 +26,8 @@ const (
 	slowMargin = 4
 )
 
-// deadlockWatch looks for such a deadlock in one transaction. Its methods must not run concurrently.
+// deadlockWatch is the state of the search for such a deadlock in one transaction. It belongs to the pings until they stop.
 type deadlockWatch struct {
-	t       *Transaction
-	handler *bypass.Handler
-
 	statements int64     // of the transaction, at the latest check
 	checks     int       // in a row that have found the transaction unused and in demand
 	since      time.Time // of the first of these checks
@@ -42,12 +38,12 @@ type deadlockWatch struct {
 // for a mutex, a handler may be freed by another handler's rollback.
 type lastRollback struct{ at atomic.Pointer[time.Time] }
 
-// check follows a ping, and reports whether it has rolled the transaction back.
-func (w *deadlockWatch) check() bool {
-	t, db := w.t, w.t.p.DB
+// checkForDeadlock follows a ping, and reports whether it has rolled the transaction back.
+func (t *Transaction) checkForDeadlock() bool {
+	w, db := &t.watch, t.p.DB
 
 	tx, demand := t.running.Load(), session.NoDemand
-	if w.mayRollBack(tx) {
+	if t.mayRollBack(tx) {
 		demand = t.Session.FindDemand(db.Timing.Bypass, db.Settings.Idle)
 	}
 
@@ -64,22 +60,22 @@ func (w *deadlockWatch) check() bool {
 	}
 
 	overdue := w.checks >= blockingChecks && time.Since(w.since) >= time.Duration(tx.Call.consumer.mayBlockFor.Load())
-	if overdue && w.mayRollBack(tx) { // the handler may have returned during the check
-		w.rollBack(tx, demand)
+	if overdue && t.mayRollBack(tx) { // the handler may have returned during the check
+		t.rollBack(tx, demand)
 	}
 
 	return w.rolledBack
 }
 
 // mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit.
-func (w *deadlockWatch) mayRollBack(tx *Member) bool {
-	return tx != nil && tx.Open() && w.t.Session.CanGiveWay() && w.t.p.Timeout == 0 && !w.handler.IsWatched()
+func (t *Transaction) mayRollBack(tx *Member) bool {
+	return tx != nil && tx.Open() && t.Session.CanGiveWay() && t.p.Timeout == 0 && !t.handler.IsWatched()
 }
 
 // rollBack frees the transaction's locks and its connection. It leaves the handler's context alone, because a cancelled
 // context would also make a slow handler return at once.
-func (w *deadlockWatch) rollBack(tx *Member, demand session.Demand) {
-	t, wanted := w.t, "one of its locks"
+func (t *Transaction) rollBack(tx *Member, demand session.Demand) {
+	wanted := "one of its locks"
 
 	if demand == session.ConnectionDemand {
 		wanted = fmt.Sprintf("its connection (the pool has %d)", t.Store.PoolSize())
@@ -93,18 +89,18 @@ func (w *deadlockWatch) rollBack(tx *Member, demand session.Demand) {
 	now := time.Now()
 	store.StateOf[lastRollback](t.p.DB).at.Store(&now) // first, because the rollback lets other handlers conclude
 
-	w.rolledBack = true
+	t.watch.rolledBack = true
 	t.Session.GiveWayNow(reason)
 	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, tx.Call.Event.Event, reason)
 }
 
-// conclude follows the end of the user code, and decides whether a rollback has resolved a deadlock.
-func (w *deadlockWatch) conclude() {
-	if !w.rolledBack {
+// judgeRollback follows the end of the user code, and decides whether a rollback has resolved a deadlock.
+func (t *Transaction) judgeRollback() {
+	if !t.watch.rolledBack {
 		return
 	}
 
-	t, c := w.t, w.t.running.Load().Call
+	c := t.running.Load().Call
 	t.deadlocked = time.Since(*store.StateOf[lastRollback](t.p.DB).at.Load()) < t.p.DB.Timing.Resume
 
 	if t.deadlocked { // handlers that share a mutex would also deadlock with each other

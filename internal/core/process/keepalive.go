@@ -9,7 +9,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
-	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -32,20 +31,18 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 		t.idleLimitLifted = true
 	}
 
-	handler := &bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Fields: t.logFields}
-	t.Session.RecogniseOwner(handler.IsCalling)
+	t.handler = bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Fields: t.logFields}
+	t.Session.RecogniseOwner(t.handler.IsCalling)
 
-	watch := &deadlockWatch{t: t, handler: handler}
-
-	stop := call.Every(pingInterval(db.Settings.Idle), func() bool {
+	t.pings.Start(pingInterval(db.Settings.Idle), func() bool {
 		t.ping()
 
-		return !watch.check()
+		return !t.checkForDeadlock()
 	})
-	defer watch.conclude() // also after a panic
-	defer stop()
+	defer t.judgeRollback() // also after a panic
+	defer t.pings.Stop()
 
-	return handler.Run(fn)
+	return t.handler.Run(fn)
 }
 
 // pingInterval is slightly random. Otherwise deadlocked handlers would all be rolled back at once, and a slow handler could

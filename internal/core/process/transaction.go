@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
+	"github.com/watermill-inbox/inbox/internal/base/call"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/pool/bypass"
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 	"github.com/watermill-inbox/inbox/internal/store"
 )
@@ -31,6 +33,10 @@ type Transaction struct {
 
 	running    atomic.Pointer[Member] // the member whose handler was called last; nil if no user code has run
 	unfinished *Member                // the member whose handler is running or has failed, or nil
+
+	handler bypass.Handler // see keepAlive
+	pings   call.Repeater
+	watch   deadlockWatch
 
 	idleLimitLifted bool // see learnIdleLimit
 	missedPing      bool // the handler has the sql.Tx, which has prevented a ping
