@@ -65,7 +65,7 @@ func (t *Transaction) ConfirmDuplicates(ctx context.Context) error {
 		return nil
 	}
 
-	first := t.Members[0].Call
+	first := t.first.Call
 
 	err := t.Store.ConfirmRecord(ctx, first.Event.Key)
 	if err == nil {

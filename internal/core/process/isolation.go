@@ -21,7 +21,7 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 		return nil
 	}
 
-	known := &t.Members[0].Call.consumer.serverIsolation
+	known := &t.first.Call.consumer.serverIsolation
 	if known.Load() == nil {
 		tx, err := t.p.DB.Begin(ctx, nil)
 		if err != nil {

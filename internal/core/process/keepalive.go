@@ -23,9 +23,9 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	db := t.p.DB
 	t.began = time.Now()
 
-	if limiter, ok := db.Engine.(store.IdleLimiter); ok && t.Members[0].Call.consumer.outlastsIdleLimit.Load() {
+	if limiter, ok := db.Engine.(store.IdleLimiter); ok && t.first.Call.consumer.outlastsIdleLimit.Load() {
 		if err := limiter.LiftIdleLimit(ctx, t.Store); err != nil {
-			return t.Members[0].Call.Wrap(ctx, "lifting the idle limit for", err)
+			return t.first.Call.Wrap(ctx, "lifting the idle limit for", err)
 		}
 
 		t.idleLimitLifted = true
@@ -82,7 +82,7 @@ func (t *Transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.
 // learnIdleLimit follows the end of a transaction. If the server has ended it for being idle, the consumer's next
 // transactions lift the limit.
 func (t *Transaction) learnIdleLimit() {
-	if c := t.Members[0].Call; t.hitIdleLimit() && !c.consumer.outlastsIdleLimit.Swap(true) {
+	if c := t.first.Call; t.hitIdleLimit() && !c.consumer.outlastsIdleLimit.Swap(true) {
 		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, and now runs "+
 			"the handler without the server's idle limit", c.Event.LogFields())
 	}
@@ -93,7 +93,7 @@ func (t *Transaction) logFields() watermill.LogFields {
 		return tx.Call.Event.LogFields()
 	}
 
-	return t.Members[0].Call.Event.LogFields()
+	return t.first.Call.Event.LogFields()
 }
 
 // isNested reports whether the call is made inside a running handler, which holds a connection.

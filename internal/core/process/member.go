@@ -35,7 +35,8 @@ type Member struct {
 	ran          bool
 
 	transaction *Transaction
-	guarded     bool // see settings
+	scope       session.Scope // set when the transaction begins
+	guarded     bool          // see settings
 	steps       *stopwatch
 	succeeded   atomic.Bool // the handler has returned no error, so outputs.Returned is final
 
@@ -179,7 +180,7 @@ func (tx *Member) Raw(fn func(driverConn any) error) error {
 }
 
 // Scope returns the handler's serialised access to the transaction.
-func (tx *Member) Scope() *session.Scope { return tx.transaction.Session.Scope(tx) }
+func (tx *Member) Scope() *session.Scope { return &tx.scope }
 
 // DB returns the database of the inbox.
 func (tx *Member) DB() *store.DB { return tx.transaction.p.DB }

@@ -100,7 +100,7 @@ func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
 			}
 
 			t, err := p.runThrottled(c)
-			tx = t.Members[0]
+			tx = &t.first
 
 			switch {
 			case err == nil:
@@ -124,13 +124,13 @@ func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
 var errOutdated = errors.New("the consumer's settings have changed")
 
 // runThrottled runs one transaction. It waits first if the consumer's transactions keep conflicting, see [throttle].
-func (p *Processor) runThrottled(c *Call) (t *Transaction, err error) {
+func (p *Processor) runThrottled(c *Call) (_ *Transaction, err error) {
 	permit := c.consumer.throttle.acquire(c.Context, p.throttlePatience(c), c.isNested)
 	isolation := c.consumer.isolation.Load()
-	t = p.NewTransaction(c)
+	t := p.NewTransaction(c)
 
 	defer func() {
-		conflict := err != nil && t.Members[0].HasRun() && p.DB.IsConflict(err)
+		conflict := err != nil && t.first.HasRun() && p.DB.IsConflict(err)
 		if persistent := c.consumer.throttle.release(permit, conflict); persistent {
 			p.Advice.WarnAt(advice.PersistentConflicts, c.Event.Event, nil)
 		}
@@ -144,7 +144,7 @@ func (p *Processor) runThrottled(c *Call) (t *Transaction, err error) {
 			return errOutdated
 		}
 
-		return t.Members[0].claimRunCommit(ctx)
+		return t.first.claimRunCommit(ctx)
 	})
 }
 

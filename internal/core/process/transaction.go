@@ -25,6 +25,7 @@ type Transaction struct {
 	Store   *store.Tx        // nil until the transaction has begun
 	Session *session.Session // the handlers' access to Store; nil until then too
 
+	first     Member // Members[0], whose call decides the settings
 	p         *Processor
 	options   *sql.TxOptions
 	isolation sql.IsolationLevel // if the inbox has chosen it
@@ -58,14 +59,18 @@ func (p *Processor) NewTransaction(calls ...*Call) *Transaction {
 	t.ended.Add(1)
 
 	for i, c := range calls {
-		t.Members[i] = &Member{Call: c, Collector: c.Collector, transaction: t, guarded: c.settings.guarded}
+		if t.Members[i] = &t.first; i > 0 {
+			t.Members[i] = new(Member)
+		}
+
+		*t.Members[i] = Member{Call: c, Collector: c.Collector, transaction: t, guarded: c.settings.guarded}
 	}
 
 	return t
 }
 
 func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Context) error) (err error) {
-	first := t.Members[0].Call
+	first := t.first.Call
 
 	if err = prepare(ctx); err == nil {
 		err = t.chooseBatchIsolation(ctx)
@@ -84,6 +89,10 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 
 	t.Store.Batch, t.Store.ShardKey = len(t.Members) > 1, first.Event.ShardKey
 	t.Session = session.New(ctx, t.Store, t.p.DB.Engine, t.options)
+
+	for _, tx := range t.Members {
+		tx.scope = *t.Session.Scope(tx)
+	}
 
 	t.Session.SetTurnLimit(max(t.p.DB.Timing.Turn, time.Duration(first.consumer.turn.Load())))
 
@@ -173,7 +182,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 	}
 
 	if !t.Store.Batch { // a member may have left its batch, and be in another transaction
-		t.Members[0].Call.Unbind()
+		t.first.Call.Unbind()
 	}
 
 	t.steps.report()
@@ -201,7 +210,7 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 }
 
 func (t *Transaction) failure(ctx context.Context, err error) error {
-	f := &store.Failure{Err: err, Broken: t.lost, NoDeadLetters: !t.Members[0].Call.IsDispatched()}
+	f := &store.Failure{Err: err, Broken: t.lost, NoDeadLetters: !t.first.Call.IsDispatched()}
 	if t.running.Load() != nil || ctx.Err() != nil {
 		f.Origin = store.FromHandler
 	}
