@@ -68,8 +68,20 @@ func IsPosition(value any) bool {
 	return ok
 }
 
-func (p Position) into(ctx context.Context) context.Context {
-	return context.WithValue(ctx, contextKey{}, &p)
+func (p Position) into(ctx context.Context) context.Context { return &positioned{ctx, p} }
+
+// positioned is a context with a position. [context.WithValue] would need a second allocation.
+type positioned struct {
+	context.Context
+	position Position
+}
+
+func (c *positioned) Value(key any) any {
+	if key == (contextKey{}) {
+		return &c.position
+	}
+
+	return c.Context.Value(key)
 }
 
 // DispatchContext returns the context with which a subscriber dispatches the attempt's message.

@@ -25,7 +25,9 @@ type Transaction struct {
 	Store   *store.Tx        // nil until the transaction has begun
 	Session *session.Session // the handlers' access to Store; nil until then too
 
-	first     Member // Members[0], whose call decides the settings
+	first Member     // Members[0], whose call decides the settings
+	lone  [1]*Member // the memory of Members, unless the transaction is a batch
+
 	p         *Processor
 	options   *sql.TxOptions
 	isolation sql.IsolationLevel // if the inbox has chosen it
@@ -54,15 +56,16 @@ type Transaction struct {
 
 // NewTransaction returns a transaction that has not begun. All calls must have the same transaction options.
 func (p *Processor) NewTransaction(calls ...*Call) *Transaction {
-	t := &Transaction{p: p, Members: make([]*Member, len(calls)), steps: p.Timed.stopwatch(calls...)}
+	t := &Transaction{p: p, steps: p.Timed.stopwatch(calls...)}
 	t.options, t.isolation = p.txOptions(calls[0])
 	t.ended.Add(1)
 
-	for i, c := range calls {
-		if t.Members[i] = &t.first; i > 0 {
-			t.Members[i] = new(Member)
-		}
+	t.Members = append(t.lone[:0], &t.first)
+	for range calls[1:] {
+		t.Members = append(t.Members, new(Member))
+	}
 
+	for i, c := range calls {
 		*t.Members[i] = Member{Call: c, Collector: c.Collector, transaction: t, guarded: c.settings.guarded}
 	}
 
