@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -13,18 +12,44 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
-// Loan is the time in which a handler has the call's message and its transaction.
+// CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the transaction's
+// context.
+func (tx *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
+	c, start := tx.Call, tx.transaction.p.Timed.Now()
+
+	nesting := c.BeginNesting(c.Context, c.Message)
+	if nesting != nil { // the handler also runs in another inbox
+		defer nesting.End()
+	}
+
+	l := tx.lend(ctx)
+	defer tx.takeBack(&l)
+
+	returned := false
+	if tx.steps != nil {
+		defer call.IfAborted(&returned, func(_ call.Ending, err error) { tx.steps.add(StepHandler, start, err) })
+	}
+
+	outputs, err := h(c.Message)
+	returned = true
+
+	if err == nil && nesting != nil && nesting.HasOuterWrite() {
+		err = c.Wrap(ctx, "handling", attempt.ErrOuterWrite)
+	}
+
+	tx.steps.add(StepHandler, start, err)
+
+	return tx.detach(outputs), err
+}
+
+// loan has what is needed to take a message back from its handler.
 //
 // Handlers may change a message. That must not reach the next attempt, the middlewares in front of the inbox, or a subscriber that
 // delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of the metadata and the
 // payload, and the message is restored afterwards.
-type Loan struct {
-	tx       *Member
-	ctx      context.Context // the context that the handler gets
-	cancel   context.CancelFunc
-	nesting  *attempt.Nesting // nil unless the handler also runs in another inbox
-	start    time.Time
-	returned bool
+type loan struct {
+	ctx    context.Context // the context that the handler gets
+	cancel context.CancelFunc
 
 	// The message as it was before.
 	original context.Context
@@ -33,14 +58,10 @@ type Loan struct {
 	payload  message.Payload
 }
 
-// Lend puts the transaction into the context of the call's message. ctx is the transaction's context. The caller must defer
-// [Loan.End], and call [Loan.Return] when the handler has returned.
-func (tx *Member) Lend(ctx context.Context) Loan {
+// lend puts the transaction into the context of the call's message.
+func (tx *Member) lend(ctx context.Context) loan {
 	c, msg := tx.Call, tx.Call.Message
-	l := Loan{
-		tx: tx, nesting: c.BeginNesting(c.Context, msg), start: tx.steps.now(),
-		original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload,
-	}
+	l := loan{original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload}
 
 	parent := l.original
 
@@ -72,29 +93,17 @@ func (tx *Member) interruptible(parent context.Context) context.Context {
 	return ctx
 }
 
-// Return takes the handler's results, and returns them as the transaction is to treat them.
-func (l *Loan) Return(ctx context.Context, outputs []*message.Message, err error) ([]*message.Message, error) {
-	if err == nil && l.nesting != nil && l.nesting.HasOuterWrite() {
-		err = l.tx.Call.Wrap(ctx, "handling", attempt.ErrOuterWrite)
-	}
-
-	l.returned = true
-	l.tx.steps.add(StepHandler, l.start, err)
-
-	return l.detach(outputs), err
-}
-
 // detach prepares returned messages for being published after the commit. By then the handler's context has ended, and the
 // incoming message, which the handler may have returned, has its original contents again.
-func (l *Loan) detach(outputs []*message.Message) []*message.Message {
-	isThisCall := func(p *attempt.Position) bool { return p.Call == l.tx }
+func (tx *Member) detach(outputs []*message.Message) []*message.Message {
+	isThisCall := func(p *attempt.Position) bool { return p.Call == tx }
 
 	for i, output := range outputs {
 		if output == nil || attempt.From(output.Context()).Origin(isThisCall) == nil {
 			continue
 		}
 
-		if output == l.tx.Call.Message {
+		if output == tx.Call.Message {
 			outputs = slices.Clone(outputs)
 			outputs[i] = output.CopyWithContext()
 		}
@@ -106,26 +115,11 @@ func (l *Loan) detach(outputs []*message.Message) []*message.Message {
 	return outputs
 }
 
-// End revokes the transaction and restores the message. It must be deferred directly, because it times a handler that panics.
-func (l *Loan) End() {
-	defer l.restore()
+// takeBack revokes the transaction and restores the message.
+func (tx *Member) takeBack(l *loan) {
+	c, msg := tx.Call, tx.Call.Message
 
-	if l.returned || l.tx.steps == nil {
-		return
-	}
-
-	value := recover()
-	l.tx.steps.add(StepHandler, l.start, call.AbortError(value))
-
-	if value != nil {
-		panic(value)
-	}
-}
-
-func (l *Loan) restore() {
-	c, msg := l.tx.Call, l.tx.Call.Message
-
-	l.tx.Revoke()
+	tx.Revoke()
 
 	if l.cancel != nil {
 		l.cancel()
@@ -140,10 +134,6 @@ func (l *Loan) restore() {
 
 	if msg.UUID != l.uuid { // a subscriber may be reading the UUID, to log its wait for the ack
 		msg.UUID = l.uuid
-	}
-
-	if l.nesting != nil {
-		l.nesting.End()
 	}
 }
 

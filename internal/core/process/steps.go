@@ -62,14 +62,6 @@ func (t Timed) stopwatch(calls ...*Call) *stopwatch {
 	return w
 }
 
-func (w *stopwatch) now() time.Time {
-	if w == nil {
-		return time.Time{}
-	}
-
-	return time.Now()
-}
-
 // add adds a step that has just ended.
 func (w *stopwatch) add(name string, start time.Time, err error) {
 	if w != nil {

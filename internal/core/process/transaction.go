@@ -116,7 +116,7 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 
 // Commit calls check, and commits unless that fails. Errors name the event of the member first.
 func (t *Transaction) Commit(ctx context.Context, first *Member, check func(ctx context.Context) error) error {
-	start := t.steps.now()
+	start := t.p.Timed.Now()
 
 	err := check(ctx)
 	if err == nil {
