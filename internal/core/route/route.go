@@ -73,11 +73,7 @@ func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error)
 
 // warnOfWrite returns a function that warns of a write.
 func (r *Statements) warnOfWrite(w advice.Warning, a *attempt.Attempt) func() {
-	return func() {
-		if !r.Advice.HasWarned(w, a.Event.Consumer) {
-			r.Advice.WarnAt(w, a.Event.Event, nil)
-		}
-	}
+	return func() { r.Advice.WarnAt(w, a.Event.Event, nil) }
 }
 
 // WarnOfLimit warns of a connection limit on Inbox.DB.
