@@ -169,7 +169,7 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Member {
-	tx := process.TxAt(attempt.From(ctx))
+	tx := process.MemberAt(attempt.From(ctx))
 	if tx == nil || !tx.Open() {
 		return nil
 	}

@@ -126,7 +126,7 @@ func (w watched) Run(c *process.Call) attempt.Result {
 	left := dog.Pause()
 	defer dog.Resume()
 
-	c.Run = func(ctx context.Context, tx *process.Member) (outputs []*message.Message, err error) {
+	c.Run = func(ctx context.Context, member *process.Member) (outputs []*message.Message, err error) {
 		dog.ResumeWith(left)
 
 		defer func() {
@@ -137,7 +137,7 @@ func (w watched) Run(c *process.Call) attempt.Result {
 			}
 		}()
 
-		return run(ctx, tx)
+		return run(ctx, member)
 	}
 
 	return w.Scheduler.Run(c)

@@ -38,13 +38,13 @@ func IsPoisoned(err error) bool { return errors.As(err, new(PoisonedError)) }
 // maxInspections limits the stack walks of one call, which cost microseconds each.
 const maxInspections = 64
 
-// observe calls h with a message whose context has tx. It undoes each attempt that a Retry in h repeats, and returns a
+// observe calls h with a message whose context has member. It undoes each attempt that a Retry in h repeats, and returns a
 // [PoisonedError] if a PoisonQueue in h hid a failure.
 //
 // found is the known code that ran in h. Without inspect, only Retry and PoisonQueue are found. PoolWrite is found only if h
 // never looked up the transaction.
-func observe(tx *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
-	o := &observer{Context: msg.Context(), tx: tx, msg: msg}
+func observe(member *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
+	o := &observer{Context: msg.Context(), member: member, msg: msg}
 	if inspect {
 		o.inspections.Store(maxInspections)
 	}
@@ -83,8 +83,8 @@ func observe(tx *process.Member, h message.HandlerFunc, msg *message.Message, in
 // observer is the context of one call of a handler. It is safe for concurrent use.
 type observer struct {
 	context.Context
-	tx  *process.Member
-	msg *message.Message
+	member *process.Member
+	msg    *message.Message
 
 	inspections atomic.Int32 // remaining stack walks
 	usedTx      atomic.Bool
@@ -163,7 +163,7 @@ func (o *observer) onRetry(step func(level int) error) bool {
 	if o.aborted == nil {
 		// A Retry has two frames during an attempt, and one frame while it waits.
 		if err := step((s.retryFrames + 1) / 2); err != nil {
-			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.tx.Call.Event.Event, err)
+			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.member.Call.Event.Event, err)
 		}
 	}
 
@@ -171,7 +171,7 @@ func (o *observer) onRetry(step func(level int) error) bool {
 }
 
 func (o *observer) beginAttempt(level int) (err error) {
-	if o.tx.StoreTx().Batch { // a failure ends the batch, and the message then runs alone
+	if o.member.StoreTx().Batch { // a failure ends the batch, and the message then runs alone
 		return nil
 	}
 
@@ -179,7 +179,7 @@ func (o *observer) beginAttempt(level int) (err error) {
 		o.checkpoints = make(map[int]func() error)
 	}
 
-	o.checkpoints[level], err = o.tx.Checkpoint(level)
+	o.checkpoints[level], err = o.member.Checkpoint(level)
 
 	return err
 }
@@ -210,7 +210,7 @@ func (o *observer) notePoisoned() {
 
 	if _, marked := o.msg.Metadata[routed.PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
 		o.poisoned = true
-		o.tx.Abandon()
+		o.member.Abandon()
 	}
 }
 

@@ -30,9 +30,9 @@ var insideWarnings = map[Parts]advice.Warning{
 
 // CallHandler calls the handler inside the transaction, and warns of the middlewares that should not run there.
 func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
-	tx := process.TxAt(attempt.From(msg.Context()))
+	member := process.MemberAt(attempt.From(msg.Context()))
 
-	outputs, found, err := observe(tx, g.Handler, msg, g.calls.Next())
+	outputs, found, err := observe(member, g.Handler, msg, g.calls.Next())
 	if found == 0 {
 		return outputs, err
 	}
@@ -43,11 +43,11 @@ func (g *Guard) CallHandler(msg *message.Message) ([]*message.Message, error) {
 		}
 	}
 
-	if found.Has(CircuitBreaker) && tx.Call.IsDispatched() {
-		tx.Call.Source.NoteMiddlewares(attempt.InnerBreaker)
+	if found.Has(CircuitBreaker) && member.Call.IsDispatched() {
+		member.Call.Source.NoteMiddlewares(attempt.InnerBreaker)
 	}
 
-	if found.Has(RequestHandler) && err == nil && len(outputs) == 0 && len(tx.Kept()) == 0 {
+	if found.Has(RequestHandler) && err == nil && len(outputs) == 0 && len(member.Kept()) == 0 {
 		g.warn(msg, advice.EarlyReply)
 	}
 

@@ -41,35 +41,35 @@ type Leased struct {
 }
 
 // Claim implements [process.Claimer].
-func (l Leased) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome, error) {
-	ledger, event, tokens := tx.DB().Ledger, tx.Call.Event, []store.Token{l.Token}
+func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, error) {
+	ledger, event, tokens := m.DB().Ledger, m.Call.Event, []store.Token{l.Token}
 
-	tx.BeforeCommit = func(ctx context.Context) error {
-		if !l.IsFinishedBy(tx) {
+	m.BeforeCommit = func(ctx context.Context) error {
+		if !l.IsFinishedBy(m) {
 			return nil
 		}
 
-		return DeleteMessages(ctx, []*process.Member{tx})
+		return DeleteMessages(ctx, []*process.Member{m})
 	}
 
 	for range process.ClaimTries {
-		if fresh, err := ledger.ClaimLeased(ctx, tx.StoreTx(), tokens); err != nil || fresh[event.Key] {
+		if fresh, err := ledger.ClaimLeased(ctx, m.StoreTx(), tokens); err != nil || fresh[event.Key] {
 			return attempt.Claimed, err
 		}
 
-		if owned, err := ledger.Owned(ctx, tx.StoreTx(), tokens); err != nil || !owned[event.Key] {
+		if owned, err := ledger.Owned(ctx, m.StoreTx(), tokens); err != nil || !owned[event.Key] {
 			return attempt.Unclaimed, errors.Join(err, store.ErrLeaseLost)
 		}
 
-		switch outcome, err := tx.LookUp(ctx, event.Key); {
+		switch outcome, err := m.LookUp(ctx, event.Key); {
 		case err != nil || outcome == attempt.Duplicate:
 			return outcome, err
 		case outcome == attempt.Stored:
-			return tx.ClaimOrphan(ctx, event.Key)
+			return m.ClaimOrphan(ctx, event.Key)
 		}
 
 		// The record was purged while the message was stored, so the event is new.
-		if inserted, err := tx.InsertRecord(ctx, event); err != nil || inserted {
+		if inserted, err := m.InsertRecord(ctx, event); err != nil || inserted {
 			return attempt.Claimed, err
 		}
 	}
@@ -77,16 +77,16 @@ func (l Leased) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome,
 	return attempt.Unclaimed, process.ErrUnreadable
 }
 
-// IsFinishedBy reports whether the commit of tx leaves nothing to do for the stored message.
-func (l Leased) IsFinishedBy(tx *process.Member) bool { return !l.Ordered && !tx.Publishes() }
+// IsFinishedBy reports whether the commit of m leaves nothing to do for the stored message.
+func (l Leased) IsFinishedBy(m *process.Member) bool { return !l.Ordered && !m.Publishes() }
 
 // DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the ack.
 func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 	first, t := finished[0], finished[0].Transaction()
 
 	keys := make([]identity.Key, len(finished))
-	for i, tx := range finished {
-		keys[i] = tx.Call.Event.Key
+	for i, m := range finished {
+		keys[i] = m.Call.Event.Key
 	}
 
 	err := t.Session.ReleaseSpare() // the claim has locked these rows
@@ -98,12 +98,12 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 		return first.Call.Wrap(ctx, "completing", err)
 	}
 
-	for _, tx := range finished { // before the commit, because a renewal of the lease after it would not find the message
-		if err := tx.Call.BeginDeletion(); err != nil {
-			return tx.Call.Wrap(ctx, "completing", err)
+	for _, m := range finished { // before the commit, because a renewal of the lease after it would not find the message
+		if err := m.Call.BeginDeletion(); err != nil {
+			return m.Call.Wrap(ctx, "completing", err)
 		}
 
-		t.OnFailure(tx.Call.UndoDeletion)
+		t.OnFailure(m.Call.UndoDeletion)
 	}
 
 	return nil
@@ -118,14 +118,14 @@ type foreignLease struct {
 }
 
 // Claim implements [process.Claimer].
-func (f foreignLease) Claim(ctx context.Context, tx *process.Member) (attempt.Outcome, error) {
-	outcome, err := tx.InsertOrLookUp(ctx)
+func (f foreignLease) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, error) {
+	outcome, err := m.InsertOrLookUp(ctx)
 	if err != nil || outcome != attempt.Stored {
 		return outcome, err
 	}
 
-	fresh, err := tx.DB().Ledger.ClaimLeased(ctx, tx.StoreTx(), []store.Token{f.token})
-	if fresh[tx.Call.Event.Key] {
+	fresh, err := m.DB().Ledger.ClaimLeased(ctx, m.StoreTx(), []store.Token{f.token})
+	if fresh[m.Call.Event.Key] {
 		return attempt.Claimed, err
 	}
 

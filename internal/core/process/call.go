@@ -41,7 +41,7 @@ type Call struct {
 
 // Func is the user's code. It runs in the transaction that has claimed the event, and again if that transaction is repeated.
 // It returns the messages that the router is to publish after the commit.
-type Func func(ctx context.Context, tx *Member) (outputs []*message.Message, err error)
+type Func func(ctx context.Context, m *Member) (outputs []*message.Message, err error)
 
 // Scheduler decides when a call gets its transaction. A [Processor] is the default, and gives each call its own at once.
 type Scheduler interface {

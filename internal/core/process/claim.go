@@ -15,7 +15,7 @@ type Claimer interface {
 	Prepare(ctx context.Context) error
 	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Held. The outcome means nothing after
 	// an error.
-	Claim(ctx context.Context, tx *Member) (attempt.Outcome, error)
+	Claim(ctx context.Context, m *Member) (attempt.Outcome, error)
 }
 
 // ClaimTries limits how often a claim is repeated because the record that it has met was purged before it could be read.
@@ -29,19 +29,19 @@ var ErrUnreadable = errors.New("its row exists but cannot be read: is there a ro
 var ErrClaimAgain = errors.New("the claim needs a new transaction")
 
 // InsertRecord records an event as processed, and returns false if the event already has a record.
-func (tx *Member) InsertRecord(ctx context.Context, ev store.Event) (inserted bool, err error) {
-	fresh, err := tx.DB().Ledger.Claim(ctx, tx.StoreTx(), []store.Event{ev})
+func (m *Member) InsertRecord(ctx context.Context, ev store.Event) (inserted bool, err error) {
+	fresh, err := m.DB().Ledger.Claim(ctx, m.StoreTx(), []store.Event{ev})
 
 	return fresh[ev.Key], err
 }
 
-// LookUp reads a record into tx.Record. It returns Duplicate if the event is processed, Stored if it is not, and Unclaimed if it
+// LookUp reads a record into m.Record. It returns Duplicate if the event is processed, Stored if it is not, and Unclaimed if it
 // has no record.
-func (tx *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.Outcome, err error) {
-	switch tx.Record, err = tx.DB().Ledger.Record(ctx, tx.StoreTx(), key, true); {
-	case err != nil || !tx.Record.Known:
+func (m *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.Outcome, err error) {
+	switch m.Record, err = m.DB().Ledger.Record(ctx, m.StoreTx(), key, true); {
+	case err != nil || !m.Record.Known:
 		return attempt.Unclaimed, err
-	case tx.Record.Processed:
+	case m.Record.Processed:
 		return attempt.Duplicate, nil
 	default:
 		return attempt.Stored, nil
@@ -50,8 +50,8 @@ func (tx *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt
 
 // ClaimOrphan claims an unprocessed event whose stored message is gone, because no worker would handle it. It returns Stored
 // if the message exists.
-func (tx *Member) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Outcome, error) {
-	if claimed, err := tx.DB().Ledger.ClaimOrphan(ctx, tx.StoreTx(), key); err != nil || !claimed {
+func (m *Member) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Outcome, error) {
+	if claimed, err := m.DB().Ledger.ClaimOrphan(ctx, m.StoreTx(), key); err != nil || !claimed {
 		return attempt.Stored, err
 	}
 

@@ -42,8 +42,8 @@ type lastRollback struct{ at atomic.Pointer[time.Time] }
 func (t *Transaction) checkForDeadlock() bool {
 	w, db := &t.watch, t.p.DB
 
-	tx, demand := t.running.Load(), session.NoDemand
-	if t.mayRollBack(tx) {
+	m, demand := t.running.Load(), session.NoDemand
+	if t.mayRollBack(m) {
 		demand = t.Session.FindDemand(db.Timing.Bypass, db.Settings.Idle)
 	}
 
@@ -59,22 +59,22 @@ func (t *Transaction) checkForDeadlock() bool {
 		w.since = time.Now()
 	}
 
-	overdue := w.checks >= blockingChecks && time.Since(w.since) >= time.Duration(tx.Call.consumer.mayBlockFor.Load())
-	if overdue && t.mayRollBack(tx) { // the handler may have returned during the check
-		t.rollBack(tx, demand)
+	overdue := w.checks >= blockingChecks && time.Since(w.since) >= time.Duration(m.Call.consumer.mayBlockFor.Load())
+	if overdue && t.mayRollBack(m) { // the handler may have returned during the check
+		t.rollBack(m, demand)
 	}
 
 	return w.rolledBack
 }
 
 // mayRollBack reports whether a handler is running that can be repeated, and whose wait has no other limit.
-func (t *Transaction) mayRollBack(tx *Member) bool {
-	return tx != nil && tx.Open() && t.Session.CanGiveWay() && t.p.Timeout == 0 && !t.handler.IsWatched()
+func (t *Transaction) mayRollBack(m *Member) bool {
+	return m != nil && m.Open() && t.Session.CanGiveWay() && t.p.Timeout == 0 && !t.handler.IsWatched()
 }
 
 // rollBack frees the transaction's locks and its connection. It leaves the handler's context alone, because a cancelled
 // context would also make a slow handler return at once.
-func (t *Transaction) rollBack(tx *Member, demand session.Demand) {
+func (t *Transaction) rollBack(m *Member, demand session.Demand) {
 	wanted := "one of its locks"
 
 	if demand == session.ConnectionDemand {
@@ -91,7 +91,7 @@ func (t *Transaction) rollBack(tx *Member, demand session.Demand) {
 
 	t.watch.rolledBack = true
 	t.Session.GiveWayNow(reason)
-	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, tx.Call.Event.Event, reason)
+	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, m.Call.Event.Event, reason)
 }
 
 // judgeRollback follows the end of the user code, and decides whether a rollback has resolved a deadlock.

@@ -42,8 +42,8 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 
 	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
 	t.isolation = sql.LevelSerializable
-	if slices.ContainsFunc(t.Members, func(tx *Member) bool { return tx.Call.consumer.reads.Load() }) &&
-		!slices.ContainsFunc(t.Members, func(tx *Member) bool { return tx.Call.consumer.needsGapLocks.Load() }) {
+	if slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Call.consumer.reads.Load() }) &&
+		!slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }) {
 		t.isolation = sql.LevelReadCommitted
 	}
 
@@ -55,12 +55,12 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 // learnForBatches follows a transaction. SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps its batches
 // unless it also reads. Alone, it may need no other level than the server's.
 func (t *Transaction) learnForBatches() {
-	tx := t.running.Load()
-	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || tx == nil {
+	m := t.running.Load()
+	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
 		return
 	}
 
-	c, logger := tx.Call, t.p.DB.Settings.Logger
+	c, logger := m.Call, t.p.DB.Settings.Logger
 
 	needsGapLocks, hasRead := t.Session.LocksAndReads()
 	if needsGapLocks && !c.consumer.needsGapLocks.Load() {
@@ -104,21 +104,21 @@ func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
 }
 
 // NoteSerializable implements [session.Handler].
-func (tx *Member) NoteSerializable() {
+func (m *Member) NoteSerializable() {
 	site := bypass.CallSite()
 
-	tx.transaction.p.Advice.WarnIn(tx.Call.Event.Consumer, advice.Serializable, errors.New("the statement at "+site+" needs this level"),
-		tx.Call.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
+	m.transaction.p.Advice.WarnIn(m.Call.Event.Consumer, advice.Serializable, errors.New("the statement at "+site+" needs this level"),
+		m.Call.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
 }
 
 // NoteUnfitIsolation implements [session.Handler].
-func (tx *Member) NoteUnfitIsolation(kept sql.IsolationLevel) {
+func (m *Member) NoteUnfitIsolation(kept sql.IsolationLevel) {
 	warning := advice.OutdatedSnapshot
 	if kept == sql.LevelSerializable {
 		warning = advice.Polling
 	}
 
-	tx.transaction.p.Advice.WarnAt(warning, tx.Call.Event.Event, nil)
+	m.transaction.p.Advice.WarnAt(warning, m.Call.Event.Event, nil)
 }
 
 // txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and

@@ -60,14 +60,14 @@ func (t *Transaction) ping() {
 		warning, t.missedPing = advice.UnpingedHandler, true
 	}
 
-	if tx := t.running.Load(); tx != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate
+	if m := t.running.Load(); m != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate
 		cause := fmt.Errorf("the transaction has been open for %s", limit)
 		if t.p.DB.IsPoolFull() {
 			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; if this handler waits for "+
 				"another handler, raise SetMaxOpenConns or run fewer handlers at a time", t.Store.PoolSize(), cause)
 		}
 
-		t.p.Advice.WarnAt(warning, tx.Call.Event.Event, cause)
+		t.p.Advice.WarnAt(warning, m.Call.Event.Event, cause)
 	}
 }
 
@@ -89,8 +89,8 @@ func (t *Transaction) learnIdleLimit() {
 }
 
 func (t *Transaction) logFields() watermill.LogFields {
-	if tx := t.running.Load(); tx != nil {
-		return tx.Call.Event.LogFields()
+	if m := t.running.Load(); m != nil {
+		return m.Call.Event.LogFields()
 	}
 
 	return t.first.Call.Event.LogFields()

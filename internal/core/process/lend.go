@@ -14,20 +14,20 @@ import (
 
 // CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the transaction's
 // context.
-func (tx *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
-	c, start := tx.Call, tx.transaction.p.Timed.Now()
+func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
+	c, start := m.Call, m.transaction.p.Timed.Now()
 
 	nesting := c.BeginNesting(c.Context, c.Message)
 	if nesting != nil { // the handler also runs in another inbox
 		defer nesting.End()
 	}
 
-	l := tx.lend(ctx)
-	defer tx.takeBack(&l)
+	l := m.lend(ctx)
+	defer m.takeBack(&l)
 
 	returned := false
-	if tx.steps != nil {
-		defer call.IfAborted(&returned, func(_ call.Ending, err error) { tx.steps.add(StepHandler, start, err) })
+	if m.steps != nil {
+		defer call.IfAborted(&returned, func(_ call.Ending, err error) { m.steps.add(StepHandler, start, err) })
 	}
 
 	outputs, err := h(c.Message)
@@ -37,9 +37,9 @@ func (tx *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*me
 		err = c.Wrap(ctx, "handling", attempt.ErrOuterWrite)
 	}
 
-	tx.steps.add(StepHandler, start, err)
+	m.steps.add(StepHandler, start, err)
 
-	return tx.detach(outputs), err
+	return m.detach(outputs), err
 }
 
 // loan has what is needed to take a message back from its handler.
@@ -59,20 +59,20 @@ type loan struct {
 }
 
 // lend puts the transaction into the context of the call's message.
-func (tx *Member) lend(ctx context.Context) loan {
-	c, msg := tx.Call, tx.Call.Message
+func (m *Member) lend(ctx context.Context) loan {
+	c, msg := m.Call, m.Call.Message
 	l := loan{original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload}
 
 	parent := l.original
 
 	switch deadline, ok := ctx.Deadline(); {
-	case tx.StoreTx().Batch: // ctx ends with the batch, and has the values of the message
+	case m.StoreTx().Batch: // ctx ends with the batch, and has the values of the message
 		parent = ctx
 	case ok: // drivers interrupt a statement when its own context ends, and not when the transaction's context ends
 		parent, l.cancel = context.WithDeadline(parent, deadline)
 	}
 
-	l.ctx = c.CallContext(tx.interruptible(parent), tx, msg)
+	l.ctx = c.CallContext(m.interruptible(parent), m, msg)
 
 	msg.SetContext(l.ctx)
 	msg.Metadata, msg.Payload = maps.Clone(l.metadata), bytes.Clone(l.payload)
@@ -82,12 +82,12 @@ func (tx *Member) lend(ctx context.Context) loan {
 
 // interruptible returns a context that ends when the transaction cannot continue. That stops a repository which retries every
 // error until its context ends.
-func (tx *Member) interruptible(parent context.Context) context.Context {
+func (m *Member) interruptible(parent context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
-	tx.transaction.Session.SetInterrupt(cancel)
+	m.transaction.Session.SetInterrupt(cancel)
 
-	if parent.Done() != nil && !tx.StoreTx().Batch { // the context of a batch ends by itself
-		tx.Call.interrupts = append(tx.Call.interrupts, cancel)
+	if parent.Done() != nil && !m.StoreTx().Batch { // the context of a batch ends by itself
+		m.Call.interrupts = append(m.Call.interrupts, cancel)
 	}
 
 	return ctx
@@ -95,15 +95,15 @@ func (tx *Member) interruptible(parent context.Context) context.Context {
 
 // detach prepares returned messages for being published after the commit. By then the handler's context has ended, and the
 // incoming message, which the handler may have returned, has its original contents again.
-func (tx *Member) detach(outputs []*message.Message) []*message.Message {
-	isThisCall := func(p *attempt.Position) bool { return p.Call == tx }
+func (m *Member) detach(outputs []*message.Message) []*message.Message {
+	isThisCall := func(p *attempt.Position) bool { return p.Call == m }
 
 	for i, output := range outputs {
 		if output == nil || attempt.From(output.Context()).Origin(isThisCall) == nil {
 			continue
 		}
 
-		if output == tx.Call.Message {
+		if output == m.Call.Message {
 			outputs = slices.Clone(outputs)
 			outputs[i] = output.CopyWithContext()
 		}
@@ -116,10 +116,10 @@ func (tx *Member) detach(outputs []*message.Message) []*message.Message {
 }
 
 // takeBack revokes the transaction and restores the message.
-func (tx *Member) takeBack(l *loan) {
-	c, msg := tx.Call, tx.Call.Message
+func (m *Member) takeBack(l *loan) {
+	c, msg := m.Call, m.Call.Message
 
-	tx.Revoke()
+	m.Revoke()
 
 	if l.cancel != nil {
 		l.cancel()

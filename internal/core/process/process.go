@@ -10,6 +10,9 @@
 //	Transaction.Run   begins and ends one transaction
 //	claimRunCommit    claims the event, runs the handler, and commits
 //
+// A [Transaction] runs on a [store.Tx], which is the database's transaction with its connection. It has a [Member] for each of its
+// events, and only a batch has several.
+//
 // Optional features attach themselves to a [Call] as its [Scheduler] (batches, timeouts) or its [Claimer] (leases, held
 // ordering keys, former identities). They are in the packages batch, claims and admit, which a plain message does not need.
 package process
@@ -74,10 +77,10 @@ func (p *Processor) Process(c *Call) (result attempt.Result) {
 
 // Run implements the default [Scheduler]. While the database is unavailable, it waits and then tries again.
 func (p *Processor) Run(c *Call) attempt.Result {
-	var tx *Member
+	var m *Member
 
 	err := p.DB.Outages.For(c.Event.ShardKey).Hold(c.Context, func() (err error) {
-		tx, err = p.RunAlone(c)
+		m, err = p.RunAlone(c)
 
 		return err
 	})
@@ -85,12 +88,12 @@ func (p *Processor) Run(c *Call) attempt.Result {
 		return attempt.Failure(err)
 	}
 
-	return tx.Result()
+	return m.Result()
 }
 
 // RunAlone processes an event in a transaction of its own. It repeats the transaction after a deadlock or a serialization
 // failure, and when the handler needs other transaction settings.
-func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
+func (p *Processor) RunAlone(c *Call) (m *Member, err error) {
 	retried := func(err error) { p.Reporter.Retried(c.Context, c.Event.Event, err) }
 
 	err = p.DB.Retry(func() error {
@@ -100,7 +103,7 @@ func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
 			}
 
 			t, err := p.runThrottled(c)
-			tx = &t.first
+			m = &t.first
 
 			switch {
 			case err == nil:
@@ -116,7 +119,7 @@ func (p *Processor) RunAlone(c *Call) (tx *Member, err error) {
 		}
 	}, retried)
 
-	return tx, err
+	return m, err
 }
 
 // errOutdated ends a transaction whose consumer has been throttled, or has got another isolation level, while it was waiting for a
@@ -165,50 +168,50 @@ func (t *Transaction) Run(ctx context.Context, prepare, body func(ctx context.Co
 }
 
 // claimRunCommit is the inbox pattern.
-func (tx *Member) claimRunCommit(ctx context.Context) error {
-	if err := tx.claim(ctx); err != nil {
+func (m *Member) claimRunCommit(ctx context.Context) error {
+	if err := m.claim(ctx); err != nil {
 		return err
 	}
 
-	if tx.Outcome != attempt.Claimed {
-		return tx.transaction.ConfirmDuplicates(ctx)
+	if m.Outcome != attempt.Claimed {
+		return m.transaction.ConfirmDuplicates(ctx)
 	}
 
-	switch err := tx.RunHandler(ctx); {
+	switch err := m.RunHandler(ctx); {
 	case errors.Is(err, ErrSkip): // the rollback removes the claim
-		tx.Outcome, tx.err = attempt.Ignored, err
+		m.Outcome, m.err = attempt.Ignored, err
 
 		return nil
 	case err != nil:
-		return tx.Call.explainTimeout(ctx, err)
+		return m.Call.explainTimeout(ctx, err)
 	}
 
-	if err := tx.PrepareCommit(ctx); err != nil {
+	if err := m.PrepareCommit(ctx); err != nil {
 		return err
 	}
 
-	return tx.transaction.Commit(ctx, tx, tx.CheckOpen)
+	return m.transaction.Commit(ctx, m, m.CheckOpen)
 }
 
 // claim sets the outcome to Claimed, or to the reason why the handler must not run. It waits for any other transaction that
 // has claimed the event.
-func (tx *Member) claim(ctx context.Context) error {
-	tx.transaction.Store.WantsSpare = tx.Call.consumer.beginsWithSavepoint.Load()
+func (m *Member) claim(ctx context.Context) error {
+	m.transaction.Store.WantsSpare = m.Call.consumer.beginsWithSavepoint.Load()
 
-	outcome, err := tx.Call.Claimer.Claim(ctx, tx)
+	outcome, err := m.Call.Claimer.Claim(ctx, m)
 
 	switch {
 	case err == nil:
-		tx.Outcome = outcome
+		m.Outcome = outcome
 	case errors.Is(err, ErrClaimAgain):
 		return err
-	case tx.DB().Engine.ClassifyError(err) == store.Locked:
-		err = tx.Call.Wrap(ctx, "claiming", fmt.Errorf("%w: %w", store.ErrInFlight, err))
+	case m.DB().Engine.ClassifyError(err) == store.Locked:
+		err = m.Call.Wrap(ctx, "claiming", fmt.Errorf("%w: %w", store.ErrInFlight, err))
 	default:
-		err = tx.Call.Wrap(ctx, "claiming", err)
+		err = m.Call.Wrap(ctx, "claiming", err)
 	}
 
-	tx.transaction.NoteClaimStep(err)
+	m.transaction.NoteClaimStep(err)
 
 	return err
 }
@@ -220,23 +223,23 @@ type Insert struct{}
 func (Insert) Prepare(context.Context) error { return nil }
 
 // Claim implements [Claimer].
-func (Insert) Claim(ctx context.Context, tx *Member) (attempt.Outcome, error) {
-	outcome, err := tx.InsertOrLookUp(ctx)
+func (Insert) Claim(ctx context.Context, m *Member) (attempt.Outcome, error) {
+	outcome, err := m.InsertOrLookUp(ctx)
 	if err == nil && outcome == attempt.Stored {
-		return tx.ClaimOrphan(ctx, tx.Call.Event.Key)
+		return m.ClaimOrphan(ctx, m.Call.Event.Key)
 	}
 
 	return outcome, err
 }
 
 // InsertOrLookUp inserts the event's record and returns Claimed. If the record exists, it returns Duplicate or Stored.
-func (tx *Member) InsertOrLookUp(ctx context.Context) (attempt.Outcome, error) {
+func (m *Member) InsertOrLookUp(ctx context.Context) (attempt.Outcome, error) {
 	for range ClaimTries {
-		if inserted, err := tx.InsertRecord(ctx, tx.Call.Event); err != nil || inserted {
+		if inserted, err := m.InsertRecord(ctx, m.Call.Event); err != nil || inserted {
 			return attempt.Claimed, err
 		}
 
-		if outcome, err := tx.LookUp(ctx, tx.Call.Event.Key); err != nil || outcome != attempt.Unclaimed {
+		if outcome, err := m.LookUp(ctx, m.Call.Event.Key); err != nil || outcome != attempt.Unclaimed {
 			return outcome, err
 		}
 	}

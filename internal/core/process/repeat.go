@@ -13,9 +13,9 @@ import (
 // runUserCode calls the handler. If the session has met a failure that needs a new transaction, such as a deadlock, that failure
 // is the result. The handler would not have met it on a pool, so its reaction does not count: its error, ErrSkip, a verdict such
 // as inbox.Reject, or a panic. Any other panic continues.
-func (tx *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
+func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, err error) {
 	defer func() {
-		session := tx.transaction.Session
+		session := m.transaction.Session
 		if session.Explain(nil) == nil {
 			return
 		}
@@ -24,12 +24,12 @@ func (tx *Member) runUserCode(ctx context.Context) (outputs []*message.Message, 
 			err = call.AbortError(value)
 		}
 
-		tx.Call.NoteVerdict(attempt.Verdict{}, nil)
+		m.Call.NoteVerdict(attempt.Verdict{}, nil)
 
 		err = session.Explain(err)
 	}()
 
-	outputs, err = tx.Call.Run(ctx, tx)
+	outputs, err = m.Call.Run(ctx, m)
 
 	return outputs, identity.Usable(err)
 }

@@ -24,15 +24,15 @@ func (t *Transaction) RescueOutputs() {
 	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
 	defer cancel()
 
-	for _, tx := range t.Members {
-		outputs := tx.finalOutputs()
+	for _, m := range t.Members {
+		outputs := m.finalOutputs()
 		if outputs.IsEmpty() {
 			continue
 		}
 
 		relay.Stamp(&outputs)
 
-		db, event, committed := t.p.DB, tx.Call.Event, false
+		db, event, committed := t.p.DB, m.Call.Event, false
 
 		err := db.Within(ctx, store.Limits{ShardKey: event.ShardKey}, func(own *store.Tx) (err error) {
 			if committed, err = detector.IsClaimedBy(ctx, own, t.Store.Stamp, event.Key); err != nil || !committed {
@@ -64,13 +64,13 @@ func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 }
 
 // finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.
-func (tx *Member) finalOutputs() wire.Outputs {
-	tx.mu.Lock()
-	defer tx.mu.Unlock()
+func (m *Member) finalOutputs() wire.Outputs {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 
-	if !tx.succeeded.Load() || tx.kept.failure != nil {
+	if !m.succeeded.Load() || m.kept.failure != nil {
 		return wire.Outputs{}
 	}
 
-	return wire.Outputs{Returned: tx.outputs.Returned, Kept: tx.kept.publications}
+	return wire.Outputs{Returned: m.outputs.Returned, Kept: m.kept.publications}
 }

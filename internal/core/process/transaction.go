@@ -93,8 +93,8 @@ func (t *Transaction) begin(ctx context.Context, prepare func(ctx context.Contex
 	t.Store.Batch, t.Store.ShardKey = len(t.Members) > 1, first.Event.ShardKey
 	t.Session = session.New(ctx, t.Store, t.p.DB.Engine, t.options)
 
-	for _, tx := range t.Members {
-		tx.scope = *t.Session.Scope(tx)
+	for _, m := range t.Members {
+		m.scope = *t.Session.Scope(m)
 	}
 
 	t.Session.SetTurnLimit(max(t.p.DB.Timing.Turn, time.Duration(first.consumer.turn.Load())))
@@ -173,15 +173,15 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 		t.RescueOutputs()
 	}
 
-	for _, tx := range t.Members {
+	for _, m := range t.Members {
 		switch {
-		case tx.Outcome == attempt.Claimed && t.committed:
-			tx.Outcome = attempt.Committed
-		case tx.Outcome == attempt.Claimed, cause != nil && t.Store.Replicated: // a duplicate needs the commit too, see ConfirmDuplicates
-			tx.Outcome = attempt.Unclaimed
+		case m.Outcome == attempt.Claimed && t.committed:
+			m.Outcome = attempt.Committed
+		case m.Outcome == attempt.Claimed, cause != nil && t.Store.Replicated: // a duplicate needs the commit too, see ConfirmDuplicates
+			m.Outcome = attempt.Unclaimed
 		}
 
-		t.steps.merge(tx.steps)
+		t.steps.merge(m.steps)
 	}
 
 	if !t.Store.Batch { // a member may have left its batch, and be in another transaction
@@ -190,9 +190,9 @@ func (t *Transaction) end(ctx context.Context, cause error) error {
 
 	t.steps.report()
 
-	for _, tx := range t.Members {
-		if tx.Outcome != attempt.Committed {
-			defer tx.runAfterRollback() // last, because it may wait for the end of an outage
+	for _, m := range t.Members {
+		if m.Outcome != attempt.Committed {
+			defer m.runAfterRollback() // last, because it may wait for the end of an outage
 		}
 	}
 

@@ -53,15 +53,15 @@ func (r *Statements) owns(db *store.DB) bool {
 
 // routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
 func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error) {
-	switch tx, nesting := process.TxAt(p), p.Attempt.Nesting(); {
-	case tx != nil && !tx.Open():
+	switch member, nesting := process.MemberAt(p), p.Attempt.Nesting(); {
+	case member != nil && !member.Open():
 		return join.Route{}, session.ErrEnded
-	case tx != nil && nesting != nil:
-		return join.Route{Scope: tx.Scope(), OnWrite: nesting.NoteOuterWrite}, nil
-	case tx != nil && p == innermost && p.InOnce:
-		return join.Route{Scope: tx.Scope(), OnWrite: r.warnOfWrite(advice.WriteInOnce, p.Attempt)}, nil
-	case tx != nil:
-		return join.Route{Scope: tx.Scope()}, nil
+	case member != nil && nesting != nil:
+		return join.Route{Scope: member.Scope(), OnWrite: nesting.NoteOuterWrite}, nil
+	case member != nil && p == innermost && p.InOnce:
+		return join.Route{Scope: member.Scope(), OnWrite: r.warnOfWrite(advice.WriteInOnce, p.Attempt)}, nil
+	case member != nil:
+		return join.Route{Scope: member.Scope()}, nil
 	case p.Attempt.State().UnderMiddleware: // the context of an outer middleware, such as PoisonQueue
 		return join.Route{}, nil
 	case p.Attempt.IsOver():
@@ -93,18 +93,18 @@ type Messages struct {
 func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	innermost := attempt.From(msg.Context())
 
-	var tx *process.Member // read once, because the transaction may end meanwhile
+	var member *process.Member // read once, because the transaction may end meanwhile
 
 	own := innermost.Enclosing(func(p *attempt.Position) bool {
-		tx = process.TxAt(p)
+		member = process.MemberAt(p)
 
-		return p.Detached || tx != nil && tx.DB() == m.DB || tx == nil && p.Attempt.DB == m.DB
+		return p.Detached || member != nil && member.DB() == m.DB || member == nil && p.Attempt.DB == m.DB
 	})
 
 	switch {
 	case innermost.Detached, own != nil && own.Detached:
-	case own != nil && tx != nil:
-		return m.routeInTx(msg, own, tx)
+	case own != nil && member != nil:
+		return m.routeInTx(msg, own, member)
 	case own != nil:
 		m.warnOfPublishingWithoutTx(msg, own.Attempt)
 	case innermost.Attempt == nil:
@@ -116,12 +116,12 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	return nil
 }
 
-func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *process.Member) publish.Keeper {
+func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *process.Member) publish.Keeper {
 	switch {
 	case p.InOnce, publish.IsErrorReply(msg): // the next attempt skips a step, so its messages must not be dropped
 		return nil
-	case tx.Open() && publish.IsNewRequest(msg, tx.Call.Message):
-		m.Advice.Warn(advice.EarlyRequest, tx.Call.Event.Consumer)
+	case member.Open() && publish.IsNewRequest(msg, member.Call.Message):
+		m.Advice.Warn(advice.EarlyRequest, member.Call.Event.Consumer)
 
 		return nil
 	default:
@@ -129,7 +129,7 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, tx *proc
 			nesting.NoteOuterWrite()
 		}
 
-		return tx
+		return member
 	}
 }
 
