@@ -38,7 +38,7 @@ func IsPoisoned(err error) bool { return errors.As(err, new(PoisonedError)) }
 // maxInspections limits the stack walks of one call, which cost microseconds each.
 const maxInspections = 64
 
-// observe calls h with a message whose context has member. It undoes each attempt that a Retry in h repeats, and returns a
+// observe calls h with a message whose context has a transaction. It undoes each attempt that a Retry in h repeats, and returns a
 // [PoisonedError] if a PoisonQueue in h hid a failure.
 //
 // found is the known code that ran in h. Without inspect, only Retry and PoisonQueue are found. PoolWrite is found only if h
