@@ -160,18 +160,12 @@ func asPgxError(err error) error {
 	return err
 }
 
-func (t *poolTx) Prepare(ctx context.Context, name, query string) (prepared *pgconn.StatementDescription, err error) {
+func (t *poolTx) Prepare(ctx context.Context, name, query string) (*pgconn.StatementDescription, error) {
 	if t.savepoint == nil {
 		return t.real.Prepare(ctx, name, query)
 	}
 
-	err = execIn(ctx, t.savepoint, query, func(conn *pgx.Conn) (err error) {
-		prepared, err = conn.Prepare(ctx, name, query)
-
-		return err
-	})
-
-	return prepared, err
+	return execIn(ctx, t.savepoint, query, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, query) })
 }
 
 func (t *poolTx) LargeObjects() pgx.LargeObjects { return t.real.LargeObjects() }

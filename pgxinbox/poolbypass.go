@@ -187,25 +187,11 @@ func (r *borrowedResults) watch(read func() error) error {
 	return cmp.Or(r.err, err)
 }
 
-func (r *borrowedResults) Exec() (tag pgconn.CommandTag, err error) {
-	err = r.watch(func() (err error) {
-		tag, err = r.BatchResults.Exec()
-
-		return err
-	})
-
-	return tag, err
+func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
+	return resultOf(r.watch, r.BatchResults.Exec)
 }
 
-func (r *borrowedResults) Query() (rows pgx.Rows, err error) {
-	err = r.watch(func() (err error) {
-		rows, err = r.BatchResults.Query() //nolint:sqlclosecheck // the caller closes them
-
-		return err
-	})
-
-	return rows, err
-}
+func (r *borrowedResults) Query() (pgx.Rows, error) { return resultOf(r.watch, r.BatchResults.Query) }
 
 func (r *borrowedResults) QueryRow() pgx.Row {
 	rows, err := r.Query() // Scan closes them

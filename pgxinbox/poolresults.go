@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -55,13 +56,16 @@ func (r *poolRows) fetch() error {
 	return nil
 }
 
-func (r *poolRows) fetchAll() (err error) {
-	for r.source != nil {
+// fetchUpTo buffers rows until limit of them are unread, or the source has ended.
+func (r *poolRows) fetchUpTo(limit int) (err error) {
+	for r.source != nil && len(r.buffered) < limit {
 		err = r.fetch()
 	}
 
 	return err
 }
+
+func (r *poolRows) fetchAll() error { return r.fetchUpTo(math.MaxInt) }
 
 func (r *poolRows) closeSource() error {
 	source := r.source
@@ -85,13 +89,7 @@ func (r *poolRows) Buffer() error { return r.onSource(r.fetchAll) }
 
 // ReadAhead buffers rows until limit of them are unread, and reports whether the source has ended.
 func (r *poolRows) ReadAhead(limit int) (done bool, err error) {
-	err = r.onSource(func() (err error) {
-		for r.source != nil && len(r.buffered) < limit {
-			err = r.fetch()
-		}
-
-		return err
-	})
+	err = r.onSource(func() error { return r.fetchUpTo(limit) })
 
 	return r.source == nil, err
 }
@@ -214,24 +212,25 @@ type bufferedResults struct {
 	err      error
 }
 
-func (b *bufferedResults) receive(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn) error {
+// receive sends the queries as a batch without their callbacks, and buffers the results up to the first error.
+func receive(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery) (received []*poolRows, err error) {
 	var withoutCallbacks pgx.Batch
-	for _, query := range b.queued {
+	for _, query := range queued {
 		withoutCallbacks.Queue(query.SQL, query.Arguments...)
 	}
 
 	sent := conn.SendBatch(ctx, &withoutCallbacks)
 
-	for range b.queued {
+	for range queued {
 		result := &poolRows{scope: scope}
 		if err := cmp.Or(result.open(sent.Query()), result.fetchAll()); err != nil { // fetchAll closes them
-			return cmp.Or(err, sent.Close())
+			return received, cmp.Or(err, sent.Close())
 		}
 
-		b.received = append(b.received, result)
+		received = append(received, result)
 	}
 
-	return sent.Close()
+	return received, sent.Close()
 }
 
 func (b *bufferedResults) Query() (pgx.Rows, error) {

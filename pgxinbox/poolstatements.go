@@ -33,8 +33,16 @@ type querier interface {
 	CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error)
 }
 
-func execIn(ctx context.Context, scope *bridge.Scope, query string, send func(conn *pgx.Conn) error) error {
-	return asPgxError(scope.Exec(ctx, query, func() error { return scope.Raw(inOpenTx(send)) }))
+// execIn calls send, which runs query, with the connection of a handler's transaction.
+func execIn[T any](ctx context.Context, scope *bridge.Scope, query string, send func(conn *pgx.Conn) (T, error)) (result T, err error) {
+	run := inOpenTx(func(conn *pgx.Conn) (err error) {
+		result, err = send(conn)
+
+		return err
+	})
+	err = scope.Exec(ctx, query, func() error { return scope.Raw(run) })
+
+	return result, asPgxError(err)
 }
 
 // Exec runs a statement.
@@ -48,13 +56,7 @@ func (s statements) Exec(ctx context.Context, query string, args ...any) (tag pg
 		return outside.Exec(ctx, query, args...)
 	}
 
-	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {
-		tag, err = conn.Exec(ctx, query, args...)
-
-		return err
-	})
-
-	return tag, err
+	return execIn(ctx, scope, query, func(conn *pgx.Conn) (pgconn.CommandTag, error) { return conn.Exec(ctx, query, args...) })
 }
 
 // Query runs a query. Its rows stream until the handler sends another statement, which buffers the rest.
@@ -104,10 +106,10 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 		return pgx.FailedBatchResults(b, errBegins)
 	}
 
-	results := &bufferedResults{queued: b.QueuedQueries}
-	results.err = execIn(ctx, scope, query, func(conn *pgx.Conn) error { return results.receive(ctx, scope, conn) })
+	queued := b.QueuedQueries
+	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) { return receive(ctx, scope, conn, queued) })
 
-	return results
+	return &bufferedResults{queued: queued, received: received, err: err}
 }
 
 // representative returns the statement that stands for a batch: the first that may write, if there is any.
@@ -134,18 +136,16 @@ func (s statements) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 		return outside.CopyFrom(ctx, table, columns, source)
 	}
 
-	err = execIn(ctx, scope, query, func(conn *pgx.Conn) (err error) {
+	return execIn(ctx, scope, query, func(conn *pgx.Conn) (int64, error) {
 		declared := &copySource{CopyFromSource: source, scope: scope}
-		copied, err = conn.CopyFrom(ctx, table, columns, declared)
+		copied, err := conn.CopyFrom(ctx, table, columns, declared)
 
 		if declared.leave != nil {
 			declared.leave()
 		}
 
-		return err
+		return copied, err
 	})
-
-	return copied, err
 }
 
 // copySource declares the goroutine on which pgx reads a source.

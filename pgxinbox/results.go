@@ -5,6 +5,17 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
+// resultOf calls fn through a wrapper that knows only errors. It returns the result of fn and the error of the wrapper.
+func resultOf[T any](wrapper func(func() error) error, fn func() (T, error)) (result T, err error) {
+	err = wrapper(func() (err error) {
+		result, err = fn()
+
+		return err
+	})
+
+	return result, err
+}
+
 // rows are read from the connection one by one. An error closes them, which reads the rest.
 type rows struct {
 	pgx.Rows
@@ -29,12 +40,8 @@ func (r *rows) do(fn func() error) error {
 	return err
 }
 
-func (r *rows) Next() (more bool) {
-	_ = r.do(func() error { // Err has the error
-		more = r.Rows.Next()
-
-		return nil
-	})
+func (r *rows) Next() bool {
+	more, _ := resultOf(r.do, func() (bool, error) { return r.Rows.Next(), nil }) // Err has the error
 
 	return more
 }
@@ -43,15 +50,7 @@ func (r *rows) Scan(dest ...any) error {
 	return r.do(func() error { return r.Rows.Scan(dest...) })
 }
 
-func (r *rows) Values() (values []any, err error) {
-	err = r.do(func() (err error) {
-		values, err = r.Rows.Values()
-
-		return err
-	})
-
-	return values, err
-}
+func (r *rows) Values() ([]any, error) { return resultOf(r.do, r.Rows.Values) }
 
 func (r *rows) Close() {
 	_ = r.do(func() error { // Err has the error
@@ -86,14 +85,8 @@ type results struct {
 	scope *scope
 }
 
-func (r *results) Exec() (tag pgconn.CommandTag, err error) {
-	err = r.scope.withConn(func(*pgx.Conn) (err error) {
-		tag, err = r.BatchResults.Exec()
-
-		return err
-	})
-
-	return tag, err
+func (r *results) Exec() (pgconn.CommandTag, error) {
+	return onConn(r.scope, func(*pgx.Conn) (pgconn.CommandTag, error) { return r.BatchResults.Exec() })
 }
 
 func (r *results) Query() (pgx.Rows, error) {

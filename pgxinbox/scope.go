@@ -39,6 +39,17 @@ func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 	return inbox.Raw(s.ctx, inOpenTx(fn))
 }
 
+// onConn is [scope.withConn] for a function that has a result.
+func onConn[T any](s *scope, send func(conn *pgx.Conn) (T, error)) (result T, err error) {
+	err = s.withConn(func(conn *pgx.Conn) (err error) {
+		result, err = send(conn)
+
+		return err
+	})
+
+	return result, err
+}
+
 // inOpenTx adapts fn to a connection of database/sql, and calls it only if the transaction is still open.
 func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
 	return func(driverConn any) error {
@@ -64,13 +75,7 @@ func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
 
 // query returns the rows of a query that send sends.
 func (s *scope) query(send func(conn *pgx.Conn) (pgx.Rows, error)) (pgx.Rows, error) {
-	var sent pgx.Rows
-
-	err := s.withConn(func(conn *pgx.Conn) (err error) {
-		sent, err = send(conn) //nolint:sqlclosecheck // the caller closes them
-
-		return err
-	})
+	sent, err := onConn(s, send)
 	if sent == nil {
 		return failedResults(err).Query()
 	}
@@ -79,13 +84,7 @@ func (s *scope) query(send func(conn *pgx.Conn) (pgx.Rows, error)) (pgx.Rows, er
 }
 
 func (s *scope) queryRow(send func(conn *pgx.Conn) pgx.Row) pgx.Row {
-	var sent pgx.Row
-
-	err := s.withConn(func(conn *pgx.Conn) error {
-		sent = send(conn)
-
-		return nil
-	})
+	sent, err := onConn(s, func(conn *pgx.Conn) (pgx.Row, error) { return send(conn), nil })
 	if err != nil {
 		return failedResults(err).QueryRow()
 	}

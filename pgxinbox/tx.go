@@ -31,15 +31,10 @@ import (
 // not use the pgx driver. The returned transaction is never nil: in these cases, and after the handler returns, its
 // methods return an error that names the cause.
 func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
-	t := &tx{Tx: closedTx, scope: &scope{ctx: ctx}}
+	s := &scope{ctx: ctx}
+	conn, err := onConn(s, func(conn *pgx.Conn) (*pgx.Conn, error) { return conn, nil })
 
-	err := t.scope.withConn(func(conn *pgx.Conn) error {
-		t.conn = conn
-
-		return nil
-	})
-
-	return t, err == nil
+	return &tx{Tx: closedTx, scope: s, conn: conn}, err == nil
 }
 
 // closedTx has ended. It answers what tx does not support, which is LargeObjects, with pgx.ErrTxClosed.
@@ -106,14 +101,8 @@ func (t *tx) end(ctx context.Context, statements string) error {
 	return err
 }
 
-func (t *tx) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
-	err = t.scope.withConn(func(conn *pgx.Conn) (err error) {
-		tag, err = conn.Exec(ctx, sql, args...)
-
-		return err
-	})
-
-	return tag, err
+func (t *tx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	return onConn(t.scope, func(conn *pgx.Conn) (pgconn.CommandTag, error) { return conn.Exec(ctx, sql, args...) })
 }
 
 func (t *tx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
@@ -124,41 +113,27 @@ func (t *tx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	return t.scope.queryRow(func(conn *pgx.Conn) pgx.Row { return conn.QueryRow(ctx, sql, args...) })
 }
 
-func (t *tx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (copied int64, err error) {
-	err = t.scope.withConn(func(conn *pgx.Conn) (err error) {
-		copied, err = conn.CopyFrom(ctx, table, columns, source)
-
-		return err
-	})
-
-	return copied, err
+func (t *tx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+	return onConn(t.scope, func(conn *pgx.Conn) (int64, error) { return conn.CopyFrom(ctx, table, columns, source) })
 }
 
-func (t *tx) SendBatch(ctx context.Context, b *pgx.Batch) (sent pgx.BatchResults) {
-	err := t.scope.withConn(func(conn *pgx.Conn) error {
+func (t *tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	sent, err := onConn(t.scope, func(conn *pgx.Conn) (pgx.BatchResults, error) {
 		if pgx.FailedBatchResults(b, nil).Tx() != nil {
-			return errBegins
+			return nil, errBegins
 		}
 
-		sent = &results{conn.SendBatch(ctx, b), t.scope}
-
-		return nil
+		return conn.SendBatch(ctx, b), nil
 	})
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 
-	return sent
+	return &results{sent, t.scope}
 }
 
-func (t *tx) Prepare(ctx context.Context, name, sql string) (prepared *pgconn.StatementDescription, err error) {
-	err = t.scope.withConn(func(conn *pgx.Conn) (err error) {
-		prepared, err = conn.Prepare(ctx, name, sql)
-
-		return err
-	})
-
-	return prepared, err
+func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+	return onConn(t.scope, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, sql) })
 }
 
 // Conn returns the connection for its settings, such as its TypeMap. Statements that run on it directly are not protected from
