@@ -23,7 +23,7 @@ import (
 // following return errors there: a batch with BeginTx, the options BeginQuery and CommitQuery, large objects, and a
 // [pgx.CopyFromSource] that uses the transaction.
 type Pool struct {
-	*statements // a pointer keeps Pool comparable
+	statements
 
 	pool *pgxpool.Pool
 }
@@ -31,7 +31,7 @@ type Pool struct {
 // NewPool returns a pool that joins the transactions of ib. The inbox must use pgx's driver and the same database as
 // pool, see the package comment. NewPool calls [inbox.Inbox.DB]; the Pool itself has nothing to close.
 func NewPool(ib *inbox.Inbox, pool *pgxpool.Pool) *Pool {
-	return &Pool{statements: &statements{router: bridge.NewRouter(ib.DB()), outside: pool, borrow: borrowFrom(pool)}, pool: pool}
+	return &Pool{statements: statements{router: bridge.NewRouter(ib.DB()), outside: pool}, pool: pool}
 }
 
 // Ping checks the connection that a statement with this context would use.
@@ -112,7 +112,7 @@ func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginRe
 		err = beginReal(t)
 	}
 
-	t.outside, t.borrow = t.real, borrowTx(t.real)
+	t.outside = t.real
 
 	return t, err
 }

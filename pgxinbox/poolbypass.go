@@ -16,27 +16,12 @@ import (
 type loan struct {
 	conn    querier
 	pid     int64
+	bypass  *bridge.Bypass
 	release func() // may be called again
 }
 
-type borrower func(ctx context.Context, bypass *bridge.Bypass) (loan, error)
-
-func borrowFrom(pool *pgxpool.Pool) borrower {
-	return func(ctx context.Context, bypass *bridge.Bypass) (loan, error) {
-		conn, release, err := acquire(ctx, pool, bypass)
-		if err != nil {
-			return loan{}, err
-		}
-
-		return loan{conn, int64(conn.Conn().PgConn().PID()), release}, nil
-	}
-}
-
-func borrowTx(tx pgx.Tx) borrower {
-	return func(context.Context, *bridge.Bypass) (loan, error) {
-		return loan{tx, int64(tx.Conn().PgConn().PID()), func() {}}, nil
-	}
-}
+// watch calls send, and cancels its statement if that waits for the handler's locks.
+func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
 
 func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (conn *pgxpool.Conn, release func(), err error) {
 	giveBack, err := bypass.BorrowFrom(ctx, int(pool.Stat().MaxConns()), watchExhaustion(pool), func(ctx context.Context) (err error) {
@@ -69,50 +54,51 @@ func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
 
 // watched is the querier for a handler's goroutine. Its statements fail instead of waiting for that handler.
 type watched struct {
-	bypass *bridge.Bypass
-	borrow borrower
+	bypass  *bridge.Bypass
+	outside querier // a *pgxpool.Pool, or a pgx.Tx, which already has a connection
 }
 
-// run calls send with a connection. The caller releases the connection, also after an error.
-func (w watched) run(ctx context.Context, send func(conn querier) error) (release func(), err error) {
-	l, err := w.borrow(ctx, w.bypass)
-	if err != nil {
-		return func() {}, err
+func (w watched) borrow(ctx context.Context) (loan, error) {
+	if tx, ok := w.outside.(pgx.Tx); ok {
+		return loan{tx, int64(tx.Conn().PgConn().PID()), w.bypass, func() {}}, nil
 	}
 
-	return l.release, w.bypass.Watch(l.pid, func() error { return send(l.conn) })
+	conn, release, err := acquire(ctx, w.outside.(*pgxpool.Pool), w.bypass)
+	if err != nil {
+		return loan{}, err
+	}
+
+	return loan{conn, int64(conn.Conn().PgConn().PID()), w.bypass, release}, nil
 }
 
-func (w watched) Exec(ctx context.Context, query string, args ...any) (tag pgconn.CommandTag, err error) {
-	release, err := w.run(ctx, func(conn querier) (err error) {
-		tag, err = conn.Exec(ctx, query, args...)
+// runWatched calls send with a connection. The caller releases the connection, also after an error.
+func runWatched[T any](ctx context.Context, w watched, send func(conn querier) (T, error)) (result T, release func(), err error) {
+	l, err := w.borrow(ctx)
+	if err != nil {
+		return result, func() {}, err
+	}
 
-		return err
-	})
+	result, err = resultOf(l.watch, func() (T, error) { return send(l.conn) })
+
+	return result, l.release, err
+}
+
+func (w watched) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
+	tag, release, err := runWatched(ctx, w, func(conn querier) (pgconn.CommandTag, error) { return conn.Exec(ctx, query, args...) })
 	release()
 
 	return tag, err
 }
 
-func (w watched) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (copied int64, err error) {
-	release, err := w.run(ctx, func(conn querier) (err error) {
-		copied, err = conn.CopyFrom(ctx, table, columns, source)
-
-		return err
-	})
+func (w watched) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+	copied, release, err := runWatched(ctx, w, func(conn querier) (int64, error) { return conn.CopyFrom(ctx, table, columns, source) })
 	release()
 
 	return copied, err
 }
 
 func (w watched) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	var sent pgx.Rows
-
-	release, err := w.run(ctx, func(conn querier) (err error) {
-		sent, err = conn.Query(ctx, query, args...) //nolint:sqlclosecheck // the caller closes them
-
-		return err
-	})
+	sent, release, err := runWatched(ctx, w, func(conn querier) (pgx.Rows, error) { return conn.Query(ctx, query, args...) })
 	if err == nil {
 		return borrowedRows{sent, release}, nil
 	}
@@ -127,19 +113,14 @@ func (w watched) Query(ctx context.Context, query string, args ...any) (pgx.Rows
 }
 
 func (w watched) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	l, err := w.borrow(ctx, w.bypass)
+	l, err := w.borrow(ctx)
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
 
-	results := &borrowedResults{bypass: w.bypass, loan: l}
-	results.err = results.watch(func() error {
-		results.BatchResults = l.conn.SendBatch(ctx, b)
+	sent, err := resultOf(l.watch, func() (pgx.BatchResults, error) { return l.conn.SendBatch(ctx, b), nil })
 
-		return nil
-	})
-
-	return results
+	return &borrowedResults{BatchResults: sent, loan: l, err: err}
 }
 
 type borrowedRows struct {
@@ -176,16 +157,11 @@ func (r borrowedRows) Close() {
 type borrowedResults struct {
 	pgx.BatchResults
 
-	bypass *bridge.Bypass
-	loan   loan
-	err    error // of the watch for SendBatch
+	loan loan
+	err  error // of the watch for SendBatch
 }
 
-func (r *borrowedResults) watch(read func() error) error {
-	err := r.bypass.Watch(r.loan.pid, read)
-
-	return cmp.Or(r.err, err)
-}
+func (r *borrowedResults) watch(read func() error) error { return cmp.Or(r.err, r.loan.watch(read)) }
 
 func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
 	return resultOf(r.watch, r.BatchResults.Exec)

@@ -12,15 +12,14 @@ import (
 // statements routes the statements of a [Pool] and of its transactions.
 type statements struct {
 	router  bridge.Router
-	outside querier  // for statements that join no handler
-	borrow  borrower // for those of them that a handler's goroutine sends
+	outside querier // for statements that join no handler
 }
 
 // route returns the transaction that a statement joins, or else where the statement runs.
 func (s statements) route(ctx context.Context, query string) (*bridge.Scope, querier, error) {
 	scope, bypass, err := s.router.Route(ctx, query)
 	if bypass != nil {
-		return nil, watched{bypass, s.borrow}, nil
+		return nil, watched{bypass, s.outside}, nil
 	}
 
 	return scope, s.outside, err
