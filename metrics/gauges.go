@@ -112,7 +112,12 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 		gauge(g.oldestUnpublished, u.Oldest.Seconds(), consumer)
 	}
 
-	for label := range g.byLabel(pausedOf(stats)) {
+	paused := make(map[string]bool) // consumers may share a label
+	for _, consumer := range stats.Paused {
+		paused[g.label(consumer)] = true
+	}
+
+	for label := range paused {
 		gauge(g.paused, 1, label)
 	}
 
@@ -171,14 +176,6 @@ func (g *gauges) unpublishedByLabel(stats []inbox.UnpublishedStats) map[string]i
 	}
 
 	return sums
-}
-
-func pausedOf(stats inbox.Stats) (consumers []inbox.ConsumerStats) {
-	for _, consumer := range stats.Paused {
-		consumers = append(consumers, inbox.ConsumerStats{Consumer: consumer})
-	}
-
-	return consumers
 }
 
 func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
