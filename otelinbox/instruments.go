@@ -90,7 +90,6 @@ func (in *instruments) hooks() inbox.Hooks {
 		Retried:   countErrors(in.retries),
 		Dead:      countErrors(in.dead),
 		LeaseLost: count(in.leasesLost),
-		Timed:     in.timed,
 		Upkept: func(ctx context.Context, duty string, err error) {
 			in.passes.Add(ctx, 1, metric.WithAttributes(in.name, attribute.String("inbox.duty", duty), attribute.Bool("inbox.success", err == nil)))
 		},
@@ -100,10 +99,6 @@ func (in *instruments) hooks() inbox.Hooks {
 }
 
 func (in *instruments) timed(s inbox.Step) {
-	if len(s.Events) == 0 {
-		return
-	}
-
 	// Without the consumer: each has up to ten of these histograms, with twenty buckets. The spans of steps tell it.
 	ctx, step := s.Contexts[0], attribute.String("inbox.step", string(s.Name))
 	in.step.Record(ctx, s.Took.Seconds(), metric.WithAttributes(in.name, step, attribute.Bool("inbox.success", s.Err == nil)))

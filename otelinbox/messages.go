@@ -22,11 +22,9 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		original := msg.Context()
 		topic := message.SubscribeTopicFromCtx(original)
 
-		ctx, span := t.tracer.Start(t.extract(original, msg), "process "+topic, trace.WithSpanKind(trace.SpanKindConsumer),
-			trace.WithAttributes(append(attributesOf(msg, topic),
-				semconv.MessagingOperationName("process"), semconv.MessagingOperationTypeProcess,
-				semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))...))
-		err = errPanicked
+		ctx, span := t.startSpan(msg, "process", topic, trace.SpanKindConsumer,
+			semconv.MessagingOperationTypeProcess, semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))
+		err = panicked{}
 
 		msg.SetContext(bridge.WithKeptDecorator(ctx, func(kept *message.Message) { t.inject(kept.Context(), kept) }))
 		bridge.SetHandlerContext(original, ctx)
@@ -45,9 +43,7 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// errPanicked is the error of a span whose handler did not return.
-var errPanicked = panicked{}
-
+// panicked is the error of a span whose handler did not return.
 type panicked struct{}
 
 func (panicked) Error() string { return "handler panicked" }
@@ -74,9 +70,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 		defer close(out)
 
 		for msg := range in {
-			ctx, span := s.telemetry.tracer.Start(s.telemetry.extract(msg.Context(), msg), "receive "+topic,
-				trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(append(attributesOf(msg, topic),
-					semconv.MessagingOperationName("receive"), semconv.MessagingOperationTypeReceive)...))
+			ctx, span := s.telemetry.startSpan(msg, "receive", topic, trace.SpanKindConsumer, semconv.MessagingOperationTypeReceive)
 			msg.SetContext(ctx)
 			span.End()
 
@@ -114,9 +108,7 @@ func (p publisher) Publish(topic string, messages ...*message.Message) (err erro
 	spans := make([]trace.Span, len(messages))
 
 	for i, msg := range messages {
-		ctx, span := p.telemetry.tracer.Start(p.telemetry.extract(msg.Context(), msg), "send "+topic,
-			trace.WithSpanKind(trace.SpanKindProducer), trace.WithAttributes(append(attributesOf(msg, topic),
-				semconv.MessagingOperationName("send"), semconv.MessagingOperationTypeSend)...))
+		ctx, span := p.telemetry.startSpan(msg, "send", topic, trace.SpanKindProducer, semconv.MessagingOperationTypeSend)
 		spans[i] = span
 		p.telemetry.propagator.Inject(ctx, carrierOf(msg))
 	}
@@ -155,15 +147,15 @@ func carrierOf(msg *message.Message) propagation.MapCarrier {
 // maxID is the length to which ids are cut in attributes.
 const maxID = 255
 
-func attributesOf(msg *message.Message, topic string) []attribute.KeyValue {
-	id := msg.UUID
-	if len(id) > maxID {
-		id = id[:maxID]
-	}
+// startSpan starts the span of an operation on a message, below the span in the message's metadata or context.
+func (t *Telemetry) startSpan(msg *message.Message, operation, topic string, kind trace.SpanKind, more ...attribute.KeyValue,
+) (context.Context, trace.Span) {
+	id := msg.UUID[:min(len(msg.UUID), maxID)]
 
-	return []attribute.KeyValue{
-		semconv.MessagingMessageID(validUTF8(id)), semconv.MessagingDestinationName(topic), semconv.MessagingMessageBodySize(len(msg.Payload)),
-	}
+	return t.tracer.Start(t.extract(msg.Context(), msg), operation+" "+topic, trace.WithSpanKind(kind),
+		trace.WithAttributes(semconv.MessagingMessageID(validUTF8(id)), semconv.MessagingDestinationName(topic),
+			semconv.MessagingMessageBodySize(len(msg.Payload)), semconv.MessagingOperationName(operation)),
+		trace.WithAttributes(more...))
 }
 
 // end ends a span, with the type of an error as attribute.

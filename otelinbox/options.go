@@ -1,7 +1,6 @@
 package otelinbox
 
 import (
-	"errors"
 	"fmt"
 
 	"go.opentelemetry.io/otel"
@@ -18,6 +17,19 @@ type Option interface {
 type optionFunc func(c *config) error
 
 func (f optionFunc) apply(c *config) error { return f(c) }
+
+// checked returns an option that calls set if ok is true, and otherwise fails with the formatted error.
+func checked(ok bool, set func(c *config), otherwise string, args ...any) Option {
+	return optionFunc(func(c *config) error {
+		if !ok {
+			return fmt.Errorf(otherwise, args...)
+		}
+
+		set(c)
+
+		return nil
+	})
+}
 
 type config struct {
 	name       string
@@ -45,53 +57,21 @@ func newConfig(opts []Option) (config, error) {
 // WithName sets the attribute inbox.name, which all metrics have. Use it if there are several inboxes. The default is
 // "inbox".
 func WithName(name string) Option {
-	return optionFunc(func(c *config) error {
-		if name == "" {
-			return errors.New("WithName: name is empty")
-		}
-
-		c.name = name
-
-		return nil
-	})
+	return checked(name != "", func(c *config) { c.name = name }, "WithName: name is empty")
 }
 
 // WithTracerProvider sets the provider for spans. The default is OpenTelemetry's global provider.
 func WithTracerProvider(p trace.TracerProvider) Option {
-	return optionFunc(func(c *config) error {
-		if p == nil {
-			return errors.New("WithTracerProvider: provider is nil")
-		}
-
-		c.tracers = p
-
-		return nil
-	})
+	return checked(p != nil, func(c *config) { c.tracers = p }, "WithTracerProvider: provider is nil")
 }
 
 // WithMeterProvider sets the provider for metrics. The default is OpenTelemetry's global provider.
 func WithMeterProvider(p metric.MeterProvider) Option {
-	return optionFunc(func(c *config) error {
-		if p == nil {
-			return errors.New("WithMeterProvider: provider is nil")
-		}
-
-		c.meters = p
-
-		return nil
-	})
+	return checked(p != nil, func(c *config) { c.meters = p }, "WithMeterProvider: provider is nil")
 }
 
 // WithPropagator sets how trace contexts are written to metadata. The default is W3C Trace Context. OpenTelemetry's
 // global propagator is not used, because it does nothing unless it was set.
 func WithPropagator(p propagation.TextMapPropagator) Option {
-	return optionFunc(func(c *config) error {
-		if p == nil {
-			return errors.New("WithPropagator: propagator is nil")
-		}
-
-		c.propagator = p
-
-		return nil
-	})
+	return checked(p != nil, func(c *config) { c.propagator = p }, "WithPropagator: propagator is nil")
 }

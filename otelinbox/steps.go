@@ -15,10 +15,6 @@ import (
 
 // traceStep records a step as a span: below the span of its event or, for several events, as a new trace with links.
 func (t *Telemetry) traceStep(s inbox.Step) {
-	if len(s.Events) == 0 {
-		return
-	}
-
 	opts := []trace.SpanStartOption{
 		trace.WithTimestamp(s.Start), trace.WithSpanKind(trace.SpanKindInternal), trace.WithAttributes(stepAttributes(s)...),
 	}

@@ -37,10 +37,11 @@ func New(opts ...Option) (*Telemetry, error) {
 // Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
 func (t *Telemetry) Hooks() inbox.Hooks {
 	h := t.instruments.hooks()
-	timed := h.Timed
 	h.Timed = func(s inbox.Step) {
-		timed(s)
-		t.traceStep(s)
+		if len(s.Events) > 0 {
+			t.instruments.timed(s)
+			t.traceStep(s)
+		}
 	}
 
 	return h
