@@ -2,6 +2,7 @@ package archive
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,21 +40,14 @@ func bounded(t time.Time) time.Time {
 	}
 }
 
+// spanOf returns the span of at least one row.
 func spanOf(rows []inbox.Entry) span {
-	s := span{latest, earliest}
-
+	times := make([]time.Time, len(rows))
 	for i := range rows {
-		t := timeOf(&rows[i])
-		if t.Before(s.from) {
-			s.from = t
-		}
-
-		if t.After(s.to) {
-			s.to = t
-		}
+		times[i] = timeOf(&rows[i])
 	}
 
-	return s
+	return span{slices.MinFunc(times, time.Time.Compare), slices.MaxFunc(times, time.Time.Compare)}
 }
 
 // path returns the name of an object, in the smallest folder (day, month, year or root) that covers all of its rows.
@@ -73,27 +67,18 @@ func (s span) path(unique string) string {
 
 // spanOfName parses the name of an object, without its folder. It returns false for other files, such as a partial one
 // that a killed process left behind.
-func spanOfName(name string) (s span, ok bool) {
-	name, ok = strings.CutSuffix(name, suffix)
-	if !ok {
-		return s, false
-	}
+func spanOfName(name string) (span, bool) {
+	name, complete := strings.CutSuffix(name, suffix)
 
 	parts := strings.Split(name, "-")
-	if len(parts) != 3 {
-		return s, false
+	if !complete || len(parts) != 3 {
+		return span{}, false
 	}
 
-	var err error
-	if s.from, err = time.Parse(stampLayout, parts[0]); err != nil {
-		return s, false
-	}
+	from, fromErr := time.Parse(stampLayout, parts[0])
+	to, toErr := time.Parse(stampLayout, parts[1])
 
-	if s.to, err = time.Parse(stampLayout, parts[1]); err != nil {
-		return s, false
-	}
-
-	return s, true
+	return span{from, to}, fromErr == nil && toErr == nil
 }
 
 // folder is a folder of the archive: the root, a year, a month or a day.

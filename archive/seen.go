@@ -3,6 +3,7 @@ package archive
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"maps"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
@@ -34,11 +35,7 @@ func (s seen) add(e *inbox.Entry) bool {
 
 // forget forgets the rows of the hours before a time.
 func (s seen) forget(before time.Time) {
-	for hour := range s {
-		if hour < hourOf(before) {
-			delete(s, hour)
-		}
-	}
+	maps.DeleteFunc(s, func(hour int64, _ map[[16]byte]struct{}) bool { return hour < hourOf(before) })
 }
 
 // identify returns what makes a row unique, which is more than the key, see [Archive.Search].

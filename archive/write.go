@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/rand"
@@ -71,11 +72,7 @@ func (a *Archive) put(ctx context.Context, key string, rows []inbox.Entry) error
 		cancel() // before closing, which would create an object with what was written
 	}
 
-	if closeErr := w.Close(); err == nil {
-		err = closeErr
-	}
-
-	if err != nil {
+	if err := cmp.Or(err, w.Close()); err != nil {
 		return err
 	}
 
