@@ -61,21 +61,22 @@ type delivery struct {
 	err       error              // an error of the handler or the inbox, or a panic
 }
 
-type reportKey struct{}
+// isRecorded reports whether the event is on record after the delivery.
+func (d delivery) isRecorded() bool { return d.err == nil || errors.Is(d.err, errAnswerLost) }
 
-// isOfMessage reports whether a context is derived from that of a delivered message.
-func isOfMessage(ctx context.Context) bool { return ctx.Value(reportKey{}) != nil }
+// isOfMessage reports whether a context is derived from the context of a delivered message.
+func isOfMessage(ctx context.Context) bool { return ctx.Value(trailKey{}) != nil }
 
 // deliver delivers a copy of the message, so that changes by the handler do not affect the next delivery.
 func (c *consumer) deliver(msg *message.Message) delivery {
-	reported := make(chan delivery, 1)
+	tr := &trail{history: &history{}, reported: make(chan delivery, 1)}
 
 	again := msg.Copy()
 	again.Payload = bytes.Clone(msg.Payload)
-	again.SetContext(context.WithValue(context.WithValue(msg.Context(), reportKey{}, reported), trailKey{}, &trail{history: &history{}}))
+	again.SetContext(context.WithValue(msg.Context(), trailKey{}, tr))
 
 	c.source.messages <- again
-	d := <-reported
+	d := <-tr.reported
 
 	select {
 	case <-again.Acked():
@@ -90,7 +91,6 @@ func (c *consumer) deliver(msg *message.Message) delivery {
 // report is a middleware that passes the result to deliver.
 func report(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
-		reported, _ := msg.Context().Value(reportKey{}).(chan delivery)
 		tr, _ := msg.Context().Value(trailKey{}).(*trail)
 		returned := false
 
@@ -103,7 +103,7 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 				msg.Nack() // the router does not
 			}
 
-			reported <- delivery{published: tr.history.endDelivery(outputs, err), outputs: outputs, err: err}
+			tr.reported <- delivery{published: tr.history.endDelivery(outputs, err), outputs: outputs, err: err}
 		}()
 
 		outputs, err = h(msg)

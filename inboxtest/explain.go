@@ -26,7 +26,7 @@ func (r *requirement) checkEffect(when string, d delivery) {
 
 	r.checkHandler(d)
 
-	fresh := !r.committed && (d.err == nil || errors.Is(d.err, errAnswerLost))
+	fresh := !r.committed && d.isRecorded()
 	r.committed = r.committed || fresh
 
 	if fresh {

@@ -58,6 +58,7 @@ func (h *history) endDelivery(returned []*message.Message, err error) []*message
 type trail struct {
 	history    *history
 	ranHandler bool
+	reported   chan delivery // passes the result to [consumer.deliver]
 }
 
 type trailKey struct{}

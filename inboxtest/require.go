@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 
@@ -200,13 +201,8 @@ func (r *requirement) deliverAtOnce() {
 	r.consumer.sink.down.Store(false)
 
 	outcome := deliveries[0]
-
-	for _, d := range deliveries {
-		if d.err == nil || errors.Is(d.err, errAnswerLost) {
-			outcome = d
-
-			break
-		}
+	if i := slices.IndexFunc(deliveries[:], delivery.isRecorded); i >= 0 {
+		outcome = deliveries[i]
 	}
 
 	when := fmt.Sprintf("%d copies of the message were delivered at the same time and the response to a commit was lost",
