@@ -21,12 +21,7 @@ var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows whi
 func (s *Session) SetTurnLimit(limit time.Duration) { s.turnLimit = limit }
 
 // NeedsLongerTurns reports whether the session failed for a reason that a higher [Session.SetTurnLimit] may prevent.
-func (s *Session) NeedsLongerTurns() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	return errors.Is(s.failure, errOvertaken)
-}
+func (s *Session) NeedsLongerTurns() bool { return errors.Is(s.knownFailure(), errOvertaken) }
 
 // checkOvertaking precedes a statement. mayConflict says that the statement may write or lock rows.
 func (sc *Scope) checkOvertaking(mayConflict bool) error {

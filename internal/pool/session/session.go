@@ -116,11 +116,14 @@ func (s *Session) check() error {
 }
 
 // NeedsGuards reports whether the session failed for a reason that [Handler.GuardsStatements] prevents.
-func (s *Session) NeedsGuards() bool {
+func (s *Session) NeedsGuards() bool { return errors.Is(s.knownFailure(), errIgnoredFailure) }
+
+// knownFailure returns the failure so far. Unlike Check, it looks for no new failure.
+func (s *Session) knownFailure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	return errors.Is(s.failure, errIgnoredFailure)
+	return s.failure
 }
 
 // SavepointCount returns how many savepoints the session has set. It does not count checkpoints, which batches do not

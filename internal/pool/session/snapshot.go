@@ -110,10 +110,7 @@ func (s *Session) Adapt(patience time.Duration) {
 
 // NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
 func (s *Session) NeededIsolation() sql.IsolationLevel {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	if wanted := (*IsolationError)(nil); errors.As(s.failure, &wanted) {
+	if wanted := (*IsolationError)(nil); errors.As(s.knownFailure(), &wanted) {
 		return wanted.Needed
 	}
 

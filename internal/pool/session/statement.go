@@ -146,31 +146,25 @@ type sessionLocks struct {
 	held   []int // for each held lock, the value of writes when it was taken; innermost last
 }
 
-// note records a successful statement, and reports whether it has released a lock that covers writes.
-func (l *sessionLocks) note(effects sqltext.Effects, mayWrite bool) (early bool) {
-	switch last := len(l.held) - 1; {
-	case effects.ReleasesLock && last >= 0:
-		early, l.held = l.writes > l.held[last], l.held[:last]
-	case effects.TakesLock:
-		l.held = append(l.held, l.writes)
-	case mayWrite:
-		l.writes++
-	}
-
-	return early
-}
-
 // noteLocks follows a successful statement. A held lock counts as a leftover of the connection, because the inbox may
 // refuse the statement that releases the lock.
 func (st statement) noteLocks() {
 	s := st.scope.session
-	held := len(s.locks.held)
 
-	if s.locks.note(st.effects, st.mayWrite) {
-		st.scope.handler.NoteEarlyUnlock()
+	switch last := len(s.locks.held) - 1; {
+	case st.effects.ReleasesLock && last >= 0:
+		if s.locks.writes > s.locks.held[last] {
+			st.scope.handler.NoteEarlyUnlock()
+		}
+
+		s.locks.held = s.locks.held[:last]
+		s.tx.Leftovers.Add(-1)
+	case st.effects.TakesLock:
+		s.locks.held = append(s.locks.held, s.locks.writes)
+		s.tx.Leftovers.Add(1)
+	case st.mayWrite:
+		s.locks.writes++
 	}
-
-	s.tx.Leftovers.Add(len(s.locks.held) - held)
 }
 
 // noteFailedLock follows a failed statement. The server may have granted the statement's lock before the failure, for
