@@ -128,8 +128,9 @@ func TestFind_tells_concurrent_handlers_apart(t *testing.T) {
 				started.Done()
 				started.Wait()
 
-				if found := Find(pool); found != h || h.heldByHandlers() != 1 {
-					t.Errorf("handler %d: found %p, and %d connections held", h.number, found, h.heldByHandlers())
+				held, _ := h.countConnections()
+				if found := Find(pool); found != h || held != 1 {
+					t.Errorf("handler %d: found %p, and %d connections held", h.number, found, held)
 				}
 
 				return nil

@@ -77,8 +77,11 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 	held, stuck, isStuck := 0, 0, s.DB.WatchPool()
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
-		noneComing := !s.isLentToOthers()
-		held, stuck = countIf(held, s.handlersHoldAll(pool) && noneComing), countIf(stuck, isStuck() && noneComing)
+		exhausted := pool.IsExhausted == nil || pool.IsExhausted()
+		kept, anyComing := s.countConnections()
+
+		held = countIf(held, exhausted && pool.Size > 0 && kept >= pool.Size && !anyComing)
+		stuck = countIf(stuck, isStuck() && !anyComing)
 
 		switch {
 		case held >= starvedChecks:
@@ -132,38 +135,25 @@ func countIf(series int, found bool) int {
 	return series + 1
 }
 
-// handlersHoldAll reports whether handlers account for all connections of a pool.
-func (h *Handler) handlersHoldAll(pool Pool) bool {
-	exhausted := pool.IsExhausted == nil || pool.IsExhausted()
-
-	return exhausted && pool.Size > 0 && h.heldByHandlers() >= pool.Size
-}
-
-// heldByHandlers counts the pool's connections that no handler can give back before it gets another connection: the
-// connection of each transaction, and the borrowed connections of waiting handlers.
-func (h *Handler) heldByHandlers() (held int) {
+// countConnections counts the pool's connections that no handler can give back before it gets another connection: the
+// connection of each transaction, and the borrowed connections of waiting handlers. anyComing reports whether another handler is
+// using a second connection, which it will give back.
+func (h *Handler) countConnections() (kept int, anyComing bool) {
 	for other := range running.all() {
 		if other.DB.Pool.DB != h.DB.Pool.DB {
 			continue
 		}
 
-		if held++; other.waiting.Load() {
-			held += int(other.borrowed.Load())
+		kept++
+
+		if borrowed := int(other.borrowed.Load()); other.waiting.Load() {
+			kept += borrowed
+		} else if borrowed > 0 {
+			anyComing = true
 		}
 	}
 
-	return held
-}
-
-// isLentToOthers reports whether another handler is using a second connection of the pool, which it will give back.
-func (h *Handler) isLentToOthers() bool {
-	for other := range running.all() {
-		if other.DB.Pool.DB == h.DB.Pool.DB && other.borrowed.Load() > 0 && !other.waiting.Load() {
-			return true
-		}
-	}
-
-	return false
+	return kept, anyComing
 }
 
 // BackendID returns the server's id of a connection for [Statement.Watch], or 0 if the server has no such ids.
