@@ -7,6 +7,7 @@
 package eventid
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -34,9 +35,5 @@ func Known(msg *message.Message) string { return producer.Find(msg.Metadata, msg
 
 // KnownSource returns the source of a CloudEvent in binary or structured mode, and otherwise the subscribed topic.
 func KnownSource(msg *message.Message) string {
-	if source := producer.Find(msg.Metadata, msg.Payload).Source; source != "" {
-		return source
-	}
-
-	return message.SubscribeTopicFromCtx(msg.Context())
+	return cmp.Or(producer.Find(msg.Metadata, msg.Payload).Source, message.SubscribeTopicFromCtx(msg.Context()))
 }
