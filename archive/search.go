@@ -98,7 +98,7 @@ func (s *search) list(ctx context.Context, f folder) (objects []object, folders 
 
 	for {
 		found, err := list.Next(ctx)
-		if errors.Is(err, io.EOF) {
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
 			break
 		}
 

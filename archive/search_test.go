@@ -3,12 +3,16 @@ package archive_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"gocloud.dev/blob"
+	"gocloud.dev/blob/driver"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/archive"
@@ -176,6 +180,26 @@ func TestAnObjectThatIsDeletedDuringASearchIsNoError(t *testing.T) {
 	if rows != 1 {
 		t.Errorf("%d rows, want 1", rows)
 	}
+}
+
+// cutOff is a bucket whose server closes the connection before it answers a listing.
+type cutOff struct{ driver.Bucket }
+
+func (cutOff) ListPaged(context.Context, *driver.ListOptions) (*driver.ListPage, error) {
+	return nil, &url.Error{Op: "Get", URL: "bucket", Err: io.EOF}
+}
+
+func (cutOff) Close() error { return nil }
+
+func TestAListingThatIsCutOffIsAnError(t *testing.T) {
+	t.Parallel()
+
+	_, errs := found(t, archiveIn(t, closing(t, blob.NewBucket(cutOff{}))), archive.Query{})
+	if len(errs) != 1 {
+		t.Fatalf("got the errors %v, want one error", errs)
+	}
+
+	requireNames(t, errs[0], "listing", "EOF")
 }
 
 func TestDamagedObjects(t *testing.T) {
