@@ -262,13 +262,3 @@ func (c *connection) pauses() backoff.BackOff {
 
 	return pauses
 }
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

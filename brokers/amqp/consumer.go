@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -206,7 +207,7 @@ func (c *consumer) reopen(ctx context.Context) (link, bool) {
 	pauses := c.connection.pauses()
 	logged := ""
 
-	for pause := reopenPause; sleep(ctx, pause); pause = pauses.NextBackOff() {
+	for pause := reopenPause; wait.Sleep(ctx, pause); pause = pauses.NextBackOff() {
 		l, err := c.open(ctx)
 		if err == nil {
 			c.health.Regained()
@@ -289,22 +290,17 @@ func (c *consumer) watch(ctx context.Context, l link) {
 
 // feed returns true if the Subscribe ends, and false if the channel is lost or the server cancels the consumer.
 func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool {
-	for {
-		select {
-		case <-ctx.Done():
-			return true
-		default:
-		}
-
+	for ctx.Err() == nil {
 		select {
 		case delivered, ok := <-l.deliveries:
 			if !ok || !src.Add(src.Prepare(c.delivery(delivered))) {
 				return ctx.Err() != nil
 			}
 		case <-ctx.Done():
-			return true
 		}
 	}
+
+	return true
 }
 
 // end lets running handlers finish. If there is an order, the consumer is not cancelled before, so that no other

@@ -15,6 +15,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -191,24 +192,18 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 		return errClosed
 	}
 
-	if err := s.monitor.Err(); err != nil {
+	err := s.monitor.Err()
+	if err == nil {
+		err = wait.Answer(ctx, "the server does not answer", func() error {
+			return s.connection.try(ctx, func(*amqp.Channel) error { return nil })
+		})
+	}
+
+	if err != nil {
 		return fmt.Errorf("amqp: %w", err)
 	}
 
-	answer := make(chan error, 1)
-
-	go func() { answer <- s.connection.try(ctx, func(*amqp.Channel) error { return nil }) }() // the client's calls take no context
-
-	select {
-	case err := <-answer:
-		if err != nil {
-			return fmt.Errorf("amqp: %w", err)
-		}
-
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("amqp: the server does not answer: %w", ctx.Err())
-	}
+	return nil
 }
 
 // Close ends all subscriptions, as described in the package documentation, and then closes the connection.

@@ -13,6 +13,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -203,7 +204,7 @@ func (t *topology) watch(ctx context.Context, results chan<- error) {
 	interval := t.checkInterval
 	t.mu.Unlock()
 
-	for sleep(ctx, interval) {
+	for wait.Sleep(ctx, interval) {
 		select {
 		case results <- t.restoreRoute(ctx):
 		case <-ctx.Done():

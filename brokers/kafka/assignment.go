@@ -11,6 +11,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 var (
@@ -113,11 +114,7 @@ func (a *assignment) openSources(session sarama.ConsumerGroupSession, partitions
 	for i, partition := range partitions {
 		opts[i].Mark = func(next int64) {
 			session.MarkOffset(a.topic, partition, next, string(a.stamp))
-
-			select {
-			case a.marked <- struct{}{}:
-			default:
-			}
+			wait.Signal(a.marked)
 		}
 	}
 
@@ -238,13 +235,7 @@ func (a *assignment) feed(
 	ended := session.Context().Done()
 	invalid := claim.InitialOffset() < 0 // the group has no offset, or one that is out of range
 
-	for {
-		select {
-		case <-ended: // check first: select would choose at random
-			return
-		default:
-		}
-
+	for session.Context().Err() == nil { // check first: select would choose at random
 		select {
 		case record, ok := <-records:
 			if !ok {
@@ -292,10 +283,7 @@ func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.Con
 			a.logClientError(fmt.Errorf("committing the group's first offset of partition %d: %w", claim.Partition(), err))
 		}
 
-		select {
-		case <-time.After(a.config.ReconnectRetrySleep):
-		case <-session.Context().Done():
-		}
+		wait.Sleep(session.Context(), a.config.ReconnectRetrySleep)
 	}
 
 	return first

@@ -14,6 +14,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 // consumer is one Subscribe.
@@ -62,21 +63,12 @@ func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields water
 
 // run consumes until the Subscribe ends, with a new client whenever the consumer group fails.
 func (c *consumer) run(ctx context.Context, client sarama.Client) {
-	for {
-		if client != nil {
+	c.consume(ctx, client)
+
+	for wait.Sleep(ctx, c.config.ReconnectRetrySleep) { // at once with NoSleep, which is negative
+		if client := c.connect(ctx); client != nil {
 			c.consume(ctx, client)
 		}
-
-		select {
-		case <-time.After(c.config.ReconnectRetrySleep): // at once with NoSleep, which is negative
-		case <-ctx.Done():
-		}
-
-		if ctx.Err() != nil {
-			return
-		}
-
-		client = c.connect(ctx)
 	}
 }
 

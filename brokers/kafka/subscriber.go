@@ -17,6 +17,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -269,16 +270,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 		return nil
 	}
 
-	answer := make(chan error, 1)
-
-	go func() { answer <- s.ping() }() // sarama's calls take no context
-
-	select {
-	case err := <-answer:
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("kafka: no broker answers: %w", ctx.Err())
-	}
+	return wait.Answer(ctx, "kafka: no broker answers", s.ping)
 }
 
 func (s *Subscriber) ping() error {

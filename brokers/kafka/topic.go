@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 const (
@@ -53,9 +55,7 @@ func createTopic(ctx context.Context, client sarama.Client, topic string) error 
 			return nil
 		}
 
-		select {
-		case <-time.After(creationPause):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, creationPause) {
 			return fmt.Errorf("waiting for the new topic %q: %w", topic, errors.Join(ctx.Err(), err))
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 // watchInterval is how often a session checks its topic.
@@ -58,13 +60,7 @@ func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState
 func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 	ctx := session.Context()
 
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(watchInterval):
-		}
-
+	for wait.Sleep(ctx, watchInterval) {
 		state, err := a.fetchState(session)
 
 		switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 const (
@@ -101,7 +102,7 @@ func (c *consumer) trackDelivery(msg *nats.Msg, meta *nats.MsgMetadata) (overtak
 
 	switch {
 	case began:
-		signal(c.linked)
+		wait.Signal(c.linked)
 	case gap && c.catchUp.isRunning():
 		c.endCatchUp()
 
@@ -122,7 +123,7 @@ func (c *consumer) finishArrival() {
 func (c *consumer) endCatchUp() {
 	c.backlog = append(c.backlog, c.catchUp.release()...)
 
-	signal(c.arrived)
+	wait.Signal(c.arrived)
 }
 
 // runCatchUps completes each catch-up that trackDelivery begins, until ctx ends.
@@ -157,9 +158,7 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep the order of their keys", c.fields)
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pause) {
 			return
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
@@ -132,23 +133,13 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	answer := make(chan error, 1)
-
-	go func() {
-		err := checkConnected(conn)
-		if err == nil {
-			err = conn.FlushWithContext(ctx)
+	return wait.Answer(ctx, "waiting for the server", func() error {
+		if err := checkConnected(conn); err != nil {
+			return err
 		}
 
-		answer <- err
-	}()
-
-	select {
-	case err := <-answer:
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("waiting for the server: %w", ctx.Err())
-	}
+		return conn.FlushWithContext(ctx)
+	})
 }
 
 // withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied request.

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
 const (
@@ -56,10 +57,8 @@ func (s *Subscriber) outlastElection(ctx context.Context, topic string, attempt 
 				watermill.LogFields{"topic": topic, "err": err.Error()})
 		}
 
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, electionPause) {
 			return fmt.Errorf("%w while JetStream was unavailable: %w", ctx.Err(), err)
-		case <-time.After(electionPause):
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package prefetch
 
-import "github.com/watermill-inbox/inbox/internal/core/ordering"
+import (
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
+	"github.com/watermill-inbox/inbox/internal/core/ordering"
+)
 
 // SourceOptions are the options of a [Source].
 type SourceOptions struct {
@@ -159,10 +162,7 @@ func (src *Source) doneRunning() {
 		return
 	}
 
-	select {
-	case src.freed <- struct{}{}:
-	default:
-	}
+	wait.Signal(src.freed)
 
 	if src.running == 0 {
 		close(src.idle)

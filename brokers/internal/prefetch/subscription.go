@@ -8,6 +8,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
@@ -79,7 +80,7 @@ func (s *Subscription) Close() {
 	s.keys.stopTimers()
 	s.mu.Unlock()
 
-	s.signal()
+	wait.Signal(s.wake)
 	s.running.Wait()
 }
 
@@ -191,7 +192,7 @@ func (s *Subscription) schedule(e *Entry) {
 	default:
 		e.state = ready
 		s.ready = append(s.ready, e)
-		s.signal()
+		wait.Signal(s.wake)
 	}
 }
 
@@ -201,13 +202,6 @@ func (s *Subscription) dispatchNext(key string, p *ordering.Ticket) {
 	defer s.mu.Unlock()
 
 	s.schedule(s.keys.releaseNext(key, p))
-}
-
-func (s *Subscription) signal() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }
 
 // remove takes an entry out of the window.
@@ -220,10 +214,6 @@ func (s *Subscription) remove(e *Entry) {
 func (s *Subscription) unblock() {
 	for src := range s.blocked {
 		delete(s.blocked, src)
-
-		select {
-		case src.room <- struct{}{}:
-		default:
-		}
+		wait.Signal(src.room)
 	}
 }
