@@ -41,10 +41,10 @@ type dialing struct {
 }
 
 // newConnection does not connect yet.
-func newConnection(config wmamqp.ConnectionConfig, opts []clientConfig, logger watermill.LoggerAdapter) (*connection, error) {
+func newConnection(config wmamqp.ConnectionConfig, set settings, logger watermill.LoggerAdapter) (*connection, error) {
 	config.AmqpConfig = reusable(config) // a copy, for the options to change
 
-	if err := configureClient(config.AmqpConfig, opts); err != nil {
+	if err := set.ConfigureClient(config.AmqpConfig); err != nil {
 		return nil, err
 	}
 

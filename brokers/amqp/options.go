@@ -1,7 +1,6 @@
 package amqp
 
 import (
-	"errors"
 	"math"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -16,11 +15,7 @@ type SubscriberOption interface {
 	apply(*settings) error
 }
 
-type settings struct {
-	prefetch.Settings
-	logger watermill.LoggerAdapter
-	client []clientConfig
-}
+type settings = prefetch.Config[amqp.Config]
 
 type option func(*settings) error
 
@@ -54,15 +49,7 @@ func WithOrderingKey(fn func(*message.Message) string) SubscriberOption {
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
 // argument for [NewSubscriber]. A nil logger is an error.
 func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
-	return option(func(s *settings) error {
-		if logger == nil {
-			return errors.New("WithLogger: the logger is nil")
-		}
-
-		s.logger = logger
-
-		return nil
-	})
+	return option(func(s *settings) error { return s.SetLogger(logger) })
 }
 
 // ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
@@ -71,28 +58,9 @@ type ClientOption interface {
 	SubscriberOption
 }
 
-// clientConfig is a function from WithClientConfig.
-type clientConfig func(*amqp.Config)
-
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS certificates. fn runs
 // once, after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an
 // error.
 func WithClientConfig(fn func(*amqp.Config)) ClientOption {
-	return option(func(s *settings) error {
-		s.client = append(s.client, fn)
-
-		return nil
-	})
-}
-
-func configureClient(config *amqp.Config, opts []clientConfig) error {
-	for _, configure := range opts {
-		if configure == nil {
-			return errors.New("WithClientConfig: the function is nil")
-		}
-
-		configure(config)
-	}
-
-	return nil
+	return option(func(s *settings) error { return s.AddClientConfig(fn) })
 }

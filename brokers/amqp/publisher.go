@@ -47,7 +47,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	conn, err := newConnection(wmamqp.ConnectionConfig{AmqpURI: url}, set.client, watermill.NopLogger{})
+	conn, err := newConnection(wmamqp.ConnectionConfig{AmqpURI: url}, set, watermill.NopLogger{})
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}

@@ -55,7 +55,7 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	logger = cmp.Or[watermill.LoggerAdapter](set.logger, logger, watermill.NopLogger{})
+	logger = cmp.Or[watermill.LoggerAdapter](set.Logger, logger, watermill.NopLogger{})
 
 	if err := validate(config); err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
@@ -73,7 +73,7 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 		set.OrderingKey = func(*message.Message) string { return "all" } // so that a failing message is retained
 	}
 
-	conn, err := newConnection(config.Connection, set.client, logger)
+	conn, err := newConnection(config.Connection, set, logger)
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)
 	}

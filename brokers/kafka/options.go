@@ -17,9 +17,7 @@ type SubscriberOption interface {
 }
 
 type settings struct {
-	prefetch.Settings
-	logger    watermill.LoggerAdapter
-	client    []clientConfig
+	prefetch.Config[sarama.Config]
 	isolation sarama.IsolationLevel
 }
 
@@ -70,15 +68,7 @@ func WithReadUncommitted() SubscriberOption {
 // WithLogger sets the subscriber's logger. The default is slog.Default for [NewDurableSubscriber], and the logger
 // argument for [NewSubscriber]. A nil logger is an error.
 func WithLogger(logger watermill.LoggerAdapter) SubscriberOption {
-	return option(func(s *settings) error {
-		if logger == nil {
-			return errors.New("WithLogger: the logger is nil")
-		}
-
-		s.logger = logger
-
-		return nil
-	})
+	return option(func(s *settings) error { return s.SetLogger(logger) })
 }
 
 // ClientOption is an option of [NewDurablePublisher]: [WithClientConfig] or [WithOrderingKey]. It is also a [SubscriberOption].
@@ -87,29 +77,18 @@ type ClientOption interface {
 	SubscriberOption
 }
 
-// clientConfig is a function from WithClientConfig.
-type clientConfig func(*sarama.Config)
-
 // WithClientConfig lets fn change the client library's configuration, for example to set TLS and SASL. fn runs once,
 // after the defaults are set. By default, the configuration stays as the constructor has made it. A nil fn is an error,
 // and so is setting Net.TLS.Config without Net.TLS.Enable.
 func WithClientConfig(fn func(*sarama.Config)) ClientOption {
-	return option(func(s *settings) error {
-		s.client = append(s.client, fn)
-
-		return nil
-	})
+	return option(func(s *settings) error { return s.AddClientConfig(fn) })
 }
 
-func configureClient(config *sarama.Config, opts []clientConfig) error {
+func configureClient(config *sarama.Config, set settings) error {
 	tlsBefore := config.Net.TLS.Config
 
-	for _, configure := range opts {
-		if configure == nil {
-			return errors.New("WithClientConfig: the function is nil")
-		}
-
-		configure(config)
+	if err := set.ConfigureClient(config); err != nil {
+		return err
 	}
 
 	if config.Net.TLS.Config != tlsBefore && config.Net.TLS.Config != nil && !config.Net.TLS.Enable {

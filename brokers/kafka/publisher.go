@@ -55,7 +55,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	config.Metadata.RefreshFrequency = time.Minute // so that all publishers soon agree on a key's partition
 	setPresetDefaults(config)
 
-	if err := configureClient(config, set.client); err != nil {
+	if err := configureClient(config, set); err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 

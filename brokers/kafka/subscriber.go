@@ -56,22 +56,20 @@ var (
 func NewSubscriber(
 	config wmkafka.SubscriberConfig, logger watermill.LoggerAdapter, opts ...SubscriberOption,
 ) (*Subscriber, error) {
-	set, err := prefetch.Configure(settings{
-		Settings:  prefetch.Settings{Prefetch: prefetch.DefaultPrefetch},
-		isolation: sarama.ReadCommitted,
-	}, opts, SubscriberOption.apply)
+	set, err := prefetch.Configure(settings{isolation: sarama.ReadCommitted}, opts, SubscriberOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 
-	logger = cmp.Or[watermill.LoggerAdapter](set.logger, logger, watermill.NopLogger{})
+	set.Prefetch = cmp.Or(set.Prefetch, prefetch.DefaultPrefetch)
+	logger = cmp.Or[watermill.LoggerAdapter](set.Logger, logger, watermill.NopLogger{})
 
 	setDefaults(&config)
 
 	client := *config.OverwriteSaramaConfig // a copy, since the caller may share its configuration
 	config.OverwriteSaramaConfig = &client
 
-	if err := configureClient(&client, set.client); err != nil {
+	if err := configureClient(&client, set); err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 

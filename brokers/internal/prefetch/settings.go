@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
@@ -59,6 +60,44 @@ func (s *Settings) SetOrderingKey(fn OrderingKey) error {
 	}
 
 	s.OrderingKey = fn
+
+	return nil
+}
+
+// Config has the options that all brokers share. C is the configuration of the broker's client.
+type Config[C any] struct {
+	Settings
+	Logger watermill.LoggerAdapter // nil: not set
+	Client []func(*C)
+}
+
+// SetLogger implements WithLogger.
+func (c *Config[C]) SetLogger(logger watermill.LoggerAdapter) error {
+	if logger == nil {
+		return errors.New("WithLogger: the logger is nil")
+	}
+
+	c.Logger = logger
+
+	return nil
+}
+
+// AddClientConfig implements WithClientConfig. [Config.ConfigureClient] refuses a nil fn.
+func (c *Config[C]) AddClientConfig(fn func(*C)) error {
+	c.Client = append(c.Client, fn)
+
+	return nil
+}
+
+// ConfigureClient calls the functions from WithClientConfig, in order.
+func (c *Config[C]) ConfigureClient(client *C) error {
+	for _, configure := range c.Client {
+		if configure == nil {
+			return errors.New("WithClientConfig: the function is nil")
+		}
+
+		configure(client)
+	}
 
 	return nil
 }
