@@ -16,7 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
-	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var errClosed = errors.New("amqp: the subscriber is closed")
@@ -141,15 +140,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
-	return bridge.SubscribeWithReadiness(ctx, topic, s.Ready, s.subscribe)
-}
-
-func (s *Subscriber) subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	if s.durable != nil {
-		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
-	}
-
-	return s.startConsumer(ctx, topic)
+	return preset.Subscribe(ctx, topic, s.durable, s.Ready, s.startConsumer)
 }
 
 func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *message.Message, error) {
@@ -178,11 +169,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 func (s *Subscriber) SubscribeInitialize(topic string) error {
 	ctx := context.Background()
 
-	if err := s.newConsumer(ctx, topic).build(ctx); err != nil {
-		return fmt.Errorf("amqp: %w", err)
-	}
-
-	return nil
+	return preset.Wrap("amqp", s.newConsumer(ctx, topic).build(ctx))
 }
 
 // Ready returns nil if the server answers and every subscription is consuming. Use it in a readiness probe, with a deadline
@@ -199,11 +186,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 		})
 	}
 
-	if err != nil {
-		return fmt.Errorf("amqp: %w", err)
-	}
-
-	return nil
+	return preset.Wrap("amqp", err)
 }
 
 // Close ends all subscriptions, as described in the package documentation, and then closes the connection.

@@ -18,7 +18,6 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
-	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 var errClosed = errors.New("kafka: the subscriber is closed")
@@ -154,15 +153,7 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		return nil, errClosed
 	}
 
-	return bridge.SubscribeWithReadiness(ctx, topic, s.Ready, s.subscribe)
-}
-
-func (s *Subscriber) subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
-	if s.durable != nil {
-		return s.durable.SubscribeOnce(ctx, topic, s.startConsumer)
-	}
-
-	return s.startConsumer(ctx, topic)
+	return preset.Subscribe(ctx, topic, s.durable, s.Ready, s.startConsumer)
 }
 
 func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *message.Message, error) {
@@ -242,11 +233,7 @@ func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic s
 		return fmt.Errorf("kafka: cannot connect: %w", err)
 	}
 
-	if err := errors.Join(ensureTopic(ctx, client, topic), client.Close()); err != nil {
-		return fmt.Errorf("kafka: %w", err)
-	}
-
-	return nil
+	return preset.Wrap("kafka", errors.Join(ensureTopic(ctx, client, topic), client.Close()))
 }
 
 // Ready returns nil if every subscription can read its partitions. Use it in a readiness probe, with a deadline in ctx. It
@@ -261,11 +248,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 	}
 
 	if s.subscribed.Load() {
-		if err := s.monitor.Err(); err != nil {
-			return fmt.Errorf("kafka: %w", err)
-		}
-
-		return nil
+		return preset.Wrap("kafka", s.monitor.Err())
 	}
 
 	return wait.Answer(ctx, "kafka: no broker answers", s.ping)

@@ -1,4 +1,4 @@
-// Package preset has the parts that NewDurableSubscriber shares between brokers/amqp, brokers/kafka and brokers/nats.
+// Package preset has the parts that the subscribers and presets of brokers/amqp, brokers/kafka and brokers/nats share.
 package preset
 
 import (
@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // Prefetch is the presets' default for WithPrefetch. Every running handler holds a database connection, and a sql.DB
@@ -58,4 +60,27 @@ func (c *Consumer) SubscribeOnce(ctx context.Context, topic string, subscribe Su
 	c.topics[topic] = ctx
 
 	return messages, nil
+}
+
+// Subscribe calls start, and tells the inbox's heartbeats to ask ready about the subscription. consumer is nil unless the
+// subscriber is a preset, which subscribes with [Consumer.SubscribeOnce].
+func Subscribe(
+	ctx context.Context, topic string, consumer *Consumer, ready func(context.Context) error, start SubscribeFunc,
+) (<-chan *message.Message, error) {
+	return bridge.SubscribeWithReadiness(ctx, topic, ready, func(ctx context.Context, topic string) (<-chan *message.Message, error) {
+		if consumer == nil {
+			return start(ctx, topic)
+		}
+
+		return consumer.SubscribeOnce(ctx, topic, start)
+	})
+}
+
+// Wrap puts the name of a broker's package before an error. It returns nil for nil.
+func Wrap(broker string, err error) error {
+	if err == nil {
+		return nil
+	}
+
+	return fmt.Errorf("%s: %w", broker, err)
 }
