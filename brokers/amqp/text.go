@@ -1,11 +1,10 @@
 package amqp
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"math"
+	"math/big"
 	"strconv"
 	"strings"
 	"time"
@@ -23,42 +22,22 @@ func text(value any) string {
 		return v
 	case []byte:
 		return string(v)
-	case bool:
-		return strconv.FormatBool(v)
-	case float32:
-		return strconv.FormatFloat(float64(v), 'g', -1, 32)
-	case float64:
-		return strconv.FormatFloat(v, 'g', -1, 64)
 	case amqp.Decimal:
 		return decimalText(v)
 	case time.Time:
 		return timeText(v)
 	case amqp.Table, []any:
 		return jsonText(v)
-	default: // integers
+	default: // booleans, integers and floats
 		return fmt.Sprint(v)
 	}
 }
 
 // decimalText formats Value / 10^Scale exactly.
 func decimalText(d amqp.Decimal) string {
-	sign, digits := "", strconv.FormatInt(int64(d.Value), 10)
-	if d.Value < 0 {
-		sign, digits = "-", digits[1:]
-	}
+	divisor := new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(d.Scale)), nil)
 
-	scale := int(d.Scale)
-	if scale == 0 {
-		return sign + digits
-	}
-
-	if missing := scale + 1 - len(digits); missing > 0 {
-		digits = strings.Repeat("0", missing) + digits
-	}
-
-	point := len(digits) - scale
-
-	return sign + digits[:point] + "." + digits[point:]
+	return new(big.Rat).SetFrac(big.NewInt(int64(d.Value)), divisor).FloatString(int(d.Scale))
 }
 
 // timeText formats a time in RFC 3339, or as seconds since 1970 if its year has no such form, for example because a
@@ -74,7 +53,7 @@ func timeText(t time.Time) string {
 }
 
 func jsonText(value any) string {
-	var b bytes.Buffer
+	var b strings.Builder
 
 	encoder := json.NewEncoder(&b)
 	encoder.SetEscapeHTML(false)
@@ -109,10 +88,12 @@ func jsonValue(value any) any {
 		}
 
 		return string(v)
-	case float32:
-		return jsonFloat(float64(v), v)
-	case float64:
-		return jsonFloat(v, v)
+	case float32, float64:
+		if _, err := json.Marshal(v); err != nil { // NaN or infinite
+			return text(v)
+		}
+
+		return v
 	case amqp.Decimal:
 		return json.Number(decimalText(v))
 	case time.Time:
@@ -120,12 +101,4 @@ func jsonValue(value any) any {
 	default: // nil, strings, booleans, integers
 		return v
 	}
-}
-
-func jsonFloat(v float64, original any) any {
-	if math.IsNaN(v) || math.IsInf(v, 0) {
-		return text(original)
-	}
-
-	return original
 }
