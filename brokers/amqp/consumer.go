@@ -119,56 +119,50 @@ func (c *consumer) buildConfigured(channel *amqp.Channel) error {
 	return c.config.TopologyBuilder.BuildTopology(channel, c.params, c.config, c.logger)
 }
 
-// openChannel declares the topology, and returns a channel to consume on.
-func (c *consumer) openChannel(ctx context.Context) (*amqp.Channel, error) {
+// open declares the topology, and starts consuming on a new channel.
+func (c *consumer) open(ctx context.Context) (link, error) {
 	if c.topology != nil {
 		if err := c.topology.ensure(ctx); err != nil {
-			return nil, err
+			return link{}, err
 		}
 
 		c.topology.logWeaknesses()
-
-		return c.connection.channel(ctx)
 	}
 
 	channel, err := c.connection.channel(ctx)
 	if err != nil {
-		return nil, err
-	}
-
-	if err := c.buildConfigured(channel); err != nil { // on the same channel, which remembers a name that the server chose
-		_ = channel.Close()
-
-		return nil, err
-	}
-
-	return channel, nil
-}
-
-func (c *consumer) open(ctx context.Context) (link, error) {
-	channel, err := c.openChannel(ctx)
-	if err != nil {
 		return link{}, err
 	}
 
+	l, err := c.startOn(channel)
+	if err != nil {
+		_ = channel.Close()
+	}
+
+	return l, err
+}
+
+func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
+	if c.topology == nil {
+		if err := c.buildConfigured(channel); err != nil { // on the same channel, which remembers a name that the server chose
+			return link{}, err
+		}
+	}
+
 	consume := c.config.Consume
-	l := link{channel: channel, tag: consume.Consumer, lost: channel.NotifyClose(make(chan *amqp.Error, 1))}
+	l = link{channel: channel, tag: consume.Consumer, lost: channel.NotifyClose(make(chan *amqp.Error, 1))}
 
 	if l.tag == "" {
 		l.tag = "watermill-" + watermill.NewShortUUID()
 	}
 
 	if err := channel.Qos(c.settings.Prefetch, consume.Qos.PrefetchSize, consume.Qos.Global); err != nil {
-		_ = channel.Close()
-
 		return link{}, fmt.Errorf("setting Config.Consume.Qos, with prefetch %d: %w", c.settings.Prefetch, err)
 	}
 
 	l.deliveries, err = channel.Consume(
 		c.params.QueueName, l.tag, false, consume.Exclusive, consume.NoLocal, consume.NoWait, consume.Arguments)
 	if err != nil {
-		_ = channel.Close()
-
 		return link{}, fmt.Errorf("consuming from queue %q: %w", c.params.QueueName, err)
 	}
 
