@@ -246,11 +246,7 @@ func (c *connection) close() error {
 
 // pauses returns the pauses between attempts to reconnect.
 func (c *connection) pauses() backoff.BackOff {
-	config := c.config.Reconnect
-	if config == nil {
-		config = wmamqp.DefaultReconnectConfig()
-	}
-
+	config := cmp.Or(c.config.Reconnect, wmamqp.DefaultReconnectConfig())
 	pauses := &backoff.ExponentialBackOff{
 		InitialInterval:     config.BackoffInitialInterval,
 		RandomizationFactor: config.BackoffRandomizationFactor,

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"errors"
 	"reflect"
 
@@ -52,10 +53,7 @@ func (m Marshaler) Unmarshal(delivery amqp.Delivery) (*message.Message, error) {
 		return nil, ErrNoDelivery
 	}
 
-	uuidKey := m.MessageUUIDHeaderKey
-	if uuidKey == "" {
-		uuidKey = wmamqp.DefaultMessageUUIDHeaderKey
-	}
+	uuidKey := cmp.Or(m.MessageUUIDHeaderKey, wmamqp.DefaultMessageUUIDHeaderKey)
 
 	// Before PreprocessDelivery, as in the embedded marshaler.
 	uuid := text(delivery.Headers[uuidKey])

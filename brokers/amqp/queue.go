@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -67,9 +68,7 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 				return q, err
 			}
 
-			if firstRefusal == nil {
-				firstRefusal = err
-			}
+			firstRefusal = cmp.Or(firstRefusal, err)
 
 			d, ok := parseDifference(err)
 			if compared = compared || d.property != ""; !ok {

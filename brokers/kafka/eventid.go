@@ -1,6 +1,8 @@
 package kafka
 
 import (
+	"cmp"
+
 	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -25,11 +27,7 @@ func EventID(msg *message.Message) string {
 // It returns "" for a message without any of these ids, so the inbox does not handle it.
 func DebeziumEventID(msg *message.Message) string {
 	// In this order, because a handler may copy the header "id" to several outputs, which have UUIDs of their own.
-	if id := bridge.DefaultEventID(msg); id != "" {
-		return id
-	}
-
-	return msg.Metadata["id"]
+	return cmp.Or(bridge.DefaultEventID(msg), msg.Metadata["id"])
 }
 
 // Coordinates is a function for inbox.WithEventID. It returns a message's coordinates in Kafka,

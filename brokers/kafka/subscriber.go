@@ -97,21 +97,10 @@ func NewSubscriber(
 
 // setDefaults sets the defaults of Watermill's subscriber.
 func setDefaults(config *wmkafka.SubscriberConfig) {
-	if config.OverwriteSaramaConfig == nil {
-		config.OverwriteSaramaConfig = wmkafka.DefaultSaramaSubscriberConfig()
-	}
-
-	if config.NackResendSleep == 0 {
-		config.NackResendSleep = 100 * time.Millisecond
-	}
-
-	if config.ReconnectRetrySleep == 0 {
-		config.ReconnectRetrySleep = time.Second
-	}
-
-	if config.Unmarshaler == nil {
-		config.Unmarshaler = wmkafka.DefaultMarshaler{}
-	}
+	config.OverwriteSaramaConfig = cmp.Or(config.OverwriteSaramaConfig, wmkafka.DefaultSaramaSubscriberConfig())
+	config.NackResendSleep = cmp.Or(config.NackResendSleep, 100*time.Millisecond)
+	config.ReconnectRetrySleep = cmp.Or(config.ReconnectRetrySleep, time.Second)
+	config.Unmarshaler = cmp.Or[wmkafka.Unmarshaler](config.Unmarshaler, wmkafka.DefaultMarshaler{})
 
 	if config.OTELEnabled && config.Tracer == nil { //nolint:staticcheck // deprecated, and still honoured
 		config.Tracer = wmkafka.NewOTELSaramaTracer()

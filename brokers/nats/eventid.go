@@ -1,6 +1,8 @@
 package nats
 
 import (
+	"cmp"
+
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/bridge"
@@ -9,11 +11,7 @@ import (
 // EventID is a function for inbox.WithEventID. It returns the id that the inbox uses by default (metadata "event_id",
 // the CloudEvents id, the UUID, which can be Nats-Msg-Id), or the message's [Coordinates] if it has none of them.
 func EventID(msg *message.Message) string {
-	if id := bridge.DefaultEventID(msg); id != "" {
-		return id
-	}
-
-	return Coordinates(msg)
+	return cmp.Or(bridge.DefaultEventID(msg), Coordinates(msg))
 }
 
 // MessageID is a function for inbox.WithEventID. It returns the id that the unmarshalers of this package found:
