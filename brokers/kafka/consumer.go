@@ -10,7 +10,6 @@ import (
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
-	wmkafka "github.com/ThreeDotsLabs/watermill-kafka/v3/pkg/kafka"
 
 	"github.com/watermill-inbox/inbox/brokers/internal/health"
 	"github.com/watermill-inbox/inbox/brokers/internal/prefetch"
@@ -19,15 +18,13 @@ import (
 
 // consumer is one Subscribe.
 type consumer struct {
-	config       wmkafka.SubscriberConfig
+	*Subscriber
 	topic        string
 	subscription *prefetch.Subscription
-	logger       watermill.LoggerAdapter
 	fields       watermill.LogFields
 	values       context.Context // provides the values of messages' contexts
-	preset       bool
 
-	keyPartitions *keyPartitions
+	keyPartitions keyPartitions
 
 	health     *health.Subscription
 	errorKinds errorKinds
@@ -41,13 +38,10 @@ const minDistance = 1 << 14
 
 func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields watermill.LogFields) *consumer {
 	return &consumer{
-		config:        s.config,
-		topic:         topic,
-		preset:        s.durable != nil,
-		logger:        s.logger,
-		fields:        fields,
-		values:        context.WithoutCancel(ctx),
-		keyPartitions: newKeyPartitions(),
+		Subscriber: s,
+		topic:      topic,
+		fields:     fields,
+		values:     context.WithoutCancel(ctx),
 		subscription: prefetch.New(prefetch.Options{
 			Prefetch:       s.settings.Prefetch,
 			Distance:       max(minDistance, 4*s.settings.Prefetch),

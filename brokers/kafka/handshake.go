@@ -21,16 +21,11 @@ type handshakeGuard struct {
 	dial    func(network, addr string) (net.Conn, error)
 	timeout time.Duration
 
-	mu          sync.Mutex
-	silentUntil map[string]time.Time // by address
+	silentUntil sync.Map // a time.Time by address
 }
 
 func (g *handshakeGuard) Dial(network, addr string) (net.Conn, error) {
-	g.mu.Lock()
-	silent := time.Now().Before(g.silentUntil[addr])
-	g.mu.Unlock()
-
-	if silent {
+	if until, ok := g.silentUntil.Load(addr); ok && time.Now().Before(until.(time.Time)) {
 		return nil, fmt.Errorf("broker %s did not answer within %s", addr, g.timeout)
 	}
 
@@ -50,14 +45,7 @@ func (g *handshakeGuard) Dial(network, addr string) (net.Conn, error) {
 }
 
 func (g *handshakeGuard) markSilent(addr string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-
-	if g.silentUntil == nil {
-		g.silentUntil = make(map[string]time.Time)
-	}
-
-	g.silentUntil[addr] = time.Now().Add(g.timeout)
+	g.silentUntil.Store(addr, time.Now().Add(g.timeout))
 }
 
 // guardedConn stops its deadline at the first answer.

@@ -16,8 +16,6 @@ var errSplitKey = errors.New("kafka: one ordering key arrived on two partitions"
 // keyPartitions remembers the partitions of recent ordering keys, in 64 kB. A key replaces any other key in its slot, which
 // can only delay a detection. It is safe for concurrent use.
 type keyPartitions struct {
-	seed maphash.Seed
-
 	mu    sync.Mutex
 	found bool
 	slots [4096]keyPartition
@@ -28,7 +26,7 @@ type keyPartition struct {
 	partition int32
 }
 
-func newKeyPartitions() *keyPartitions { return &keyPartitions{seed: maphash.MakeSeed()} }
+var keySeed = maphash.MakeSeed()
 
 // observe records the partition of a key. The first time that any key changes its partition, it returns the previous
 // partition and true.
@@ -37,7 +35,7 @@ func (k *keyPartitions) observe(key string, partition int32) (previous int32, sp
 		return 0, false
 	}
 
-	hash := maphash.String(k.seed, key)
+	hash := maphash.String(keySeed, key)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()

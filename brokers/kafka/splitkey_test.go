@@ -8,7 +8,7 @@ import (
 func TestOnlyTheFirstKeyThatChangesItsPartitionIsReported(t *testing.T) {
 	t.Parallel()
 
-	keys := newKeyPartitions()
+	var keys keyPartitions
 
 	for i := range int32(100_000) { // far more keys than slots
 		if _, split := keys.observe(strconv.Itoa(int(i)), i%7); split {

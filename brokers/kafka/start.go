@@ -72,7 +72,7 @@ func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.Con
 	switch {
 	case claim.InitialOffset() == sarama.OffsetNewest:
 		first = a.begin(session, claim)
-	case committed == nil && !a.preset:
+	case committed == nil && a.durable == nil:
 		return 0, nil
 	default:
 		if end > 0 {

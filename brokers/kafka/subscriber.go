@@ -36,7 +36,7 @@ type Subscriber struct {
 	member   sync.Mutex       // locked by the Subscribe that uses Consumer.Group.InstanceId, if that is set
 
 	monitor    health.Monitor
-	subscribed atomic.Bool // a Subscribe has succeeded
+	hasStarted atomic.Bool // a Subscribe has succeeded
 }
 
 type keyed = prefetch.Keyed
@@ -177,7 +177,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 
 	c := s.newConsumer(ctx, topic, fields)
 	c.health = s.monitor.Add(topic, s.logger, fields)
-	s.subscribed.Store(true)
+	s.hasStarted.Store(true)
 
 	run := func(ctx context.Context) {
 		context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
@@ -236,7 +236,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 		return errClosed
 	}
 
-	if s.subscribed.Load() {
+	if s.hasStarted.Load() {
 		return preset.Wrap("kafka", s.monitor.Err())
 	}
 

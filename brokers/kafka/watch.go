@@ -82,7 +82,7 @@ func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 
 // explain names the cause of sarama's "unknown topic" for a preset, which has seen its topic in Subscribe.
 func (c *consumer) explain(err error) error {
-	if c.preset && isUnknownTopic(err) {
+	if c.durable != nil && isUnknownTopic(err) {
 		return fmt.Errorf("%w: %w", errDeleted, err)
 	}
 
