@@ -224,8 +224,7 @@ func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.
 
 // isRemoval reports whether the cause of a session's end says that the group has continued without this member.
 func isRemoval(cause error) bool {
-	return errors.Is(cause, sarama.ErrUnknownMemberId) || errors.Is(cause, sarama.ErrIllegalGeneration) ||
-		errors.Is(cause, sarama.ErrFencedInstancedId)
+	return isAny(cause, sarama.ErrUnknownMemberId, sarama.ErrIllegalGeneration, sarama.ErrFencedInstancedId)
 }
 
 func (a *assignment) feed(

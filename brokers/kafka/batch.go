@@ -1,16 +1,13 @@
 package kafka
 
 import (
-	"errors"
-
 	"github.com/IBM/sarama"
 )
 
 // isBatchRefusal reports whether Kafka has refused a whole batch for its size, or for one of its records. Kafka has then
 // stored none of the records. Unlike Java's producer, sarama does not split such a batch.
 func isBatchRefusal(err error) bool {
-	return errors.Is(err, sarama.ErrMessageSizeTooLarge) || errors.Is(err, sarama.ErrMessageSetSizeTooLarge) ||
-		errors.Is(err, sarama.ErrInvalidRecord)
+	return isAny(err, sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidRecord)
 }
 
 // withoutBatching returns a client with the same connections, whose producers send each record at once and alone.

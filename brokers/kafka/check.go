@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/IBM/sarama"
 )
@@ -42,17 +43,10 @@ func check(client sarama.Client, topic, group string) error {
 }
 
 func forGood(err error) bool {
-	for _, fatal := range []error{
-		sarama.ErrTopicAuthorizationFailed,
-		sarama.ErrGroupAuthorizationFailed,
-		sarama.ErrClusterAuthorizationFailed,
-		sarama.ErrInvalidTopic,
-		sarama.ErrInvalidGroupId,
-	} {
-		if errors.Is(err, fatal) {
-			return true
-		}
-	}
+	return isAny(err, sarama.ErrTopicAuthorizationFailed, sarama.ErrGroupAuthorizationFailed, sarama.ErrClusterAuthorizationFailed,
+		sarama.ErrInvalidTopic, sarama.ErrInvalidGroupId)
+}
 
-	return false
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }

@@ -127,7 +127,7 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 					"the other members of the group support: %w", err)
 			}
 
-			if !errors.Is(err, context.Canceled) && !errors.Is(err, errRecreated) {
+			if !isAny(err, context.Canceled, errRecreated) {
 				c.logLoss("Group consume error", err)
 			}
 

@@ -51,7 +51,7 @@ func (c *consumer) logClientError(err error) {
 		c.refusal.Store(&err)
 	}
 
-	rebalancing := errors.Is(err, sarama.ErrRebalanceInProgress) || errors.Is(err, sarama.ErrIllegalGeneration)
+	rebalancing := isAny(err, sarama.ErrRebalanceInProgress, sarama.ErrIllegalGeneration)
 	if rebalancing || !c.errorKinds.due(err, time.Now()) {
 		c.logger.Debug("A request to Kafka has failed", c.withError(err))
 
