@@ -63,10 +63,7 @@ func (Unmarshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
 		meta = &nats.MsgMetadata{}
 	}
 
-	converted := toWatermill(msg.Header, msg.Data, msg.Subject, coordinates(meta.Stream, meta.Sequence.Stream))
-	markRedelivery(converted, meta.NumDelivered)
-
-	return converted, nil
+	return toWatermill(msg.Header, msg.Data, msg.Subject, coordinates(meta.Stream, meta.Sequence.Stream), meta.NumDelivered), nil
 }
 
 // Unmarshal does the same as [Unmarshaler.Unmarshal].
@@ -80,10 +77,7 @@ func (JetStreamUnmarshaler) Unmarshal(msg jetstream.Msg) (*message.Message, erro
 		meta = &jetstream.MsgMetadata{}
 	}
 
-	converted := toWatermill(msg.Headers(), msg.Data(), msg.Subject(), coordinates(meta.Stream, meta.Sequence.Stream))
-	markRedelivery(converted, meta.NumDelivered)
-
-	return converted, nil
+	return toWatermill(msg.Headers(), msg.Data(), msg.Subject(), coordinates(meta.Stream, meta.Sequence.Stream), meta.NumDelivered), nil
 }
 
 // markRedelivery sets [MetadataRedelivered], or removes a value that the publisher copied from another message.
@@ -101,7 +95,7 @@ func markRedelivery(msg *message.Message, numDelivered uint64) {
 	msg.Metadata.Set(MetadataRedelivered, "true")
 }
 
-func toWatermill(header nats.Header, data []byte, subject, at string) *message.Message {
+func toWatermill(header nats.Header, data []byte, subject, at string, numDelivered uint64) *message.Message {
 	metadata := make(message.Metadata, len(header)+2)
 
 	for key, values := range header {
@@ -123,6 +117,7 @@ func toWatermill(header nats.Header, data []byte, subject, at string) *message.M
 
 	msg := message.NewMessage(uuid, data)
 	msg.Metadata = metadata
+	markRedelivery(msg, numDelivered)
 
 	return msg
 }
