@@ -148,7 +148,6 @@ func (src *Source) removeEntries(which func(*Entry) bool) (taken []*Entry) {
 			e.pauseTimer.Stop()
 		}
 
-		e.state = finished
 		src.s.remove(e)
 		src.s.schedule(src.s.keys.remove(e))
 	}

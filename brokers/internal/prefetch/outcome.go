@@ -34,7 +34,6 @@ func (s *Subscription) acked(e *Entry) {
 	}
 
 	s.remove(e)
-	e.state = finished
 	e.source.finish(e.number)
 	s.schedule(s.keys.remove(e))
 	e.source.doneRunning()
@@ -52,7 +51,7 @@ func (s *Subscription) settle(e *Entry, tell func()) {
 // nacked has the message come again when no other one of its key is out, and then after a pause unless the inbox has refused it.
 func (s *Subscription) nacked(e *Entry, pause time.Duration) {
 	if stall := s.queueAgain(e, pause); stall != nil {
-		s.warnOfStall(e, stall)
+		advice.PrefetchStalled.Log(s.opts.Logger, stall, s.opts.Fields.Add(e.delivery.Fields()))
 	}
 }
 
@@ -113,7 +112,6 @@ func (s *Subscription) afterPause(e *Entry) {
 
 	if e.state == settling {
 		s.remove(e)
-		e.state = finished
 		e.source.doneRunning()
 	}
 }
@@ -137,11 +135,9 @@ func (s *Subscription) withdraw(e *Entry, msg *message.Message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if e.state != running {
-		return
+	if e.state == running {
+		e.putBack(msg)
 	}
-
-	e.putBack(msg)
 }
 
 // putBack makes a running entry wait again, with its message.

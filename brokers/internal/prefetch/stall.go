@@ -1,10 +1,6 @@
 package prefetch
 
-import (
-	"fmt"
-
-	"github.com/watermill-inbox/inbox/internal/advice"
-)
+import "fmt"
 
 // failuresOfAStall is how often in a row a key must have failed before it counts as stalled, so that a single failure in a burst
 // causes no warning.
@@ -31,8 +27,4 @@ func (s *Subscription) noteFailure(e *Entry) error {
 	s.warnedOfStall = true
 
 	return fmt.Errorf("all %d messages in flight have failed or wait for a failed message", e.source.used)
-}
-
-func (s *Subscription) warnOfStall(e *Entry, cause error) {
-	advice.PrefetchStalled.Log(s.opts.Logger, cause, s.opts.Fields.Add(e.delivery.Fields()))
 }

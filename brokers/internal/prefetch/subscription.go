@@ -204,8 +204,9 @@ func (s *Subscription) dispatchNext(key string, p *ordering.Ticket) {
 	s.schedule(s.keys.releaseNext(key, p))
 }
 
-// remove takes an entry out of the window.
+// remove finishes an entry, and takes it out of the window.
 func (s *Subscription) remove(e *Entry) {
+	e.state = finished
 	delete(e.source.entries, e)
 	s.window.free(&e.source.used)
 	s.unblock()
