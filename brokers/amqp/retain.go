@@ -31,11 +31,7 @@ func (d *delivery) retain() bool {
 
 	d.failures++
 
-	if _, known := d.deliveryLimit(); known {
-		return !d.exhausted()
-	}
-
-	return !d.retainTimedOut()
+	return !d.exhausted() && !d.retainTimedOut()
 }
 
 // deliveryLimit returns the x-delivery-limit of the configuration, or of the queue that a preset has found. A negative value means no limit.
