@@ -312,8 +312,7 @@ func (a *assignment) confirm(partition int32, offset int64) error {
 func (a *assignment) waitForRoom(
 	src *prefetch.Source, entry *prefetch.Entry, ended <-chan struct{}, partition int32,
 ) bool {
-	full := time.NewTimer(pauseAfter)
-	defer full.Stop()
+	full := time.After(pauseAfter)
 
 	for {
 		select {
@@ -321,7 +320,7 @@ func (a *assignment) waitForRoom(
 			if src.Offer(entry) {
 				return true
 			}
-		case <-full.C: // once
+		case <-full: // once
 			partitions := map[string][]int32{a.topic: {partition}}
 
 			a.group.Pause(partitions)

@@ -41,21 +41,18 @@ func (src *Source) Wait(why error, grace, timeout time.Duration) {
 func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 	src.Stop()
 
-	over := time.NewTimer(max(0, timeout))
-	defer over.Stop()
-
-	ending := time.NewTimer(max(0, grace))
-	defer ending.Stop()
+	over := time.After(timeout)
+	ending := time.After(grace)
 
 	for {
 		select {
 		case <-src.idle:
 			return
-		case <-over.C:
+		case <-over:
 			return
 		case <-src.ended: // Drop was called meanwhile
 			return
-		case <-ending.C:
+		case <-ending:
 			src.endContexts(why)
 		case <-src.freed:
 			freed()
