@@ -86,7 +86,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	p.event, p.shard, p.turn, p.withheld = d.Event, d.shard, make(chan struct{}), false
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
 	p.noteCall(r.DB.Timing.Send)
-	p.turnAt, p.isResending = p.calledAt, d.Message == nil
+	p.turnAt, p.isResending = p.calledAt, d.isResend()
 	r.remember(p)
 
 	return p, p.left, isFirst

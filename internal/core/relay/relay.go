@@ -76,12 +76,20 @@ type Delivery struct {
 	Leased bool
 	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
 	HandlerContext context.Context
-	// NoteError gets the error of the router's publisher. It may be nil.
+	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other subscriber.
 	NoteError func(error)
 
-	shard  *store.DB        // that has the event, if the caller knows it
-	failed publish.Failures // Inbox.Run passes the blocked destinations, and reads the failed destinations
+	shard *store.DB // that has the event, if the caller knows it
 }
+
+// isResend reports whether the delivery comes from Inbox.Run.
+func (d Delivery) isResend() bool { return d.Message == nil }
+
+// ranHandler reports whether the delivery's own call of the handler has committed the outputs.
+func (d Delivery) ranHandler() bool { return d.HandlerContext != nil }
+
+// hasInboxSubscriber reports whether a subscriber of the inbox decides about the next attempt, instead of the broker.
+func (d Delivery) hasInboxSubscriber() bool { return d.NoteError != nil }
 
 // Recipient gets a handler's returned messages from the caller of [Relay.Publish].
 type Recipient uint8
@@ -99,28 +107,25 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	p, left, isFirst := r.takeTurn(ctx, d)
 
 	defer func() {
-		if d.Message != nil && (ctx.Err() != nil || r.HasStopped()) { // the router is closing, and the process may exit before the next save
+		if ctx.Err() != nil || r.HasStopped() { // the router is closing, and the process may exit before the next save
 			r.Save()
 		}
 	}()
 	defer r.endTurn(p)
 
-	if d.failed == nil {
-		d.failed = make(publish.Failures)
-	}
+	failed := make(publish.Failures)
+	err = r.publishKept(ctx, p, d, left, failed)
 
-	err = r.publishKept(ctx, p, d, left)
-
-	if d.ReturnTo == Nobody || len(left.Returned) == 0 || err != nil && !mayOvertake(d) {
+	if d.ReturnTo == Nobody || len(left.Returned) == 0 || err != nil && !d.mayOvertake(failed) {
 		return nil, err
 	}
 
-	if left.Routed != nil && d.NoteError == nil { // a broker may redeliver at once, and Retry does not see the router's failures
+	if left.Routed != nil && !d.hasInboxSubscriber() { // a broker may redeliver at once, and Retry does not see the router's failures
 		p.backoff = min(2*p.backoff+store.RetryPause, time.Second)
 		store.Sleep(ctx, p.backoff)
 	}
 
-	if returned = d.Outputs.Returned; !isFirst || d.HandlerContext == nil {
+	if returned = d.Outputs.Returned; !isFirst || !d.ranHandler() {
 		returned = r.Publishers.Detach(ctx, left.Returned)
 	}
 
@@ -131,9 +136,10 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 
 // publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call. Inbox.Run also repeats
 // the router's failed call. A delivery leaves that call to its router, so that an error does not reach Retry or a PoisonQueue.
-func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs) (err error) {
+// publishKept skips the destinations in failed, and adds the destinations that fail.
+func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures) (err error) {
 	call := func(publication wire.Publication) *wire.Publication {
-		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, r.beginCall(p, d, publication.Messages), d.failed)
+		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, r.beginCall(p, d, publication.Messages), failed)
 		if failure != nil {
 			err = errors.Join(err, failure)
 		}
@@ -151,7 +157,7 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 		}
 	}
 
-	if d.Message == nil && outputs.Routed != nil && call(*outputs.Routed) == nil {
+	if d.isResend() && outputs.Routed != nil && call(*outputs.Routed) == nil {
 		r.locked(p.dropReturned)
 	}
 
@@ -171,14 +177,14 @@ func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) 
 	const share = 30
 
 	deadline, hasDeadline := messages[0].Context().Deadline()
-	if !hasDeadline && d.HandlerContext != nil {
+	if !hasDeadline && d.ranHandler() {
 		deadline, hasDeadline = d.HandlerContext.Deadline()
 	}
 
 	limit := max(r.DB.Timing.Send+time.Duration(len(messages)-1)*(r.DB.Timing.Send/share), time.Until(deadline))
 	r.locked(func() { p.noteCall(limit) })
 
-	if !hasDeadline && d.HandlerContext != nil {
+	if !hasDeadline && d.ranHandler() {
 		return 0
 	}
 
@@ -220,7 +226,7 @@ func (r *Relay) IsWithheld(key identity.Key) bool {
 // routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they are replies,
 // which stay saved, or if no router is known to publish them.
 func (d Delivery) routerTopic() string {
-	if d.Message == nil || identity.IsRequest(d.Message.Metadata) || message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
+	if d.isResend() || identity.IsRequest(d.Message.Metadata) || message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
 		return ""
 	}
 
@@ -232,10 +238,10 @@ func (d Delivery) routerTopic() string {
 const oldTestPublisher = "inboxtest.discard"
 
 // mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.
-func mayOvertake(d Delivery) bool {
+func (d Delivery) mayOvertake(failed publish.Failures) bool {
 	topic := d.routerTopic()
 
-	for to := range d.failed {
+	for to := range failed {
 		if to.Topic == topic {
 			return false
 		}
@@ -247,7 +253,7 @@ func mayOvertake(d Delivery) bool {
 // handOver follows the returned messages to the router.
 func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
 	topic := d.routerTopic()
-	if topic == "" && d.NoteError == nil { // nobody needs a result, so the caller's messages stay untouched
+	if topic == "" && !d.hasInboxSubscriber() { // nobody needs a result, so the caller's messages stay untouched
 		return
 	}
 
@@ -255,13 +261,13 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 
 	if topic != "" && d.ReturnTo == Router && !routed.IsAcked(d.Message) {
 		h := newHandover(d.Message, returned, r.beginCall(p, d, returned))
-		h.withError = withError && d.NoteError == nil // a subscriber of the inbox keeps the error from the router
+		h.withError = withError && !d.hasInboxSubscriber() // a subscriber of the inbox keeps the error from the router
 
 		r.update(p, func() { p.handover = h })
 	}
 
 	publish.OnResult(returned, func(result publish.Result) {
-		if result.Err != nil && d.NoteError != nil {
+		if result.Err != nil && d.hasInboxSubscriber() {
 			d.NoteError(result.Err)
 		}
 

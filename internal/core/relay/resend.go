@@ -166,15 +166,18 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 		return err
 	}
 
-	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard, failed: p.blocks.of(w.LastError)}
-	mayBlock := time.Now().After(p.blocksFrom)
+	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard}
+	failed, mayBlock := p.blocks.of(w.LastError), time.Now().After(p.blocksFrom)
 
-	if _, err := p.Publish(ctx, d); p.failure == nil {
+	progress, left, _ := p.takeTurn(ctx, d)
+	defer p.endTurn(progress)
+
+	if err := p.publishKept(ctx, progress, d, left, failed); p.failure == nil {
 		p.failure = err
 	}
 
 	if mayBlock {
-		p.blocks.add(d.failed, w.LastError)
+		p.blocks.add(failed, w.LastError)
 	}
 
 	return nil
