@@ -114,7 +114,7 @@ func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (
 
 	for s := range w.subscriptions {
 		if hasPauses {
-			s.slots.setPaused(slices.Contains(paused, s.consumer))
+			s.slots.paused.Store(slices.Contains(paused, s.consumer))
 		}
 
 		if due[s.queue] {
