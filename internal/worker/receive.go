@@ -106,47 +106,37 @@ func (p pace) after(size int, took time.Duration) pace {
 
 // nextBatch waits for a message, adds those that are already there, and waits a moment for more if they are likely to
 // come.
-func (s *subscription) nextBatch(p pace) []*message.Message {
-	var b batch
+func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
+	arrivals := s.receiver.arrivals
 
 	select {
-	case msg, ok := <-s.receiver.arrivals:
-		if !b.add(msg, ok) {
-			return b.messages
+	case msg, ok := <-arrivals:
+		if !ok {
+			return nil
 		}
+
+		batch = append(batch, msg)
 	case <-s.life.working.Done():
 		return nil
 	}
 
-	over := time.After(p.wait)
+	bytes, over := sizeOf(batch[0]), time.After(p.wait)
 
-	for len(s.receiver.arrivals) > 0 || len(b.messages) < p.size {
+	for len(batch) < maxBatch && bytes < maxBatchBytes && (len(arrivals) > 0 || len(batch) < p.size) {
 		select {
-		case msg, ok := <-s.receiver.arrivals:
-			if !b.add(msg, ok) {
-				return b.messages
+		case msg, ok := <-arrivals:
+			if !ok {
+				return batch
 			}
+
+			batch = append(batch, msg)
+			bytes += sizeOf(msg)
 		case <-over:
-			p.size = 0 // take only what is there
+			p.size = 0 // take only the messages that have arrived
 		}
 	}
 
-	return b.messages
-}
-
-type batch struct {
-	messages []*message.Message
-	bytes    int
-}
-
-// add adds a message, and reports whether there is room for more.
-func (b *batch) add(msg *message.Message, ok bool) bool {
-	if ok {
-		b.messages = append(b.messages, msg)
-		b.bytes += sizeOf(msg)
-	}
-
-	return ok && len(b.messages) < maxBatch && b.bytes < maxBatchBytes
+	return batch
 }
 
 // sizeOf returns the size of the payload and the metadata.
