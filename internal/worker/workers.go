@@ -6,8 +6,6 @@ import (
 	"sync"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
 // Workers are the subscribers of one inbox. It is safe for concurrent use.
@@ -71,10 +69,13 @@ func (w *Workers) release(s *subscriber) {
 	}
 }
 
-// Discard forgets a result of Subscriber that will never subscribe, without closing the broker's subscriber.
+// Discard forgets a result of Subscriber that is not going to subscribe any more, without closing the broker's subscriber.
 func (w *Workers) Discard(sub message.Subscriber) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
 	if s, ok := sub.(*subscriber); ok {
-		w.remove(s)
+		delete(w.subscribers, s)
 	}
 }
 
@@ -102,23 +103,9 @@ func (w *Workers) areIdle() bool {
 	return true
 }
 
-func (w *Workers) remove(s *subscriber) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	delete(w.subscribers, s)
-}
-
-// start adds a subscription. It warns if two handlers share the events of one consumer, because each then gets only a
-// part.
-func (w *Workers) start(s *subscription) {
-	if w.add(s) {
-		s.host.Advice.WarnAlways(advice.SecondSubscription, nil, s.fields())
-	}
-}
-
-// add adds a subscription, and reports whether another one that receives from a broker has the same queue.
-func (w *Workers) add(s *subscription) (shared bool) {
+// start adds a subscription, and reports whether another running subscription has the same queue. With the first subscription, the
+// watch begins.
+func (w *Workers) start(s *subscription) (shared bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -131,19 +118,15 @@ func (w *Workers) add(s *subscription) (shared bool) {
 	w.subscriptions[s] = struct{}{}
 
 	if w.endWatch == nil {
+		var watching sync.WaitGroup
+
 		ctx, cancel := context.WithCancel(context.Background())
-		ended := make(chan struct{})
+		watching.Go(func() { w.watch(ctx) })
 
 		w.endWatch = func() {
 			cancel()
-			<-ended
+			watching.Wait()
 		}
-
-		go func() {
-			defer close(ended)
-
-			w.watch(ctx)
-		}()
 	}
 
 	return shared
