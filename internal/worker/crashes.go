@@ -88,17 +88,6 @@ type isolation struct {
 	exclusive atomic.Bool // other messages have to wait
 }
 
-// tryBegin begins an isolation, unless another is under way.
-func (i *isolation) tryBegin() bool {
-	if !i.taken.CompareAndSwap(false, true) {
-		return false
-	}
-
-	i.exclusive.Store(true)
-
-	return true
-}
-
 // takeSlots reserves up to n slots, and none during an isolation.
 func (s *subscription) takeSlots(n int) int {
 	if n = s.slots.take(n); s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
@@ -145,7 +134,7 @@ func (s *subscription) setAside(d *delivery, end queue.Completion) {
 
 // dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
 func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
-	if slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect }) && s.workers.isolation.tryBegin() {
+	if slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect }) && s.workers.isolation.taken.CompareAndSwap(false, true) {
 		s.isolate(b, deliveries)
 
 		return true
@@ -163,8 +152,9 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 }
 
 // isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
-// against them.
+// against them. The caller has set isolation.taken.
 func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
+	s.workers.isolation.exclusive.Store(true)
 	advice.CrashSuspects.Log(s.host.Logger, errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
 	for _, d := range deliveries {
