@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,16 +51,13 @@ func (s *subscription) complete(c completion) {
 	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata) &&
 		!s.host.Processor.Relay.IsWithheld(d.Event.Key)
 
-	if c.err == nil {
-		c.err = errNacked
-	} else {
-		c.Err = lastErrorOf(c.err)
-	}
-
 	again := c.Outcome == queue.Retry || c.Outcome == queue.Postponed
 	failed := again || c.Outcome == queue.Dead || c.Outcome == queue.Rejected || c.Outcome == queue.Undeliverable
 
-	if failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
+	hasError := c.err != nil
+	c.err = cmp.Or(c.err, errNacked)
+
+	if hasError || failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = lastErrorOf(c.err)
 	}
 

@@ -58,10 +58,6 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	switch {
 	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
 		c.Outcome, c.err = queue.Rejected, s.Partial
-	case s.Held && !s.Claim.IsLeased():
-		c.Outcome, c.action = queue.Returned, storeBehindKey
-
-		return c
 	case s.Held:
 		c.Outcome = queue.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
@@ -97,6 +93,8 @@ func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 		return writeOutcome
 	case outcome == queue.Done:
 		return ackBroker
+	case outcome == queue.Returned && s.Held:
+		return storeBehindKey
 	case outcome == queue.Returned && a.TakenBack:
 		return nackBroker
 	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
