@@ -25,28 +25,21 @@ func (s *subscription) ackStored(a queue.Arrival) {
 			a.Fingerprint = store.FingerprintOf(msg.Payload)
 		}
 
-		if a.Fingerprint.Differs(a.Recorded) {
-			s.answerCollision(msg, a.Event)
-		} else {
-			msg.Ack()
-		}
+		s.ack(msg, a.Event, a.Fingerprint.Differs(a.Recorded))
 	}
 }
 
 // ackUnstored acks the broker's message of a delivery that was dispatched without being stored first.
-func (s *subscription) ackUnstored(d *delivery) {
-	if d.State().Collides {
-		s.answerCollision(d.arrived, d.Event)
-	} else {
-		d.arrived.Ack()
+func (s *subscription) ackUnstored(d *delivery) { s.ack(d.arrived, d.Event, d.State().Collides) }
+
+// ack acks a broker's message. If its event is on record with another payload, ack first reports the collision, and nacks a message
+// that should be kept and cannot be stored.
+func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) {
+	if collides {
+		s.host.Hooks.Collision(msg.Context(), ev.Event)
 	}
-}
 
-// answerCollision reports a collision, and acks its message unless the message should be kept and cannot be stored.
-func (s *subscription) answerCollision(msg *message.Message, ev store.Event) {
-	s.host.Hooks.Collision(msg.Context(), ev.Event)
-
-	if s.settings.KeepCollisions {
+	if collides && s.settings.KeepCollisions {
 		s.answer(msg, s.keepCollision(msg, ev))
 	} else {
 		msg.Ack()
