@@ -33,7 +33,8 @@ import (
 type Batches struct {
 	p        *process.Processor
 	budget   *connectionBudget
-	collects atomic.Bool // the handler is an inbox.Batch
+	limiter  batchLimiter // the engine, or nil if its batches need no limits
+	collects atomic.Bool  // the handler is an inbox.Batch
 
 	mu         sync.Mutex
 	slotsInUse int
@@ -52,10 +53,11 @@ const maxSuspects = 10_000
 // share the connections of p's pool.
 func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 	budget := new(connectionBudget)
+	limiter, _ := p.DB.Engine.(batchLimiter)
 
 	return func() process.Scheduler {
 		return &Batches{
-			p: p, budget: budget, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*member),
+			p: p, budget: budget, limiter: limiter, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*member),
 		}
 	}
 }

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -39,23 +40,16 @@ func (r *batch) Collect(tx *process.Member, fn *process.BatchFunc, msg *message.
 	copied := msg.Copy()
 	copied.SetContext(context.WithoutCancel(msg.Context()))
 
-	c := r.collectionOf(fn)
+	i := slices.IndexFunc(r.collections, func(c *collection) bool { return c.fn == fn })
+	if i < 0 {
+		i = len(r.collections)
+		r.collections = append(r.collections, &collection{fn: fn})
+	}
+
+	c := r.collections[i]
 	c.members, c.messages = append(c.members, tx), append(c.messages, copied)
 
 	return true
-}
-
-func (r *batch) collectionOf(fn *process.BatchFunc) *collection {
-	for _, c := range r.collections {
-		if c.fn == fn {
-			return c
-		}
-	}
-
-	c := &collection{fn: fn}
-	r.collections = append(r.collections, c)
-
-	return c
 }
 
 // callCollected calls the functions for which messages were collected.

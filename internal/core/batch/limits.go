@@ -46,7 +46,7 @@ func (b *Batches) measure(u *usage, s *session.Session, run func() error) error 
 		u.fastestCall = took
 	}
 
-	if _, limited := b.p.DB.Engine.(batchLimiter); limited {
+	if b.limiter != nil {
 		u.subtransactions = max(u.subtransactions, s.SavepointCount()-savepoints)
 	}
 
@@ -77,9 +77,7 @@ func (b *Batches) meterAlone(c *process.Call) *usage {
 
 // isOversized reports whether another handler would take the batch beyond its limits.
 func (r *batch) isOversized() bool {
-	_, limited := r.batches.p.DB.Engine.(batchLimiter)
-
-	return limited && r.Session.SavepointCount()+r.usage.subtransactions > maxSubtransactions ||
+	return r.batches.limiter != nil && r.Session.SavepointCount()+r.usage.subtransactions > maxSubtransactions ||
 		r.usage.inHandlers > maxHold && 2*r.usage.calls < len(r.Members)-1
 }
 
@@ -139,7 +137,7 @@ func (c *contention) noteOutlasted(began time.Time, timeout time.Duration) {
 
 // chooseLockTimeout returns the lock timeout for a batch that has just got its slot. The caller holds the mutex.
 func (b *Batches) chooseLockTimeout(size int) time.Duration {
-	if _, limited := b.p.DB.Engine.(batchLimiter); !limited {
+	if b.limiter == nil {
 		return 0
 	}
 
@@ -168,8 +166,7 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 // checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because timing them in
 // the commit would be too late.
 func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Member) error {
-	limiter, ok := r.batches.p.DB.Engine.(batchLimiter)
-	if !ok || r.Store.LockTimeout == 0 {
+	if r.batches.limiter == nil || r.Store.LockTimeout == 0 {
 		return tx.CheckClaim(ctx, true)
 	}
 
@@ -178,7 +175,7 @@ func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Member) error
 	}
 
 	return r.withinLockTimeout(func() error {
-		open, err := limiter.RunDeferred(ctx, r.Store)
+		open, err := r.batches.limiter.RunDeferred(ctx, r.Store)
 		if err == nil && !open {
 			return sql.ErrTxDone
 		}
