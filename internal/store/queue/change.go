@@ -72,12 +72,12 @@ var errStoredMeanwhile = errors.New("a message was stored after the ordering key
 
 // LockUnleased locks the messages that no worker has, and returns their keys.
 func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
-	locked, err := c.statements().LockUnleased(ctx, c.Tx, c.keys)
+	locked, err := c.queue.statements.LockUnleased(ctx, c.Tx, c.keys)
 	if err != nil {
 		return nil, err
 	}
 
-	needed, err := c.statements().OrderingKeys(ctx, c.Tx, c.keys)
+	needed, err := c.queue.statements.OrderingKeys(ctx, c.Tx, c.keys)
 	if err != nil {
 		return nil, err
 	}
@@ -93,13 +93,13 @@ func (c *Change) LockUnleased(ctx context.Context) (store.Keys, error) {
 
 // Requeue makes the messages due, adds the action to their histories, and returns their number.
 func (c *Change) Requeue(ctx context.Context, action wire.Record) (int, error) {
-	requeued, err := c.statements().Requeue(ctx, c.Tx, c.keys)
+	requeued, err := c.queue.statements.Requeue(ctx, c.Tx, c.keys)
 	if err == nil {
 		err = c.queue.recordAction(ctx, c.Tx, requeued, action)
 	}
 
 	if err == nil && len(c.order) > 0 {
-		err = c.statements().MakeNotDue(ctx, c.Tx, c.order, c.queue.bounds.of(c.order))
+		err = c.queue.statements.MakeNotDue(ctx, c.Tx, c.order, c.queue.bounds.of(c.order))
 	}
 
 	return len(requeued), err
@@ -107,20 +107,18 @@ func (c *Change) Requeue(ctx context.Context, action wire.Record) (int, error) {
 
 // Abandon deletes locked messages, and records their events as processed.
 func (c *Change) Abandon(ctx context.Context, keys []identity.Key) error {
-	return c.statements().Abandon(ctx, c.Tx, keys)
+	return c.queue.statements.Abandon(ctx, c.Tx, keys)
 }
 
 // DeleteResults deletes the outputs and the steps of events.
 func (c *Change) DeleteResults(ctx context.Context, keys []identity.Key) error {
-	return c.statements().DeleteResults(ctx, c.Tx, keys)
+	return c.queue.statements.DeleteResults(ctx, c.Tx, keys)
 }
 
 // ReplaceMessage replaces the encoding of a locked message.
 func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []byte) error {
-	return c.statements().ReplaceMessage(ctx, c.Tx, key, data)
+	return c.queue.statements.ReplaceMessage(ctx, c.Tx, key, data)
 }
-
-func (c *Change) statements() OrderedStatements { return c.queue.statements }
 
 // Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
 // handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards. All other
