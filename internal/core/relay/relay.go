@@ -76,7 +76,8 @@ type Delivery struct {
 	Leased bool
 	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
 	HandlerContext context.Context
-	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other subscriber.
+	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other subscriber, and is
+	// not needed if ReturnTo is Nobody.
 	NoteError func(error)
 
 	shard *store.DB // that has the event, if the caller knows it
