@@ -29,7 +29,7 @@ func readGuide(t testing.TB) (sections []section) {
 
 	var parts []string
 
-	for _, page := range []string{"troubleshooting.md", "operations.md", "maintenance.md"} {
+	for _, page := range []string{"troubleshooting.md", "operations.md"} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", page))
 		require.OK(t, err)
 

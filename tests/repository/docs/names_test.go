@@ -19,7 +19,7 @@ func TestOptionsErrorsAndMethodsExist(t *testing.T) {
 
 	exported := exportedNames(t)
 
-	for _, p := range readChapters(t) {
+	for _, p := range append(readChapters(t), readPages(t, "DESIGN.md")...) {
 		for name, where := range mentionedNames(p) {
 			if !exported[name] {
 				t.Errorf("%s: the library has no %s", where, name)
