@@ -320,8 +320,12 @@ func as(t *testing.T, db *testdb.DB, role string) *testdb.DB {
 	return testdb.Reopen(t, db.Engine, dsn.String(), db.Schema)
 }
 
-var script = regexp.MustCompile("(?ms)^```sql\n(.*?)^```$")
+var (
+	script           = regexp.MustCompile("(?ms)^```sql\n(.*?)^```$")
+	backgroundGrants = regexp.MustCompile(`(?m)^-- For the background work.*\n`)
+)
 
+// scriptsIn returns a page's blocks of SQL. The grants for the background work count as a block of their own.
 func scriptsIn(t *testing.T, page string) (scripts []string) {
 	t.Helper()
 
@@ -329,7 +333,7 @@ func scriptsIn(t *testing.T, page string) (scripts []string) {
 	require.OK(t, err)
 
 	for _, found := range script.FindAllStringSubmatch(string(text), -1) {
-		scripts = append(scripts, found[1])
+		scripts = append(scripts, backgroundGrants.Split(found[1], 2)...)
 	}
 
 	return scripts
