@@ -26,6 +26,25 @@ func TestLinksWork(t *testing.T) {
 	}
 }
 
+// Released logs, errors, help texts and doc comments link to these targets. The anchors of warnings and alerts have their own tests,
+// in internal/advice and metrics/alerts.
+func TestReleasedLinksWork(t *testing.T) {
+	t.Parallel()
+
+	index := newPage("docs/README.md", nil)
+
+	for _, target := range []string{
+		"README.md", "command-line.md", "console.md", "getting-started.md", "id-formats.md", "identity.md",
+		"legacy.md#deprecated-api", "legacy.md#from-the-legacy-format", "modules.md", "operations.md", "options.md", "outputs.md",
+		"partitions.md", "renaming.md", "request-reply.md", "retention.md", "rules.md", "scale.md", "security.md", "supported.md",
+		"troubleshooting.md", "upgrading.md", "warnings.md",
+	} {
+		if err := index.follow(target); err != nil {
+			t.Errorf("a released version links to docs/%s: %v", target, err)
+		}
+	}
+}
+
 func TestExplicitAnchorsAreLinkTargets(t *testing.T) {
 	t.Parallel()
 
