@@ -45,7 +45,7 @@ type settings struct {
 func settingsOf(path string) settings {
 	switch path {
 	case "docs/data-layers.md":
-		return settings{"_examples/datalayers", []string{"service.go", "datalayers.go"}}
+		return settings{"_examples/datalayers", []string{"service.go"}}
 	case "docs/getting-started.md", "docs/recipes.md":
 		return settings{"tests", []string{"service.go", "adoption.go"}}
 	case "docs/request-reply.md":
