@@ -77,16 +77,14 @@ func (a *app) copyTo(ctx context.Context, from, to *inbox.Inbox, all bool) error
 
 	bar.end()
 
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case a.flags.json:
-		return a.printJSON(map[string]int64{"processed": processed, "unfinished": unfinished})
-	case all:
-		_, err = fmt.Fprintf(a.out, "%d processed and %d unfinished events copied\n", processed, unfinished)
-	default:
-		_, err = fmt.Fprintf(a.out, "%d processed events copied\n", processed)
 	}
 
-	return err
+	text := fmt.Sprintf("%d processed events copied", processed)
+	if all {
+		text = fmt.Sprintf("%d processed and %d unfinished events copied", processed, unfinished)
+	}
+
+	return a.printResult(map[string]int64{"processed": processed, "unfinished": unfinished}, text)
 }

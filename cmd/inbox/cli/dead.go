@@ -81,17 +81,7 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 		return err
 	}
 
-	var rows [][]string
-
-	for _, e := range entries {
-		if a.flags.json {
-			if err := a.printJSON(entryOf(e, false)); err != nil {
-				return err
-			}
-
-			continue
-		}
-
+	return a.printEntryTable("KEY DEAD EVENT", entries, func(e inbox.Entry) []string {
 		why := plural(int64(e.Attempts), "attempt")
 		if e.Rejected {
 			why = "rejected"
@@ -102,10 +92,8 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 			blockage = "blocks " + describeBlockage(e)
 		}
 
-		rows = append(rows, []string{e.Key.String(), short(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError, blockage})
-	}
-
-	return a.printTable("KEY DEAD EVENT", rows)
+		return []string{e.Key.String(), short(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError, blockage}
+	})
 }
 
 func describeBlockage(e inbox.Entry) string {

@@ -140,12 +140,7 @@ func byKey(ctx context.Context, ib *inbox.Inbox, keys ...inbox.Key) ([]inbox.Ent
 }
 
 func keysOf(entries []inbox.Entry) []inbox.Key {
-	keys := make([]inbox.Key, len(entries))
-	for i, e := range entries {
-		keys[i] = e.Key
-	}
-
-	return keys
+	return convertAll(entries, func(e inbox.Entry) inbox.Key { return e.Key })
 }
 
 func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err error) {
@@ -309,11 +304,5 @@ func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest t
 }
 
 func (a *app) printDone(d decision, n int64) error {
-	if a.flags.json {
-		return a.printJSON(map[string]int64{d.done: n})
-	}
-
-	_, err := fmt.Fprintf(a.out, "%d %s\n", n, d.done)
-
-	return err
+	return a.printResult(map[string]int64{d.done: n}, fmt.Sprintf("%d %s", n, d.done))
 }

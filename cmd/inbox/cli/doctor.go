@@ -54,7 +54,8 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 
 			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool { return slices.Contains(ignored, f.Name) })
 			for _, f := range findings {
-				if err := a.printFinding(f); err != nil {
+				text := bridge.EscapeLines(fmt.Sprintf("%s\n  Problem: %s\n  Fix:     %s\n", f.Name, f.Problem, f.Fix))
+				if err := a.printResult(finding(f), text); err != nil {
 					return err
 				}
 			}
@@ -74,14 +75,4 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 	c.Flags().StringSliceVar(&ignored, "ignore", nil, "leave out the findings with these `names`")
 
 	return c
-}
-
-func (a *app) printFinding(f inbox.Finding) error {
-	if a.flags.json {
-		return a.printJSON(finding(f))
-	}
-
-	_, err := fmt.Fprint(a.out, bridge.EscapeLines(fmt.Sprintf("%s\n  Problem: %s\n  Fix:     %s\n\n", f.Name, f.Problem, f.Fix)))
-
-	return err
 }

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
@@ -55,13 +53,7 @@ func (a *app) forget() *cobra.Command {
 				return err
 			}
 
-			if a.flags.json {
-				return a.printJSON(map[string]int64{"forgotten": 1})
-			}
-
-			_, err = fmt.Fprintln(a.out, "forgotten")
-
-			return err
+			return a.printResult(map[string]int64{"forgotten": 1}, "forgotten")
 		},
 	}
 	w.addTo(c)

@@ -19,12 +19,8 @@ type historyRecord struct {
 	Stack   string    `json:"stack,omitempty"`
 }
 
-func historyOf(history []inbox.HistoryRecord) (records []historyRecord) {
-	for _, r := range history {
-		records = append(records, historyRecord{r.At, string(r.Kind), r.Attempt, r.Duration.Seconds(), r.Error, r.Stack})
-	}
-
-	return records
+func historyRecordOf(r inbox.HistoryRecord) historyRecord {
+	return historyRecord{r.At, string(r.Kind), r.Attempt, r.Duration.Seconds(), r.Error, r.Stack}
 }
 
 // writeHistory lists attempts and operator actions. Of a series of identical panics, only the last shows its stack trace.

@@ -155,11 +155,7 @@ func splitHeader(line string) (cells []string, delimiter rune) {
 		}
 	}
 
-	for i := range cells {
-		cells[i] = strings.TrimSpace(cells[i])
-	}
-
-	return cells, delimiter
+	return convertAll(cells, strings.TrimSpace), delimiter
 }
 
 func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
@@ -191,9 +187,7 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
 func (r *idReader) readRow(cells []string) error {
-	for i := range cells {
-		cells[i] = strings.TrimSpace(cells[i])
-	}
+	cells = convertAll(cells, strings.TrimSpace)
 
 	if slices.Equal(cells, r.header) { // concatenated exports repeat their header
 		return nil

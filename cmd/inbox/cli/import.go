@@ -221,11 +221,7 @@ func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[
 		fmt.Fprintln(im.err, "warning:", bridge.Escape(warning))
 	}
 
-	for _, ev := range found.First {
-		first = append(first, ev.ID)
-	}
-
-	return first, nil
+	return convertAll(found.First, func(ev inbox.Event) string { return ev.ID }), nil
 }
 
 // refusal returns an error for mismatches, and for a consumer that looks mistyped.
@@ -337,33 +333,27 @@ func (im importer) report(r importResult) error {
 		r.Column, r.First = "", nil
 	}
 
-	if im.flags.json {
-		return im.printJSON(r)
-	}
-
-	var text strings.Builder
+	var lines []string
 
 	if r.Column != "" {
-		fmt.Fprintf(&text, "column: %s\n", bridge.Printable(r.Column))
+		lines = append(lines, "column: "+bridge.Printable(r.Column))
 	}
 
 	if im.dryRun {
-		text.WriteString("first ids, as they would be stored:\n")
+		lines = append(lines, "first ids, as they would be stored:")
 
 		for _, id := range r.First {
-			fmt.Fprintf(&text, "  %s\n", bridge.Printable(id))
+			lines = append(lines, "  "+bridge.Printable(id))
 		}
 
-		fmt.Fprintf(&text, "%d ids are valid; nothing was imported\n", r.Read)
+		lines = append(lines, fmt.Sprintf("%d ids are valid; nothing was imported", r.Read))
 	} else {
-		fmt.Fprintf(&text, "%d ids imported, %d already on record\n", r.Imported, r.Read-r.Imported)
+		lines = append(lines, fmt.Sprintf("%d ids imported, %d already on record", r.Imported, r.Read-r.Imported))
 	}
 
 	if r.Skipped > 0 {
-		fmt.Fprintf(&text, "%d rows do not match --where; they have values such as %q\n", r.Skipped, im.rows.values)
+		lines = append(lines, fmt.Sprintf("%d rows do not match --where; they have values such as %q", r.Skipped, im.rows.values))
 	}
 
-	_, err := io.WriteString(im.out, text.String())
-
-	return err
+	return im.printResult(r, strings.Join(lines, "\n"))
 }

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
@@ -42,10 +40,7 @@ long still raise an alarm.`,
 			}
 
 			if healthOf(health, consumer).Consumer == "" {
-				var known []string
-				for _, c := range health.Consumers {
-					known = append(known, c.Consumer)
-				}
+				known := convertAll(health.Consumers, func(c inbox.ConsumerHealth) string { return c.Consumer })
 
 				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
 			}
@@ -54,13 +49,7 @@ long still raise an alarm.`,
 				return err
 			}
 
-			if a.flags.json {
-				return a.printJSON(map[string]string{"marked": consumer, "mark": name})
-			}
-
-			_, err = fmt.Fprintln(a.out, "marked")
-
-			return err
+			return a.printResult(map[string]string{"marked": consumer, "mark": name}, "marked")
 		},
 	}
 	c.Flags().Var(&reason, "reason", "a `text` that inbox status shows with the mark")

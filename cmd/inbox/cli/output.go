@@ -60,6 +60,47 @@ func (a *app) printJSON(object any) error {
 	return err
 }
 
+// printResult prints a text or, with --json, an object.
+func (a *app) printResult(object any, text string) error {
+	if a.flags.json {
+		return a.printJSON(object)
+	}
+
+	_, err := fmt.Fprintln(a.out, text)
+
+	return err
+}
+
+// printRows prints items as a table or, with --json, as objects.
+func printRows[T any](a *app, head string, items []T, objectOf func(T) any, rowOf func(T) []string) error {
+	if !a.flags.json {
+		return a.printTable(head, convertAll(items, rowOf))
+	}
+
+	for _, item := range items {
+		if err := a.printJSON(objectOf(item)); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// printEntryTable is printRows for entries, whose objects have no payloads.
+func (a *app) printEntryTable(head string, entries []inbox.Entry, rowOf func(inbox.Entry) []string) error {
+	return printRows(a, head, entries, func(e inbox.Entry) any { return entryOf(e, false) }, rowOf)
+}
+
+// convertAll converts each item. The result is never nil, so that an empty list is [] in JSON.
+func convertAll[From, To any](items []From, convert func(From) To) []To {
+	converted := make([]To, len(items))
+	for i, item := range items {
+		converted[i] = convert(item)
+	}
+
+	return converted
+}
+
 // width returns the width of the terminal in columns.
 func (a *app) width() int {
 	if f, ok := a.out.(*os.File); ok {
@@ -230,9 +271,9 @@ func entryOf(e inbox.Entry, payload bool) entry {
 		Key: e.Key.String(), Consumer: e.Event.Consumer, Source: e.Event.Source, EventID: e.Event.ID, EventType: e.Event.Type,
 		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
 		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
-		Revision: e.Revision, Blocking: e.Blocking, History: historyOf(e.History),
+		Revision: e.Revision, Blocking: e.Blocking, History: convertAll(e.History, historyRecordOf),
 		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure), OrderingKey: e.OrderingKey, Behind: e.Behind,
-		Unpublished: orNull(e.UnpublishedSince), Edits: editsOf(e),
+		Unpublished: orNull(e.UnpublishedSince), Edits: convertAll(e.Edits, attributionOf),
 	}
 
 	if payload && e.Original != nil {

@@ -75,13 +75,7 @@ func (a *app) pauseOrResume(
 				a.warnIfPauseIsIgnored(c.Context(), ib, consumer)
 			}
 
-			if a.flags.json {
-				return a.printJSON(map[string]string{done: consumer})
-			}
-
-			_, err = fmt.Fprintln(a.out, done)
-
-			return err
+			return a.printResult(map[string]string{done: consumer}, done)
 		},
 	}
 

@@ -19,26 +19,7 @@ func (a *app) printProcesses(all []inbox.Process) error {
 		return err
 	}
 
-	var processes [][]string
-
-	for _, p := range all {
-		state := string(p.State)
-		if p.Replaced {
-			state = "replaced"
-		}
-
-		var names []string
-		for _, c := range p.Consumers {
-			names = append(names, c.Consumer)
-		}
-
-		processes = append(processes, []string{
-			p.Host, strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
-			strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),
-		})
-	}
-
-	if err := a.printTable("HOST PID STATE HEARTBEAT STARTED", processes); err != nil {
+	if err := a.printTable("HOST PID STATE HEARTBEAT STARTED", convertAll(all, processRow)); err != nil {
 		return err
 	}
 
@@ -49,6 +30,20 @@ func (a *app) printProcesses(all []inbox.Process) error {
 	_, err := fmt.Fprintln(a.out)
 
 	return err
+}
+
+func processRow(p inbox.Process) []string {
+	state := string(p.State)
+	if p.Replaced {
+		state = "replaced"
+	}
+
+	names := convertAll(p.Consumers, func(c inbox.ProcessConsumer) string { return c.Consumer })
+
+	return []string{
+		p.Host, strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
+		strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),
+	}
 }
 
 // printFailing lists the events that a process expects to be delivered again.
@@ -125,26 +120,21 @@ type activityStatus struct {
 }
 
 func processStatusOf(p inbox.Process) processStatus {
-	s := processStatus{
+	return processStatus{
 		p.ID, p.Host, p.PID, p.Program, p.Version, p.LibraryVersion, string(p.State), p.Replaced, p.StartedAt, p.LastHeartbeat,
-		[]processConsumerStatus{},
-		[]failingEventStatus{},
+		convertAll(p.Consumers, processConsumerStatusOf), convertAll(p.Failing, failingEventStatusOf),
 	}
+}
 
-	for _, e := range p.Failing {
-		s.Failing = append(s.Failing, failingEventStatus{
-			e.Consumer, e.Source, e.EventID, e.Failures, e.FailingFor.Seconds(), e.LastFailure, e.LastError, e.Expected,
-		})
+func failingEventStatusOf(e inbox.FailingEvent) failingEventStatus {
+	return failingEventStatus{e.Consumer, e.Source, e.EventID, e.Failures, e.FailingFor.Seconds(), e.LastFailure, e.LastError, e.Expected}
+}
+
+func processConsumerStatusOf(c inbox.ProcessConsumer) processConsumerStatus {
+	return processConsumerStatus{
+		c.Consumer, c.Subscribed, c.Unsubscribed, c.Succeeded, c.Failed, c.Duplicates, orNull(c.LastSuccess), orNull(c.LastFailure),
+		c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError, c.Unready,
 	}
-
-	for _, c := range p.Consumers {
-		s.Consumers = append(s.Consumers, processConsumerStatus{
-			c.Consumer, c.Subscribed, c.Unsubscribed, c.Succeeded, c.Failed, c.Duplicates, orNull(c.LastSuccess), orNull(c.LastFailure),
-			c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError, c.Unready,
-		})
-	}
-
-	return s
 }
 
 func activityStatusOf(a inbox.Activity) activityStatus {

@@ -104,43 +104,32 @@ func (a *app) partitions() *cobra.Command {
 				return answerNo("the inbox table has no partitions")
 			}
 
-			return a.printPartitions(partitions)
+			return printRows(a, "NAME UNTIL ROWS SIZE STATE", partitions, partitionObject, partitionRow)
 		},
 	}
 }
 
-func (a *app) printPartitions(partitions []inbox.Partition) error {
-	var rows [][]string
+func partitionObject(p inbox.Partition) any {
+	return map[string]any{
+		"name": p.Name, "from": orNull(p.From), "to": orNull(p.To), "rows": p.Rows, "bytes": p.Bytes,
+		"unprocessed": p.Unprocessed, "newest_processed": orNull(p.NewestProcessed),
+	}
+}
 
-	for _, p := range partitions {
-		if a.flags.json {
-			err := a.printJSON(map[string]any{
-				"name": p.Name, "from": orNull(p.From), "to": orNull(p.To), "rows": p.Rows, "bytes": p.Bytes,
-				"unprocessed": p.Unprocessed, "newest_processed": orNull(p.NewestProcessed),
-			})
-			if err != nil {
-				return err
-			}
-
-			continue
-		}
-
-		until, state := "", "processed "+ago(p.NewestProcessed)
-		if !p.To.IsZero() {
-			until = p.To.UTC().Format("01-02 15:04")
-		}
-
-		switch {
-		case p.Unprocessed:
-			state = "unprocessed"
-		case p.To.IsZero():
-			state = "" // nobody knows when an event in the default partition was last processed
-		case p.NewestProcessed.IsZero():
-			state = "empty"
-		}
-
-		rows = append(rows, []string{p.Name, until, fmt.Sprint(p.Rows), size(p.Bytes), state})
+func partitionRow(p inbox.Partition) []string {
+	until, state := "", "processed "+ago(p.NewestProcessed)
+	if !p.To.IsZero() {
+		until = p.To.UTC().Format("01-02 15:04")
 	}
 
-	return a.printTable("NAME UNTIL ROWS SIZE STATE", rows)
+	switch {
+	case p.Unprocessed:
+		state = "unprocessed"
+	case p.To.IsZero():
+		state = "" // nobody knows when an event in the default partition was last processed
+	case p.NewestProcessed.IsZero():
+		state = "empty"
+	}
+
+	return []string{p.Name, until, fmt.Sprint(p.Rows), size(p.Bytes), state}
 }

@@ -135,10 +135,4 @@ type attribution struct {
 	Reason string    `json:"reason,omitempty"`
 }
 
-func editsOf(e inbox.Entry) (edits []attribution) {
-	for _, edit := range e.Edits {
-		edits = append(edits, attribution(edit))
-	}
-
-	return edits
-}
+func attributionOf(a inbox.Attribution) attribution { return attribution(a) }

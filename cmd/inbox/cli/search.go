@@ -52,7 +52,7 @@ To change the matches, pass them on:
 				return answerNo("nothing contains the text; the search is case-sensitive, and the inbox keeps no payload of a processed event")
 			}
 
-			return a.printMatches(matches)
+			return printRows(a, "KEY STATE RECEIVED FOUND-IN", matches, matchObject, matchRow)
 		},
 	}
 	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
@@ -86,24 +86,15 @@ func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) iter.
 	}
 }
 
-func (a *app) printMatches(matches []inbox.Match) error {
-	var rows [][]string
+func matchObject(m inbox.Match) any {
+	object := entryOf(m.Entry, false)
+	object.FoundIn = string(m.Part)
 
-	for _, m := range matches {
-		if !a.flags.json {
-			event := fmt.Sprintf("event %s of %s", m.Event.ID, m.Event.Consumer)
-			rows = append(rows, []string{m.Key.String(), shortState(m.Entry), ago(m.ReceivedAt), string(m.Part), event})
+	return object
+}
 
-			continue
-		}
+func matchRow(m inbox.Match) []string {
+	event := fmt.Sprintf("event %s of %s", m.Event.ID, m.Event.Consumer)
 
-		object := entryOf(m.Entry, false)
-		object.FoundIn = string(m.Part)
-
-		if err := a.printJSON(object); err != nil {
-			return err
-		}
-	}
-
-	return a.printTable("KEY STATE RECEIVED FOUND-IN", rows)
+	return []string{m.Key.String(), shortState(m.Entry), ago(m.ReceivedAt), string(m.Part), event}
 }

@@ -56,22 +56,3 @@ func (a *app) printList(entries []inbox.Entry) error {
 		return []string{e.Key.String(), e.Event.Consumer, ago(e.ReceivedAt), shortState(e), e.LastError}
 	})
 }
-
-// printEntryTable prints entries as a table or as JSON.
-func (a *app) printEntryTable(header string, entries []inbox.Entry, rowOf func(inbox.Entry) []string) error {
-	var rows [][]string
-
-	for _, e := range entries {
-		if a.flags.json {
-			if err := a.printJSON(entryOf(e, false)); err != nil {
-				return err
-			}
-
-			continue
-		}
-
-		rows = append(rows, rowOf(e))
-	}
-
-	return a.printTable(header, rows)
-}

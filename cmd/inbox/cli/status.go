@@ -147,29 +147,10 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 	}
 
 	var (
-		stats             = health.Stats
-		consumers, duties [][]string
-		failures          strings.Builder
+		stats    = health.Stats
+		duties   [][]string
+		failures strings.Builder
 	)
-
-	for _, s := range stats.Consumers {
-		number := func(n int64) string {
-			if s.AtLeast && n > 0 {
-				return strconv.FormatInt(n, 10) + "+"
-			}
-
-			return strconv.FormatInt(n, 10)
-		}
-
-		oldest := "-"
-		if s.Received+s.Leased+s.Waiting > 0 {
-			oldest = short(s.OldestUnprocessed)
-		}
-
-		consumers = append(consumers, []string{
-			s.Consumer, number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest,
-		})
-	}
 
 	for _, u := range stats.Upkeep {
 		duties = append(duties, []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)})
@@ -179,11 +160,11 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 		}
 	}
 
-	if len(consumers) == 0 {
+	if len(stats.Consumers) == 0 {
 		fmt.Fprintln(a.out, "No unfinished events, no dead letters.")
 	}
 
-	if err := a.printTable("CONSUMER RECEIVED LEASED WAITING DEAD OLDEST", consumers); err != nil {
+	if err := a.printTable("CONSUMER RECEIVED LEASED WAITING DEAD OLDEST", convertAll(stats.Consumers, consumerRow)); err != nil {
 		return err
 	}
 
@@ -230,24 +211,39 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 	return err
 }
 
+func consumerRow(s inbox.ConsumerStats) []string {
+	number := func(n int64) string { return formatCount(n, s.AtLeast) }
+
+	oldest := "-"
+	if s.Received+s.Leased+s.Waiting > 0 {
+		oldest = short(s.OldestUnprocessed)
+	}
+
+	return []string{s.Consumer, number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest}
+}
+
+// formatCount marks a lower bound with a plus sign.
+func formatCount(n int64, atLeast bool) string {
+	if atLeast && n > 0 {
+		return strconv.FormatInt(n, 10) + "+"
+	}
+
+	return strconv.FormatInt(n, 10)
+}
+
 func statusOf(health inbox.Health, activity []inbox.Activity) status {
 	stats := health.Stats
 	s := status{
-		Consumers: []consumerStatus{}, Upkeep: []dutyStatus{}, Paused: append([]string{}, stats.Paused...),
+		Consumers: convertAll(stats.Consumers, consumerStatusOf), Upkeep: convertAll(stats.Upkeep, dutyStatusOf),
+		Paused: append([]string{}, stats.Paused...), Pauses: map[string]attribution{},
 		Partitions: stats.Partitions, OldestPartition: orNull(stats.OldestPartition), Bytes: stats.Bytes,
-		Processes: []processStatus{}, Activity: []activityStatus{}, Stalls: alarms(health), Unpublished: []unpublishedStatus{},
-		Pauses: map[string]attribution{}, Health: []healthStatus{},
-	}
-	for _, c := range health.Consumers {
-		s.Health = append(s.Health, healthStatusOf(c))
+		Processes: convertAll(health.Processes, processStatusOf), Activity: convertAll(activity, activityStatusOf),
+		Stalls: alarms(health), Health: convertAll(health.Consumers, healthStatusOf),
+		Unpublished: convertAll(stats.Unpublished, unpublishedStatusOf),
 	}
 
 	for consumer, p := range stats.Pauses {
 		s.Pauses[consumer] = attribution(p)
-	}
-
-	for _, p := range health.Processes {
-		s.Processes = append(s.Processes, processStatusOf(p))
 	}
 
 	for _, consumer := range stats.Paused {
@@ -256,25 +252,15 @@ func statusOf(health inbox.Health, activity []inbox.Activity) status {
 		}
 	}
 
-	for _, a := range activity {
-		s.Activity = append(s.Activity, activityStatusOf(a))
-	}
-
-	for _, c := range stats.Consumers {
-		s.Consumers = append(s.Consumers, consumerStatus{
-			c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys,
-		})
-	}
-
-	for _, u := range stats.Unpublished {
-		s.Unpublished = append(s.Unpublished, unpublishedStatus{u.Consumer, u.Events, u.Oldest.Seconds(), u.LastError, u.AtLeast})
-	}
-
-	for _, u := range stats.Upkeep {
-		s.Upkeep = append(s.Upkeep, dutyStatus{u.Duty, orNull(u.LastSuccess), orNull(u.LastFailure), u.LastError})
-	}
-
 	return s
+}
+
+func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
+	return consumerStatus{c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys}
+}
+
+func dutyStatusOf(u inbox.UpkeepStats) dutyStatus {
+	return dutyStatus{u.Duty, orNull(u.LastSuccess), orNull(u.LastFailure), u.LastError}
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -99,22 +98,19 @@ type unpublishedStatus struct {
 	AtLeast       bool    `json:"at_least"`
 }
 
+func unpublishedStatusOf(u inbox.UnpublishedStats) unpublishedStatus {
+	return unpublishedStatus{u.Consumer, u.Events, u.Oldest.Seconds(), u.LastError, u.AtLeast}
+}
+
 // printUnpublished prints a section of the status, or nothing if no messages wait.
 func (a *app) printUnpublished(consumers []inbox.UnpublishedStats) error {
 	if len(consumers) == 0 {
 		return nil
 	}
 
-	var rows [][]string
-
-	for _, u := range consumers {
-		events := strconv.FormatInt(u.Events, 10)
-		if u.AtLeast {
-			events += "+"
-		}
-
-		rows = append(rows, []string{u.Consumer, events, short(u.Oldest), whyUnpublished(u.LastError)})
-	}
+	rows := convertAll(consumers, func(u inbox.UnpublishedStats) []string {
+		return []string{u.Consumer, formatCount(u.Events, u.AtLeast), short(u.Oldest), whyUnpublished(u.LastError)}
+	})
 
 	fmt.Fprintln(a.out, "\nHandled events have messages that wait to be published: inbox unpublished")
 
