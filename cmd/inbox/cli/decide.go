@@ -17,15 +17,14 @@ type decision struct {
 	verb, done string
 	noun       string // describes the events in state
 	state      inbox.State
-	apply      func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error)
-	kind       inbox.ResolutionKind // of a decision that gives events up; recordedAs then sets apply
+	kind       inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
 	hint       string               // follows the message that nothing was changed
 
 	unpublished bool // it also applies to named events whose messages wait to be published
 }
 
 var (
-	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead, apply: (*inbox.Inbox).Requeue}
+	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead}
 	discarded = decision{
 		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, kind: inbox.ResolutionDiscarded,
 		hint: "; for a waiting event, use inbox cancel", unpublished: true,
@@ -37,6 +36,15 @@ var (
 )
 
 func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
+
+// apply returns the number of events that a decision has changed. Only decisions that give events up record their author.
+func (a *app) apply(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) (int64, error) {
+	if d.kind == "" {
+		return ib.Requeue(ctx, keysOf(events)...)
+	}
+
+	return ib.Resolve(ctx, inbox.Resolution{Kind: d.kind, By: a.login(), Reason: a.flags.reason}, keysOf(events)...)
+}
 
 func (a *app) requeue() *cobra.Command {
 	return a.decisionCommand(requeued, "Handle dead letters again", `
@@ -62,10 +70,9 @@ the last error. A redelivery is skipped.`)
 
 func (a *app) decisionCommand(d decision, short, long string) *cobra.Command {
 	var (
-		f        filter
-		all, yes bool
-		limit    int64
-		reason   reasonFlag
+		f     filter
+		all   bool
+		limit int64
 	)
 
 	c := &cobra.Command{
@@ -90,9 +97,8 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 				return err
 			}
 
-			d := d.recordedAs(a.login(), reason)
 			if len(names) == 0 {
-				return a.decideMatching(c.Context(), ib, d, &f, limit, yes)
+				return a.decideMatching(c.Context(), ib, d, &f, limit, a.flags.yes)
 			}
 
 			events, err := a.resolveAll(c.Context(), ib, d, f.scope, names)
@@ -106,10 +112,10 @@ until you add --yes. It commits in batches, so you can interrupt it.`,
 	f.addTo(c, d.state)
 	c.Flags().BoolVar(&all, "all", false, "all "+d.noun+"s")
 	c.Flags().Int64Var(&limit, "limit", 0, "only the oldest `N` matches")
-	c.Flags().BoolVar(&yes, "yes", false, d.verb+" the matches instead of counting them")
+	c.Flags().BoolVar(&a.flags.yes, "yes", false, d.verb+" the matches instead of counting them")
 
 	if d.kind != "" {
-		reason.addTo(c)
+		a.addReasonFlag(c, eventsReasonHelp)
 	}
 
 	return c
@@ -186,7 +192,7 @@ func (d decision) describeSkipped(n int64) string {
 
 // decideEvents applies a decision to named events, and fails if it has no effect on some of them.
 func (a *app) decideEvents(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) error {
-	n, err := d.apply(ib, ctx, keysOf(events)...)
+	n, err := a.apply(ctx, ib, d, events)
 
 	switch left := int64(len(events)) - n; {
 	case errors.Is(err, inbox.ErrInFlight):
@@ -228,7 +234,7 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 			a.listOnStderr(batch)
 		}
 
-		n, err := d.apply(ib, ctx, keysOf(batch)...)
+		n, err := a.apply(ctx, ib, d, batch)
 		done += n
 		bar.at(done)
 

@@ -27,7 +27,6 @@ type editor struct {
 	old, replacement string
 	file, revision   string
 	force            bool
-	reason           reasonFlag
 }
 
 func (a *app) edit() *cobra.Command {
@@ -68,7 +67,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 		},
 	}
 	ed.addTo(c)
-	ed.reason.addTo(c)
+	a.addReasonFlag(c, eventsReasonHelp)
 	c.Flags().StringVar(&ed.old, "replace", "", "replace every occurrence of this `text`")
 	c.Flags().StringVar(&ed.replacement, "with", "", "the replacement `text`")
 	c.Flags().StringVar(&ed.file, "file", "", "read the new payload from this `file`; \"-\" is standard input")
@@ -129,7 +128,7 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 		return answerNo("%w: correct it, or add --force", err)
 	}
 
-	err := ib.RequeueEditedAs(ctx, ed.attribution(ed.reason), e.Key, cmp.Or(trimPasted(ed.revision), e.Revision), payload)
+	err := ib.RequeueEditedAs(ctx, ed.attribution(), e.Key, cmp.Or(trimPasted(ed.revision), e.Revision), payload)
 
 	switch {
 	case errors.Is(err, inbox.ErrChanged):

@@ -9,11 +9,7 @@ import (
 var erased = decision{verb: "erase", done: "erased", noun: "event", kind: inbox.ResolutionErased}
 
 func (a *app) erase() *cobra.Command {
-	var (
-		s      scope
-		yes    bool
-		reason reasonFlag
-	)
+	var s scope
 
 	c := &cobra.Command{
 		Use:   "erase KEY|EVENT-ID...",
@@ -42,18 +38,18 @@ erased too. Archives and backups are not changed.
 				return err
 			}
 
-			if !yes {
+			if !a.flags.yes {
 				a.listOnStderr(events)
 
 				return answerNo("add --yes to erase %s; this cannot be undone", plural(int64(len(events)), "event"))
 			}
 
-			return a.decideEvents(c.Context(), ib, erased.recordedAs(a.login(), reason), events)
+			return a.decideEvents(c.Context(), ib, erased, events)
 		},
 	}
 	s.addTo(c)
-	reason.addTo(c)
-	c.Flags().BoolVar(&yes, "yes", false, "erase the events instead of listing them")
+	a.addReasonFlag(c, eventsReasonHelp)
+	c.Flags().BoolVar(&a.flags.yes, "yes", false, "erase the events instead of listing them")
 
 	return c
 }

@@ -7,10 +7,7 @@ import (
 )
 
 func (a *app) forget() *cobra.Command {
-	var (
-		w   eventFlags
-		yes bool
-	)
+	var w eventFlags
 
 	c := &cobra.Command{
 		Use:   "forget EVENT-ID --consumer NAME [--source NAME]",
@@ -45,7 +42,7 @@ func (a *app) forget() *cobra.Command {
 				return answerNo("%s", notFound(args[0], w, false, nil))
 			case found[0].Message != nil:
 				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, retry, cancel or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)
-			case !yes:
+			case !a.flags.yes:
 				return answerNo("the event is %s: add --yes to delete its record, so that its next delivery is handled again", describeState(found[0]))
 			}
 
@@ -57,7 +54,7 @@ func (a *app) forget() *cobra.Command {
 		},
 	}
 	w.addTo(c)
-	c.Flags().BoolVar(&yes, "yes", false, "confirm the deletion")
+	c.Flags().BoolVar(&a.flags.yes, "yes", false, "confirm the deletion")
 
 	return c
 }

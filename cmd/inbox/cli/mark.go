@@ -7,8 +7,6 @@ import (
 )
 
 func (a *app) mark() *cobra.Command {
-	var reason reasonFlag
-
 	marks := map[string]inbox.ConsumerMark{"retired": inbox.MarkRetired, "scales-to-zero": inbox.MarkScalesToZero, "none": inbox.MarkNone}
 
 	c := &cobra.Command{
@@ -45,14 +43,14 @@ long still raise an alarm.`,
 				return answerNo("inbox status lists no consumer %q%s", consumer, suggest(consumer, known))
 			}
 
-			if err := ib.MarkConsumer(c.Context(), consumer, mark, a.attribution(reason)); err != nil {
+			if err := ib.MarkConsumer(c.Context(), consumer, mark, a.attribution()); err != nil {
 				return err
 			}
 
 			return a.printResult(map[string]string{"marked": consumer, "mark": name}, "marked")
 		},
 	}
-	c.Flags().Var(&reason, "reason", "a `text` that inbox status shows with the mark")
+	a.addReasonFlag(c, "a `text` that inbox status shows with the mark")
 
 	return c
 }

@@ -32,10 +32,7 @@ The consumer then handles the messages that were stored during the pause.`)
 func (a *app) pauseOrResume(
 	verb, done string, do func(ib *inbox.Inbox, ctx context.Context, by inbox.Attribution, consumer string) error, short, long string,
 ) *cobra.Command {
-	var (
-		force  bool
-		reason reasonFlag
-	)
+	var force bool
 
 	c := &cobra.Command{
 		Use:   verb + " CONSUMER",
@@ -65,7 +62,7 @@ func (a *app) pauseOrResume(
 				}
 			}
 
-			if err := do(ib, c.Context(), a.attribution(reason), consumer); errors.Is(err, inbox.ErrNotPausable) {
+			if err := do(ib, c.Context(), a.attribution(), consumer); errors.Is(err, inbox.ErrNotPausable) {
 				return no{err}
 			} else if err != nil {
 				return err
@@ -81,7 +78,7 @@ func (a *app) pauseOrResume(
 
 	if verb == "pause" {
 		c.Flags().BoolVar(&force, "force", false, "pause an unknown consumer whose name resembles a known name")
-		c.Flags().Var(&reason, "reason", "a `text` that inbox status shows during the pause")
+		a.addReasonFlag(c, "a `text` that inbox status shows during the pause")
 	}
 
 	return c

@@ -50,7 +50,7 @@ in batches, so you can interrupt it at any time.`,
 
 func (a *app) addPurgeFlags(c *cobra.Command, age *time.Duration) {
 	c.Flags().Var((*durationFlag)(age), "older-than", "events processed longer ago than this, such as 30d or 12h")
-	c.Flags().BoolVar(&a.flags.purgeConfirmed, "yes", false, "do not ask if --older-than is below the services' retention")
+	c.Flags().BoolVar(&a.flags.yes, "yes", false, "do not ask if --older-than is below the services' retention")
 }
 
 func (a *app) purgeOlder(ctx context.Context, age time.Duration, opts ...inbox.Option) error {

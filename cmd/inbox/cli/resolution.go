@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"os/user"
 	"time"
@@ -12,24 +11,18 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// reasonFlag is the value of --reason.
-type reasonFlag string
+const eventsReasonHelp = "a `text` that stays on record with the events"
 
-func (r *reasonFlag) addTo(c *cobra.Command) {
-	c.Flags().Var(r, "reason", "a `text` that stays on record with the events")
-}
+func (a *app) addReasonFlag(c *cobra.Command, help string) {
+	c.Flags().Func("reason", help, func(text string) error {
+		if len(text) > inbox.MaxReason {
+			return fmt.Errorf("longer than %d bytes", inbox.MaxReason)
+		}
 
-func (r *reasonFlag) String() string { return string(*r) }
-func (*reasonFlag) Type() string     { return "string" }
+		a.flags.reason = text
 
-func (r *reasonFlag) Set(text string) error {
-	if len(text) > inbox.MaxReason {
-		return fmt.Errorf("longer than %d bytes", inbox.MaxReason)
-	}
-
-	*r = reasonFlag(text)
-
-	return nil
+		return nil
+	})
 }
 
 // login returns the name of the person who runs the command, also under sudo.
@@ -45,8 +38,8 @@ func (a *app) login() string {
 	return ""
 }
 
-func (a *app) attribution(reason reasonFlag) inbox.Attribution {
-	return inbox.Attribution{By: a.login(), Reason: string(reason)}
+func (a *app) attribution() inbox.Attribution {
+	return inbox.Attribution{By: a.login(), Reason: a.flags.reason}
 }
 
 // describeAuthor returns the continuation of a sentence about an action, or "" if nothing was recorded.
@@ -60,18 +53,6 @@ func describeAuthor(by, reason string) (text string) {
 	}
 
 	return text
-}
-
-// recordedAs returns the decision of a person. Only decisions that give events up are recorded.
-func (d decision) recordedAs(login string, reason reasonFlag) decision {
-	if d.kind != "" {
-		r := inbox.Resolution{Kind: d.kind, By: login, Reason: string(reason)}
-		d.apply = func(ib *inbox.Inbox, ctx context.Context, keys ...inbox.Key) (int64, error) {
-			return ib.Resolve(ctx, r, keys...)
-		}
-	}
-
-	return d
 }
 
 // shortState returns an event's state for people, to whom "processed" means handled.

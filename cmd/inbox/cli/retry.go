@@ -9,7 +9,7 @@ import (
 )
 
 var retried = decision{
-	verb: "retry", done: "retried", noun: "waiting event", state: inbox.StateWaiting, apply: (*inbox.Inbox).Requeue,
+	verb: "retry", done: "retried", noun: "waiting event", state: inbox.StateWaiting,
 	hint: "; if events are due but not handled, check that a subscriber for their consumer and topic is running, and see inbox dead --blocking",
 }
 

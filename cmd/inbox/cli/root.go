@@ -15,8 +15,12 @@ type app struct {
 	in       io.Reader
 	out, err io.Writer
 	flags    struct {
-		dsn, dsnFile, table  string
-		json, purgeConfirmed bool
+		dsn, dsnFile, table string
+		json                bool
+
+		// Only commands that change something have these flags.
+		reason string
+		yes    bool
 	}
 
 	started bool // a command is running, so errors are not about usage

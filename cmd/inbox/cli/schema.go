@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -14,7 +15,7 @@ func (a *app) schema() *cobra.Command {
 	var (
 		dialect, format, dir, vindex string
 		onlyVSchema                  bool
-		period                       time.Duration
+		tables                       tableFlags
 	)
 
 	c := &cobra.Command{
@@ -27,13 +28,13 @@ func (a *app) schema() *cobra.Command {
 				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
 			}
 
-			sharded := c.Flags().Changed("shard-key")
+			sharded := tables.shardKey != nil
 			if (onlyVSchema || c.Flags().Changed("vindex")) && (!sharded || format != "") {
 				return usage("--vindex and --vschema need --shard-key, without --format")
 			}
 
 			if format != "" || dir != "" {
-				versions, err := inbox.SchemaVersions(d, a.options(c, period)...)
+				versions, err := inbox.SchemaVersions(d, a.options(c, tables)...)
 				if err != nil {
 					return usageError{err}
 				}
@@ -41,7 +42,7 @@ func (a *app) schema() *cobra.Command {
 				return a.writeMigrationFiles(format, dir, versions)
 			}
 
-			ddl, err := inbox.Schema(d, a.options(c, period)...)
+			ddl, err := inbox.Schema(d, a.options(c, tables)...)
 			if err != nil {
 				return usageError{err}
 			}
@@ -62,9 +63,7 @@ func (a *app) schema() *cobra.Command {
 	c.Flags().StringVar(&dir, "dir", "", "the `directory` for the files of --format")
 	c.Flags().StringVar(&vindex, "vindex", "xxhash", "the `type` of the vindex that shards your own tables")
 	c.Flags().BoolVar(&onlyVSchema, "vschema", false, "print only the VSchema, as JSON")
-	a.partitioning(c, &period)
-	addRowSecurityFlag(c)
-	addShardKeyFlag(c)
+	tables.addTo(c)
 
 	return c
 }
@@ -72,7 +71,7 @@ func (a *app) schema() *cobra.Command {
 func (a *app) migrate() *cobra.Command {
 	var (
 		dryRun bool
-		period time.Duration
+		tables tableFlags
 	)
 
 	c := &cobra.Command{
@@ -82,7 +81,7 @@ func (a *app) migrate() *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			a.creates = !dryRun
 
-			ib, err := a.connect(c.Context(), a.options(c, period)...)
+			ib, err := a.connect(c.Context(), a.options(c, tables)...)
 			if err != nil {
 				return err
 			}
@@ -105,7 +104,7 @@ func (a *app) migrate() *cobra.Command {
 			}
 
 			text := fmt.Sprintf("the tables of %s have version %d now", a.flags.table, m.Known)
-			if period > 0 {
+			if tables.period > 0 {
 				text += ", and the inbox table is partitioned"
 			}
 
@@ -122,33 +121,42 @@ func (a *app) migrate() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the SQL without running it")
-	a.partitioning(c, &period)
-	addRowSecurityFlag(c)
-	addShardKeyFlag(c)
+	tables.addTo(c)
 
 	return c
 }
 
-func (a *app) partitioning(c *cobra.Command, period *time.Duration) {
-	c.Flags().Var((*durationFlag)(period), "partitioning", "partition the inbox table by this `period`, such as 24h")
+// tableFlags has the flags that decide how the tables are created.
+type tableFlags struct {
+	period      time.Duration
+	rowSecurity bool
+	shardKey    inbox.Option // or nil
 }
 
-func addRowSecurityFlag(c *cobra.Command) {
-	c.Flags().Bool("row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
+func (t *tableFlags) addTo(c *cobra.Command) {
+	c.Flags().Var((*durationFlag)(&t.period), "partitioning", "partition the inbox table by this `period`, such as 24h")
+	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
+	c.Flags().Func("shard-key", "give the tables a shard key of this `type`, for Vitess: integer or text", func(name string) error {
+		if t.shardKey = shardKeyOptions[name]; t.shardKey == nil {
+			return errors.New("want integer or text")
+		}
+
+		return nil
+	})
 }
 
-func (a *app) options(c *cobra.Command, period time.Duration) []inbox.Option {
+func (a *app) options(c *cobra.Command, t tableFlags) []inbox.Option {
 	opts := []inbox.Option{inbox.WithTable(a.flags.table)}
 	if c.Flags().Changed("partitioning") {
-		opts = append(opts, inbox.WithPartitioning(period))
+		opts = append(opts, inbox.WithPartitioning(t.period))
 	}
 
-	if on, _ := c.Flags().GetBool("row-level-security"); on { // false for commands without the flag
+	if t.rowSecurity {
 		opts = append(opts, inbox.WithRowLevelSecurity())
 	}
 
-	if c.Flags().Changed("shard-key") {
-		opts = append(opts, shardKeyOptions[c.Flag("shard-key").Value.String()])
+	if t.shardKey != nil {
+		opts = append(opts, t.shardKey)
 	}
 
 	return opts

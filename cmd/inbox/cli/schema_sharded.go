@@ -9,7 +9,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/go-sql-driver/mysql"
-	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -20,27 +19,6 @@ var errNoMessages = errors.New("the command line handles no messages")
 var shardKeyOptions = map[string]inbox.Option{
 	"integer": inbox.WithShardKey(func(*message.Message) (int64, error) { return 0, errNoMessages }),
 	"text":    inbox.WithShardKey(func(*message.Message) (string, error) { return "", errNoMessages }),
-}
-
-// shardKeyFlag is a key of shardKeyOptions, or "".
-type shardKeyFlag string
-
-func (f *shardKeyFlag) String() string { return string(*f) }
-
-func (*shardKeyFlag) Type() string { return "type" }
-
-func (f *shardKeyFlag) Set(value string) error {
-	if shardKeyOptions[value] == nil {
-		return errors.New("want integer or text")
-	}
-
-	*f = shardKeyFlag(value)
-
-	return nil
-}
-
-func addShardKeyFlag(c *cobra.Command) {
-	c.Flags().Var(new(shardKeyFlag), "shard-key", "give the tables a shard key of this `type`, for Vitess: integer or text")
 }
 
 // vschemaOf returns the part of a keyspace's VSchema that shards an inbox.
