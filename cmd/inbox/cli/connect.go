@@ -13,6 +13,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgconn"
 	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/spf13/cobra"
 	_ "modernc.org/sqlite"
 
 	"github.com/watermill-inbox/inbox"
@@ -64,13 +65,13 @@ func (a *app) hide(dsn string) {
 }
 
 // connect returns the inbox that the flags name.
-func (a *app) connect(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, error) {
+func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbox, err error) {
 	dsn, err := a.dsn()
 	if err != nil {
 		return nil, err
 	}
 
-	_, ib, err := a.connectTo(ctx, dsn, a.flags.table, opts...)
+	a.db, ib, err = a.connectTo(ctx, dsn, a.flags.table, opts...)
 
 	return ib, err
 }
@@ -183,6 +184,18 @@ func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, err
 	}
 
 	return ib, checkMigrated(ctx, ib, a.flags.table)
+}
+
+// withInbox returns a command's RunE, which opens the inbox and calls run.
+func (a *app) withInbox(run func(ctx context.Context, ib *inbox.Inbox, args []string) error) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, args []string) error {
+		ib, err := a.open(c.Context())
+		if err != nil {
+			return err
+		}
+
+		return run(c.Context(), ib, args)
+	}
 }
 
 // checkMigrated returns an error unless the tables are of this version.

@@ -27,19 +27,14 @@ services first, or these messages are handled in both databases.
 The source tables are only read. The target tables must exist (inbox migrate)
 and contain no unfinished events. If their name differs, set INBOX_NEW_TABLE.`,
 		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			from, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			to, err := a.openNew(c.Context())
+		RunE: a.withInbox(func(ctx context.Context, from *inbox.Inbox, _ []string) error {
+			to, err := a.openNew(ctx)
 			if err != nil {
 				return fmt.Errorf("the new database: %w", err)
 			}
 
-			return a.copyTo(c.Context(), from, to, stopped)
-		},
+			return a.copyTo(ctx, from, to, stopped)
+		}),
 	}
 	c.Flags().BoolVar(&stopped, "stopped", false, "confirm that all services are stopped, and copy everything")
 

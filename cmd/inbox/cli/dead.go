@@ -17,29 +17,17 @@ func (a *app) dead() *cobra.Command {
 	)
 
 	c := &cobra.Command{
-		Use:   "dead",
-		Short: "List and search dead letters, oldest first",
-		Args:  cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			if limit < 0 {
-				return usage("--limit %d must not be negative", limit)
-			}
-
-			if err := refuseEmpty(c); err != nil {
-				return err
-			}
-
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
+		Use:     "dead",
+		Short:   "List and search dead letters, oldest first",
+		Args:    cobra.NoArgs,
+		PreRunE: checkListFlags,
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
 			var (
 				found = 0
 				page  []inbox.Entry
 			)
 
-			for e, err := range f.list(c.Context(), ib, time.Now()) {
+			for e, err := range f.list(ctx, ib, time.Now()) {
 				if err != nil {
 					return err
 				}
@@ -53,7 +41,7 @@ func (a *app) dead() *cobra.Command {
 				found++
 
 				if page = append(page, e); len(page) == 200 {
-					if err := a.printDead(c.Context(), ib, page); err != nil {
+					if err := a.printDead(ctx, ib, page); err != nil {
 						return err
 					}
 
@@ -67,8 +55,8 @@ func (a *app) dead() *cobra.Command {
 				return answerNo("no dead letter matches")
 			}
 
-			return a.printDead(c.Context(), ib, page)
-		},
+			return a.printDead(ctx, ib, page)
+		}),
 	}
 	f.addTo(c, inbox.StateDead)
 	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")

@@ -57,6 +57,15 @@ func refuseEmpty(c *cobra.Command) error {
 	return nil
 }
 
+// checkListFlags is the PreRunE of the commands that list filtered events up to --limit.
+func checkListFlags(c *cobra.Command, _ []string) error {
+	if limit, _ := c.Flags().GetInt("limit"); limit < 0 {
+		return usage("--limit %d must not be negative", limit)
+	}
+
+	return refuseEmpty(c)
+}
+
 // searches reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
 func (f *filter) searches() bool {
 	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking

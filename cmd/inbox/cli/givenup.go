@@ -23,22 +23,10 @@ func (a *app) givenUp() *cobra.Command {
 		Long: `List the events that were discarded, cancelled, erased or expired before they
 were finished, latest first, with who gave them up and why. It reads all
 resolutions and step results, so it may take long.`,
-		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			if limit < 0 {
-				return usage("--limit %d must not be negative", limit)
-			}
-
-			if err := refuseEmpty(c); err != nil {
-				return err
-			}
-
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			entries, more, err := latestGivenUp(c.Context(), ib, q, limit)
+		Args:    cobra.NoArgs,
+		PreRunE: checkListFlags,
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
+			entries, more, err := latestGivenUp(ctx, ib, q, limit)
 
 			switch {
 			case err != nil:
@@ -50,7 +38,7 @@ resolutions and step results, so it may take long.`,
 			}
 
 			return a.printGivenUp(entries)
-		},
+		}),
 	}
 	c.Flags().StringVar(&q.Consumer, "consumer", "", "only events of this consumer")
 	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")

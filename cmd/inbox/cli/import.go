@@ -79,17 +79,8 @@ WithEventTime must call Inbox.Import instead.`,
 
 // run copies the ids to a temporary file first. Bad input then imports nothing, and no query is open during the writes.
 func (im importer) run(ctx context.Context) error {
-	dsn, err := im.dsn()
+	ib, err := im.open(ctx, inbox.WithLogger(watermill.NopLogger{})) // check prints the findings
 	if err != nil {
-		return err
-	}
-
-	db, ib, err := im.connectTo(ctx, dsn, im.flags.table, inbox.WithLogger(watermill.NopLogger{})) // check prints the findings
-	if err != nil {
-		return err
-	}
-
-	if err := checkMigrated(ctx, ib, im.flags.table); err != nil {
 		return err
 	}
 
@@ -100,7 +91,7 @@ func (im importer) run(ctx context.Context) error {
 
 	defer func() { _, _ = spool.Close(), os.Remove(spool.Name()) }()
 
-	in, err := im.collect(ctx, db, spool)
+	in, err := im.collect(ctx, spool)
 
 	switch {
 	case err != nil:
@@ -140,7 +131,7 @@ type importResult struct {
 }
 
 // collect checks the ids, and writes one per line.
-func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (in importResult, err error) {
+func (im importer) collect(ctx context.Context, spool io.Writer) (in importResult, err error) {
 	lines, bar := bufio.NewWriter(spool), im.progress("checked", 0)
 	defer bar.end()
 
@@ -158,7 +149,7 @@ func (im importer) collect(ctx context.Context, db *sql.DB, spool io.Writer) (in
 	}
 
 	if im.query != "" {
-		err = queryIDs(ctx, db, im.query, add)
+		err = queryIDs(ctx, im.db, im.query, add)
 	} else if in.Column, err = im.readFile(add); err != nil {
 		err = usageError{err}
 	}

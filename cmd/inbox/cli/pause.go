@@ -13,75 +13,74 @@ import (
 )
 
 func (a *app) pause() *cobra.Command {
-	return a.pauseOrResume("pause", "paused", (*inbox.Inbox).PauseAs, "Stop dispatching a consumer's stored messages", `
-The pause reaches all processes within seconds, and lasts until inbox resume.
-Running handlers finish, and new messages are still stored. inbox status shows
-your login and the reason.
-A consumer that runs under the middleware alone cannot be paused.`)
-}
-
-func (a *app) resume() *cobra.Command {
-	resume := func(ib *inbox.Inbox, ctx context.Context, _ inbox.Attribution, consumer string) error {
-		return ib.Resume(ctx, consumer)
-	}
-
-	return a.pauseOrResume("resume", "resumed", resume, "Resume a paused consumer", `
-The consumer then handles the messages that were stored during the pause.`)
-}
-
-func (a *app) pauseOrResume(
-	verb, done string, do func(ib *inbox.Inbox, ctx context.Context, by inbox.Attribution, consumer string) error, short, long string,
-) *cobra.Command {
 	var force bool
 
 	c := &cobra.Command{
-		Use:   verb + " CONSUMER",
-		Short: short,
-		Long:  short + ".\n" + long,
-		Args:  cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
+		Use:   "pause CONSUMER",
+		Short: "Stop dispatching a consumer's stored messages",
+		Long: `Stop dispatching a consumer's stored messages.
+
+The pause reaches all processes within seconds, and lasts until inbox resume.
+Running handlers finish, and new messages are still stored. inbox status shows
+your login and the reason.
+A consumer that runs under the middleware alone cannot be paused.`,
+		Args: cobra.ExactArgs(1),
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, args []string) error {
 			consumer := trimLineEnd(args[0])
 
-			ib, err := a.open(c.Context())
+			stats, err := ib.Stats(ctx)
+			if err == nil && !force {
+				err = a.checkConsumer(ctx, ib, consumer, stats)
+			}
+
 			if err != nil {
 				return err
 			}
 
-			before, err := ib.Stats(c.Context())
-			if err != nil {
-				return err
-			}
-
-			if verb == "resume" && !slices.Contains(before.Paused, consumer) {
-				return answerNo("%q is not paused%s", consumer, suggest(consumer, before.Paused))
-			}
-
-			if verb == "pause" && !force {
-				if err := a.checkConsumer(c.Context(), ib, consumer, before); err != nil {
-					return err
-				}
-			}
-
-			if err := do(ib, c.Context(), a.attribution(), consumer); errors.Is(err, inbox.ErrNotPausable) {
+			if err := ib.PauseAs(ctx, a.attribution(), consumer); errors.Is(err, inbox.ErrNotPausable) {
 				return no{err}
 			} else if err != nil {
 				return err
 			}
 
-			if verb == "pause" {
-				a.warnIfPauseIsIgnored(c.Context(), ib, consumer)
-			}
+			a.warnIfPauseIsIgnored(ctx, ib, consumer)
 
-			return a.printResult(map[string]string{done: consumer}, done)
-		},
+			return a.printResult(map[string]string{"paused": consumer}, "paused")
+		}),
 	}
-
-	if verb == "pause" {
-		c.Flags().BoolVar(&force, "force", false, "pause an unknown consumer whose name resembles a known name")
-		a.addReasonFlag(c, "a `text` that inbox status shows during the pause")
-	}
+	c.Flags().BoolVar(&force, "force", false, "pause an unknown consumer whose name resembles a known name")
+	a.addReasonFlag(c, "a `text` that inbox status shows during the pause")
 
 	return c
+}
+
+func (a *app) resume() *cobra.Command {
+	return &cobra.Command{
+		Use:   "resume CONSUMER",
+		Short: "Resume a paused consumer",
+		Long: `Resume a paused consumer.
+
+The consumer then handles the messages that were stored during the pause.`,
+		Args: cobra.ExactArgs(1),
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, args []string) error {
+			consumer := trimLineEnd(args[0])
+
+			stats, err := ib.Stats(ctx)
+			if err != nil {
+				return err
+			}
+
+			if !slices.Contains(stats.Paused, consumer) {
+				return answerNo("%q is not paused%s", consumer, suggest(consumer, stats.Paused))
+			}
+
+			if err := ib.Resume(ctx, consumer); err != nil {
+				return err
+			}
+
+			return a.printResult(map[string]string{"resumed": consumer}, "resumed")
+		}),
+	}
 }
 
 // checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be paused

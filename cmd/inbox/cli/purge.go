@@ -89,13 +89,8 @@ func (a *app) partitions() *cobra.Command {
 		Use:   "partitions",
 		Short: "List the inbox table's partitions and when they were last used",
 		Args:  cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			partitions, err := ib.Partitions(c.Context())
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
+			partitions, err := ib.Partitions(ctx)
 			if err != nil {
 				return err
 			}
@@ -105,7 +100,7 @@ func (a *app) partitions() *cobra.Command {
 			}
 
 			return printRows(a, "NAME UNTIL ROWS SIZE STATE", partitions, partitionObject, partitionRow)
-		},
+		}),
 	}
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"database/sql"
 	"io"
 	"runtime/debug"
 	"strings"
@@ -23,8 +24,9 @@ type app struct {
 		yes    bool
 	}
 
-	started bool // a command is running, so errors are not about usage
-	creates bool // the command may create a file for SQLite
+	started bool    // a command is running, so errors are not about usage
+	creates bool    // the command may create a file for SQLite
+	db      *sql.DB // of the inbox that the flags name, once it is connected
 	secrets []string
 	closers []io.Closer
 }

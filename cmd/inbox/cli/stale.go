@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,15 +18,10 @@ func (a *app) stale() *cobra.Command {
 		Long: `List events that were received a while ago and are neither processed nor dead.
 At most the oldest 1,000 events are listed.`,
 		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
 			var entries []inbox.Entry
 
-			for e, err := range ib.Entries(c.Context(), inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}) {
+			for e, err := range ib.Entries(ctx, inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}) {
 				if err != nil {
 					return err
 				}
@@ -37,12 +33,12 @@ At most the oldest 1,000 events are listed.`,
 				return answerNo("no event has waited for longer than %s", short(age))
 			}
 
-			if err := a.completeList(c.Context(), ib, entries); err != nil {
+			if err := a.completeList(ctx, ib, entries); err != nil {
 				return err
 			}
 
 			return a.printList(entries)
-		},
+		}),
 	}
 	age = 10 * time.Minute
 	c.Flags().Var((*durationFlag)(&age), "older-than", "events received longer ago than this")

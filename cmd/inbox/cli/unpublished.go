@@ -30,23 +30,11 @@ tries again.
 
 To give the messages up, pass the events on:
   inbox unpublished --consumer billing --limit 0 --json | inbox discard -`,
-		Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			if f.Limit < 0 {
-				return usage("--limit %d must not be negative", f.Limit)
-			}
-
-			if err := refuseEmpty(c); err != nil {
-				return err
-			}
-
-			ib, err := a.open(c.Context())
-			if err != nil {
-				return err
-			}
-
-			return a.listUnpublished(c.Context(), ib, f)
-		},
+		Args:    cobra.NoArgs,
+		PreRunE: checkListFlags,
+		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
+			return a.listUnpublished(ctx, ib, f)
+		}),
 	}
 	c.Flags().StringVar(&f.Consumer, "consumer", "", "only events of this consumer")
 	c.Flags().Var((*durationFlag)(&f.OlderThan), "older-than", "only events whose messages have waited for longer than this")
