@@ -80,17 +80,10 @@ func (f *filter) matchesInAnyCase(e inbox.Entry, now time.Time) bool {
 
 // list iterates over the events that match at the time now, oldest first and without their messages.
 func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.Seq2[inbox.Entry, error] {
-	candidates := ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: true})
-	if f.payload != "" {
-		candidates = searchPayloads(ctx, ib, inbox.MessageQuery{State: f.states[0], Consumer: f.consumer, Payload: f.payload})
-	} else if f.blocking {
-		candidates = sortByDeadAt(candidates)
-	}
-
 	return func(yield func(inbox.Entry, error) bool) {
 		f.otherCase = 0
 
-		for e, err := range candidates {
+		for e, err := range f.candidates(ctx, ib) {
 			switch {
 			case err == nil && !f.matchesInAnyCase(e, now):
 			case err == nil && !f.ignoreCase && !strings.Contains(e.LastError, f.errorText):
@@ -102,58 +95,46 @@ func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.
 	}
 }
 
-// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default, because
-// scripts delete what it selects.
-func (a *app) warnOfOtherCase(f *filter) {
-	if f.otherCase > 0 {
-		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))
-	}
-}
+// candidates iterates over the events that may match, oldest first. A search and the listing of blocking dead letters have another
+// order, so they are read to their end first.
+func (f *filter) candidates(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbox.Entry, error] {
+	var (
+		listing = ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: true})
+		found   []inbox.Entry
+		err     error
+	)
 
-// searchPayloads searches all messages of a state in bounded steps, and then yields the matches oldest first.
-func searchPayloads(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) iter.Seq2[inbox.Entry, error] {
-	return func(yield func(inbox.Entry, error) bool) {
-		var found []inbox.Entry
-
-		for m, err := range searchAll(ctx, ib, q) {
-			if err != nil {
-				yield(inbox.Entry{}, err)
-
-				return
-			}
-
-			found = append(found, m.Entry)
-		}
-
-		for _, e := range slices.Backward(found) {
-			if !yield(e, nil) {
-				return
-			}
-		}
-	}
-}
-
-// sortByDeadAt reads all dead letters, and then yields them oldest first.
-func sortByDeadAt(letters iter.Seq2[inbox.Entry, error]) iter.Seq2[inbox.Entry, error] {
-	return func(yield func(inbox.Entry, error) bool) {
-		var found []inbox.Entry
-
-		for e, err := range letters {
-			if err != nil {
-				yield(e, err)
-
-				return
-			}
-
-			found = append(found, e)
-		}
-
+	switch {
+	case f.payload != "":
+		q := inbox.MessageQuery{State: f.states[0], Consumer: f.consumer, Payload: f.payload}
+		err = searchAll(ctx, ib, q, func(m inbox.Match) { found = append(found, m.Entry) })
+		slices.Reverse(found)
+	case f.blocking:
+		found, err = collect(listing)
 		slices.SortStableFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
+	default:
+		return listing
+	}
+
+	return func(yield func(inbox.Entry, error) bool) {
+		if err != nil {
+			yield(inbox.Entry{}, err)
+
+			return
+		}
 
 		for _, e := range found {
 			if !yield(e, nil) {
 				return
 			}
 		}
+	}
+}
+
+// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default, because
+// scripts delete what it selects.
+func (a *app) warnOfOtherCase(f *filter) {
+	if f.otherCase > 0 {
+		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))
 	}
 }

@@ -56,19 +56,15 @@ func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, l
 		}
 	}
 
-	for m, err := range searchAll(ctx, ib, q) {
-		if err != nil {
-			return nil, false, err
-		}
-
+	err = searchAll(ctx, ib, q, func(m inbox.Match) {
 		if latest = append(latest, m.Entry); limit > 0 && len(latest)/2 > limit {
 			trim()
 		}
-	}
+	})
 
 	trim()
 
-	return latest, more, nil
+	return latest, more, err
 }
 
 func (a *app) printGivenUp(entries []inbox.Entry) error {

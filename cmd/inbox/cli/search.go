@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"iter"
 
 	"github.com/spf13/cobra"
 
@@ -40,12 +39,8 @@ To change the matches, pass them on:
 
 			var matches []inbox.Match
 
-			for m, err := range searchAll(c.Context(), ib, q) {
-				if err != nil { // a part of the matches would pass for all of them in a pipe
-					return err
-				}
-
-				matches = append(matches, m)
+			if err := searchAll(c.Context(), ib, q, func(m inbox.Match) { matches = append(matches, m) }); err != nil {
+				return err // a part of the matches would pass for all of them in a pipe
 			}
 
 			if len(matches) == 0 {
@@ -60,28 +55,21 @@ To change the matches, pass them on:
 	return c
 }
 
-// searchAll continues a search to its end, and yields each event once.
-func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery) iter.Seq2[inbox.Match, error] {
-	return func(yield func(inbox.Match, error) bool) {
-		seen := make(map[inbox.Key]bool)
+// searchAll continues a search to its end, and calls found once for each event.
+func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, found func(inbox.Match)) error {
+	seen := make(map[inbox.Key]bool)
 
-		for q, more := q, true; more; more = q.Cursor != "" {
-			page, next, err := ib.SearchMessages(ctx, q)
-			if err != nil {
-				yield(inbox.Match{}, err)
-
-				return
-			}
-
-			for _, m := range page {
-				if !seen[m.Key] && !yield(m, nil) {
-					return
-				}
-
+	for {
+		page, next, err := ib.SearchMessages(ctx, q)
+		for _, m := range page {
+			if !seen[m.Key] {
 				seen[m.Key] = true
+				found(m)
 			}
+		}
 
-			q.Cursor = next
+		if q.Cursor = next; err != nil || next == "" {
+			return err
 		}
 	}
 }

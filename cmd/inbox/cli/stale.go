@@ -19,14 +19,9 @@ func (a *app) stale() *cobra.Command {
 At most the oldest 1,000 events are listed.`,
 		Args: cobra.NoArgs,
 		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
-			var entries []inbox.Entry
-
-			for e, err := range ib.Entries(ctx, inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}) {
-				if err != nil {
-					return err
-				}
-
-				entries = append(entries, e)
+			entries, err := collect(ib.Entries(ctx, inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}))
+			if err != nil {
+				return err
 			}
 
 			if len(entries) == 0 {

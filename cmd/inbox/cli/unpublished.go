@@ -18,7 +18,10 @@ func whyUnpublished(lastError string) string {
 }
 
 func (a *app) unpublished() *cobra.Command {
-	f := inbox.Filter{Unpublished: true, Brief: true}
+	var (
+		f     = inbox.Filter{Unpublished: true, Brief: true}
+		limit int
+	)
 
 	c := &cobra.Command{
 		Use:   "unpublished",
@@ -33,20 +36,17 @@ To give the messages up, pass the events on:
 		Args:    cobra.NoArgs,
 		PreRunE: checkListFlags,
 		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
-			return a.listUnpublished(ctx, ib, f)
+			return a.listUnpublished(ctx, ib, f, limit)
 		}),
 	}
 	c.Flags().StringVar(&f.Consumer, "consumer", "", "only events of this consumer")
 	c.Flags().Var((*durationFlag)(&f.OlderThan), "older-than", "only events whose messages have waited for longer than this")
-	c.Flags().IntVar(&f.Limit, "limit", 50, "the maximum number to list, or 0 for all")
+	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")
 
 	return c
 }
 
-func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filter) error {
-	limit := f.Limit
-	f.Limit = 0
-
+func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filter, limit int) error {
 	var rows [][]string
 
 	found := 0
