@@ -30,7 +30,7 @@ func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Durati
 
 	fmt.Fprintf(a.err, "warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n", spellDuration(age), limit)
 
-	if a.flags.yes || !a.isInteractive() || !isTerminal(a.err) {
+	if a.flags.yes || !isTerminal(a.in) || !isTerminal(a.err) {
 		return nil
 	}
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -32,11 +33,7 @@ func (a *app) dsn() (string, error) {
 		dsn = strings.TrimSpace(string(text))
 	}
 
-	if dsn == "" {
-		dsn = a.getenv("INBOX_DSN")
-	}
-
-	if dsn == "" {
+	if dsn = cmp.Or(dsn, a.getenv("INBOX_DSN")); dsn == "" {
 		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
 	}
 
@@ -116,8 +113,7 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 	}
 
 	if err := db.PingContext(ctx); err != nil {
-		var unreadable *pgconn.ParseConfigError
-		if errors.As(err, &unreadable) {
+		if errors.As(err, new(*pgconn.ParseConfigError)) {
 			err = fmt.Errorf("%w: want postgres://user:password@host/shop, mysql://user:password@host/shop, or sqlite:/path/shop.db", err)
 		}
 

@@ -59,7 +59,7 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 				return usage("use either --replace or --file")
 			case ed.file != "" && ed.revision == "":
 				return usage("--file needs the --revision that inbox show printed, so that it cannot overwrite a newer edit")
-			case ed.old == "" && ed.file == "" && !a.isInteractive():
+			case ed.old == "" && ed.file == "" && !isTerminal(a.in):
 				return usage("an editor needs a terminal: use --replace or --file")
 			}
 

@@ -38,12 +38,7 @@ type partlyDone struct{ error }
 
 // exitCode prints an error in one line, without secrets, and returns the exit code for it.
 func (a *app) exitCode(ctx context.Context, command string, err error) int {
-	var (
-		bad      usageError
-		negative no
-		left     partlyDone
-		ofFile   *fs.PathError // as opposed to one of a connection
-	)
+	var ofFile *fs.PathError // as opposed to an error of a connection
 
 	switch {
 	case err == nil:
@@ -52,19 +47,19 @@ func (a *app) exitCode(ctx context.Context, command string, err error) int {
 		a.printError(errors.New("the output pipe was closed"))
 
 		return exitNo
-	case errors.As(err, &negative):
+	case errors.As(err, new(no)):
 		a.printError(err)
 
 		return exitNo
 	case ctx.Err() != nil:
-		if !errors.As(err, &left) { // it may be any error of the database
+		if !errors.As(err, new(partlyDone)) { // it may be any error of the database
 			err = errors.New("interrupted")
 		}
 
 		a.printError(err)
 
 		return exitInterrupted
-	case errors.As(err, &bad) || !a.started: // errors before a command starts are cobra's
+	case errors.As(err, new(usageError)) || !a.started: // errors before a command starts are cobra's
 		a.printError(fmt.Errorf("%w; see %s --help", err, command))
 
 		return exitUsage

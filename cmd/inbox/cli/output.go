@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
@@ -20,18 +19,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// isTerminal reports whether w is a terminal.
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+// isTerminal reports whether an input or an output is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
 
 	return ok && term.IsTerminal(int(f.Fd()))
-}
-
-// isInteractive reports whether the input is a terminal.
-func (a *app) isInteractive() bool {
-	f, ok := a.in.(*os.File)
-
-	return ok && isTerminal(f)
 }
 
 // printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON allows.

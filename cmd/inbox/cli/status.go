@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -102,8 +101,10 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 					return check(health, failIfStale > 0, failIfDead)
 				}
 
-				if err := sleep(c.Context(), watch); err != nil {
-					return err
+				select {
+				case <-time.After(watch):
+				case <-c.Context().Done():
+					return c.Context().Err()
 				}
 			}
 		},
@@ -261,16 +262,4 @@ func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
 
 func dutyStatusOf(u inbox.UpkeepStats) dutyStatus {
 	return dutyStatus{u.Duty, orNull(u.LastSuccess), orNull(u.LastFailure), u.LastError}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
