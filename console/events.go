@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -10,13 +11,45 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// eventsPage lists events that are neither processed nor dead, of one state.
-type eventsPage struct {
-	State    inbox.State
+// eventList is the beginning of a list of events.
+type eventList struct {
 	Consumer string // "" for all
-	States   []stateCount
 	Events   []inbox.Entry
 	More     bool // there may be more
+}
+
+// list reads up to maxListed events. It reads for a limited time, because no index finds the events of one consumer.
+func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filter) (eventList, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	l := eventList{Consumer: f.Consumer}
+
+	for e, err := range c.ib.Entries(ctx, f) {
+		if l.More = len(l.Events) == maxListed || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded); l.More {
+			break
+		}
+
+		if err != nil {
+			return l, err
+		}
+
+		l.Events = append(l.Events, e)
+	}
+
+	return l, nil
+}
+
+// unpublished lists the events whose outputs wait to be published, oldest first.
+func (c *console) unpublished(ctx context.Context, r *http.Request) (any, error) {
+	return c.list(ctx, scanTimeout, inbox.Filter{Unpublished: true, Consumer: r.FormValue("consumer"), Brief: true})
+}
+
+// eventsPage lists events that are neither processed nor dead, of one state.
+type eventsPage struct {
+	eventList
+	State  inbox.State
+	States []stateCount
 }
 
 type stateCount struct {
@@ -35,7 +68,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := eventsPage{State: inbox.State(r.FormValue("state")), Consumer: r.FormValue("consumer"), States: []stateCount{
+	p := eventsPage{State: inbox.State(r.FormValue("state")), eventList: eventList{Consumer: r.FormValue("consumer")}, States: []stateCount{
 		{State: inbox.StateWaiting, Meaning: "waiting for a retry"},
 		{State: inbox.StateLeased, Meaning: "leased by a worker"},
 		{State: inbox.StateReceived, Meaning: "received or postponed"},
@@ -58,32 +91,16 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		}
 	}
 
-	switch p.State {
-	case inbox.StateReceived, inbox.StateLeased, inbox.StateWaiting:
-	case "":
-		p.State = inbox.StateWaiting
-	default:
+	p.State = cmp.Or(p.State, inbox.StateWaiting)
+
+	i := slices.IndexFunc(p.States, func(s stateCount) bool { return s.State == p.State })
+	if i < 0 {
 		return nil, problem{http.StatusNotFound, "Unknown state", "Unprocessed events are received, leased or waiting."}
 	}
 
-	if !slices.ContainsFunc(p.States, func(s stateCount) bool { return s.State == p.State && s.Count > 0 }) {
-		return p, nil
+	if p.States[i].Count > 0 {
+		p.eventList, err = c.list(ctx, searchTimeout, inbox.Filter{State: p.State, Consumer: p.Consumer, Brief: true})
 	}
 
-	search, cancel := context.WithTimeout(ctx, searchTimeout)
-	defer cancel()
-
-	for e, err := range c.ib.Entries(search, inbox.Filter{State: p.State, Consumer: p.Consumer, Brief: true, Limit: maxListed + 1}) {
-		if p.More = len(p.Events) == maxListed || errors.Is(search.Err(), context.DeadlineExceeded); p.More {
-			break
-		}
-
-		if err != nil {
-			return nil, err
-		}
-
-		p.Events = append(p.Events, e)
-	}
-
-	return p, nil
+	return p, err
 }

@@ -62,13 +62,8 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 	}
 }
 
-// blockedPage lists the dead letters that block an ordering key.
-type blockedPage struct {
-	Entries []inbox.Entry
-	More    bool // there may be more
-}
-
-// blocked reads at most maxRead dead letters, because no index finds the blocked keys of one consumer.
+// blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds the blocked
+// keys of one consumer.
 func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}))
 	if err != nil {
@@ -86,5 +81,5 @@ func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 	listed := keysOf(found[:min(len(found), maxListed)]) // only a lookup by key describes the blocked keys
 	entries, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: listed, State: inbox.StateDead, Blocking: true, WithoutPayloads: true}))
 
-	return blockedPage{entries, more || len(found) > maxListed}, err
+	return eventList{Events: entries, More: more || len(found) > maxListed}, err
 }
