@@ -163,11 +163,7 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 		p.addConsumer(s.consumer(name))
 	}
 
-	for _, u := range s.Stats.Upkeep {
-		if u.LastFailure.After(u.LastSuccess) {
-			p.Failing = append(p.Failing, u)
-		}
-	}
+	p.Failing = slices.DeleteFunc(s.Stats.Upkeep, func(u inbox.UpkeepStats) bool { return !u.LastFailure.After(u.LastSuccess) })
 
 	return p, nil
 }

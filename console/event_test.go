@@ -18,8 +18,8 @@ func TestPayloadsAreIndentedIfTheyStaySmall(t *testing.T) {
 		"arrays in each other": {nested, nested},
 		"text":                 {"[x", "[x"},
 	} {
-		if text, cut := readable([]byte(c.payload)); text != c.want || cut {
-			t.Errorf("%s has %d bytes, and is shown with %d, cut: %t", name, len(c.payload), len(text), cut)
+		if got := readable([]byte(c.payload)); got.Text != c.want || got.Cut {
+			t.Errorf("%s has %d bytes, and is shown with %d, cut: %t", name, len(c.payload), len(got.Text), got.Cut)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // functions are for the templates.
 var functions = template.FuncMap{
 	"ago": ago, "until": until, "short": short, "exact": exact, "number": number, "size": size, "events": events,
-	"rate": rate, "tone": tone, "sentence": sentence,
+	"rate": rate, "tone": tone, "sentence": sentence, "readable": readable, "kept": whyKept,
 	"single": func(l eventDetails) any {
 		return struct {
 			Key          inbox.Key

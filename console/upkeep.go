@@ -22,13 +22,11 @@ var duties = map[string]string{
 type upkeepPage struct {
 	inbox.Stats
 	HasPurge   bool // some process purges, so it has a retention, even if this inbox has none
-	Partitions []partition
+	Partitions []inbox.Partition
 }
 
-type partition struct{ inbox.Partition }
-
-// Kept says why the partition is still there, or "" if it only waits for the upkeep.
-func (p partition) Kept(retention time.Duration) string {
+// whyKept says why a partition is still there.
+func whyKept(p inbox.Partition, retention time.Duration) string {
 	switch {
 	case p.To.IsZero():
 		return "default partition"
@@ -59,11 +57,7 @@ func (c *console) upkeep(ctx context.Context, _ *http.Request) (any, error) {
 	}
 
 	stats.Retention = cmp.Or(stats.Retention, stats.RecordedRetention)
-	p := upkeepPage{Stats: stats, HasPurge: slices.ContainsFunc(stats.Upkeep, func(u inbox.UpkeepStats) bool { return u.Duty == "purge" })}
+	hasPurge := slices.ContainsFunc(stats.Upkeep, func(u inbox.UpkeepStats) bool { return u.Duty == "purge" })
 
-	for _, f := range found {
-		p.Partitions = append(p.Partitions, partition{f})
-	}
-
-	return p, nil
+	return upkeepPage{Stats: stats, HasPurge: hasPurge, Partitions: found}, nil
 }
