@@ -164,7 +164,7 @@ func (o *Operator) Each(ctx context.Context, l Listing, after store.Position, br
 			}
 		}
 
-		if first == nil || !yield(first.unread[0].entry) {
+		if first == nil || !yield(first.unread[0]) {
 			return nil
 		}
 
@@ -184,12 +184,6 @@ func comparePositions(p, other store.Position) int {
 	return cmp.Or(cmp.Compare(p.At, other.At), cmp.Compare(p.Seq, other.Seq), p.Key.Compare(other.Key))
 }
 
-// listed is an entry with its position in a listing.
-type listed struct {
-	position store.Position
-	entry    Entry
-}
-
 // pager reads the listing of one shard.
 type pager struct {
 	shard   *store.DB
@@ -197,7 +191,7 @@ type pager struct {
 	brief   bool
 
 	after  store.Position
-	unread []listed
+	unread []Entry
 	ended  bool
 }
 
@@ -227,7 +221,8 @@ func (p *pager) fill(ctx context.Context) error {
 
 		for _, position := range page {
 			if p.after = position; len(entries) > 0 && entries[0].Key == position.Key { // unless the event was deleted meanwhile
-				p.unread, entries = append(p.unread, listed{position, entries[0]}), entries[1:]
+				entries[0].position = position
+				p.unread, entries = append(p.unread, entries[0]), entries[1:]
 			}
 		}
 

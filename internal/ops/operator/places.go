@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ThreeDotsLabs/watermill/message"
+
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -244,13 +246,7 @@ func outputsContain(encoded, text []byte) bool {
 		messages = append(messages, p.Messages...)
 	}
 
-	for _, msg := range messages {
-		if bytes.Contains(msg.Payload, text) {
-			return true
-		}
-	}
-
-	return false
+	return slices.ContainsFunc(messages, func(msg *message.Message) bool { return bytes.Contains(msg.Payload, text) })
 }
 
 func findInStep(s store.Step, text []byte) (part string) {

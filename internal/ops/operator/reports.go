@@ -37,6 +37,8 @@ type Entry struct {
 
 	UnpublishedSince time.Time
 	outputsStamp     int64 // of the unpublished outputs
+
+	position store.Position // where a listing or a search has found the event
 }
 
 // ScanEntry reads an entry from the columns key, consumer, source, event id, event type, whether it is leased, whether it was

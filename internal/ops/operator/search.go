@@ -63,17 +63,9 @@ func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.P
 	return found, next, err
 }
 
-// placed is a match with its position in a place.
-type placed struct {
-	position store.Position
-	match    Match
-}
-
 // searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the budget
 // by the work of the busiest shard.
-func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (found []Match, next store.Position, err error) {
-	var matches []placed
-
+func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (matches []Match, next store.Position, err error) {
 	initial := *left
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
@@ -87,20 +79,16 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 		return err
 	})
 
-	slices.SortFunc(matches, func(a, b placed) int { return comparePositions(b.position, a.position) })
+	slices.SortFunc(matches, func(a, b Match) int { return comparePositions(b.position, a.position) })
 
-	if matches = slices.DeleteFunc(matches, func(m placed) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
+	if matches = slices.DeleteFunc(matches, func(m Match) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
 		matches, next = matches[:s.Limit], matches[s.Limit-1].position
 	}
 
-	for _, m := range matches {
-		found = append(found, m.match)
-	}
-
-	return found, next, err
+	return matches, next, err
 }
 
-func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []placed, next store.Position, left budget, err error) {
+func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []Match, next store.Position, left budget, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
 		found, next, left = nil, from.Position, initial
 
@@ -123,7 +111,8 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 				}
 
 				if m, ok := matches[c.Key]; ok {
-					found = append(found, placed{c.Position, m})
+					m.position = c.Position
+					found = append(found, m)
 					delete(matches, c.Key) // an event may have several steps
 				}
 
