@@ -25,12 +25,12 @@ func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(State
 
 // Statements are the operator's statements that need no ordering lock.
 type Statements interface {
-	ResolutionStatements
-	SearchStatements
-	SummaryStatements
-
 	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
+	// KeepSteps keeps steps of events that are on record, except for the steps that exist.
+	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
+	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
+	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
 	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
 	// ordered by name. A pause is a note in the table of the upkeep, with the text record.
 	Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error
@@ -43,10 +43,21 @@ type Statements interface {
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
 	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text, unless it is empty.
 	ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]Candidate, error)
+	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It reads no
+	// dead letter.
+	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
+	// ScanMessages tests whether stored messages contain a text, in any order. It reads their data only if the text is not empty.
+	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
+	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key first.
+	ScanResults(ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte) ([]Candidate, error)
 	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events between them.
 	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
+	// Heads returns the first bytes of encoded messages, in any order.
+	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
+	// CountBehind counts the messages with an ordering key that are not dead, up to a limit.
+	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)
 	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time, in the
 	// order of these times, and as many that have none, in the order in which they were processed.
 	Counts(ctx context.Context, tx *store.Tx, spans []Span, limit int) ([]Count, error)

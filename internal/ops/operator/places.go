@@ -16,17 +16,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// SearchStatements scan the places other than dead letters. Each tests whether the encoded data contains a text.
-type SearchStatements interface {
-	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It reads no
-	// dead letter.
-	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
-	// ScanMessages tests stored messages, in any order. It reads their data only if the text is not empty.
-	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
-	// ScanResults tests the rows of [InSteps] or [InOutputs] before a key, the highest key first.
-	ScanResults(ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte) ([]Candidate, error)
-}
-
 // Place is a part of the tables that a search scans.
 type Place uint8
 

@@ -23,14 +23,6 @@ const resolutionPrefix = "\tresolved: "
 // resolutionStart begins every encoded resolution.
 const resolutionStart = `{"kind":"`
 
-// ResolutionStatements read and write the steps of many events at once.
-type ResolutionStatements interface {
-	// KeepSteps keeps steps of events that are on record, except for the steps that exist.
-	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
-	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
-	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
-}
-
 // EventStep is a step with the key of its event.
 type EventStep struct {
 	Key identity.Key

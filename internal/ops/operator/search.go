@@ -190,14 +190,6 @@ func (o *Operator) readMatches(
 	return matches, read, nil
 }
 
-// SummaryStatements read the facts about stored messages that lists show.
-type SummaryStatements interface {
-	// Heads returns the first bytes of encoded messages, in any order.
-	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
-	// CountBehind counts the messages with an ordering key that are not dead, up to a limit.
-	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)
-}
-
 // Head is the beginning of an encoded message.
 type Head struct {
 	Key  identity.Key
