@@ -12,7 +12,6 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
-	"github.com/watermill-inbox/inbox/internal/store"
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
@@ -75,10 +74,6 @@ func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionDiscarded}, keys...)
 }
 
-func (ib *Inbox) discard(ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error) {
-	return operator.For(ib.db).DiscardAll(ctx, keys, d)
-}
-
 // Cancel abandons stored events that wait for an attempt, for the end of a delay, or for their turn, and returns their
 // number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next
 // message of an ordering key can run. [Entry].Resolution tells them from handled events.
@@ -87,10 +82,6 @@ func (ib *Inbox) discard(ctx context.Context, keys []identity.Key, d operator.De
 // last two, see [Inbox.Discard].
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionCancelled}, keys...)
-}
-
-func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error) {
-	return operator.For(ib.db).CancelAll(ctx, keys, d)
 }
 
 // Erase deletes the stored message, history, original, edits, outputs and step results of events, for erasure requests,
@@ -112,27 +103,6 @@ func (ib *Inbox) cancel(ctx context.Context, keys []identity.Key, d operator.Dec
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionErased}, keys...)
-}
-
-func (ib *Inbox) erase(ctx context.Context, keys []identity.Key, d operator.Decision) (erased int64, err error) {
-	const pause = 100 * time.Millisecond
-
-	for start, remaining := time.Now(), keys; ; store.Sleep(ctx, pause) {
-		var n int64
-
-		n, remaining, err = operator.For(ib.db).EraseAll(ctx, remaining, d)
-		erased += n
-
-		switch {
-		case err != nil:
-			return erased, err
-		case len(remaining) == 0:
-			return erased, nil
-		case time.Since(start) > ib.db.Timing.Erase:
-			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
-				ErrInFlight, len(remaining), remaining[0])
-		}
-	}
 }
 
 // Forget deletes the record of an event, with its stored outputs, its stored message and its [Once] results, so that
@@ -282,7 +252,7 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 
 	defer ib.workers.Wake()
 
-	n, err := action.run(ib, ctx, identityKeys(keys), decision)
+	n, err := action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
 	if errors.Is(err, operator.ErrUnrecorded) { // an operator's role may date from before there were resolutions
 		ib.advice.WarnAlways(advice.UnrecordedResolution.With(r.Kind),
 			err, watermill.LogFields{"table": ib.tables.Side("steps").String()})
@@ -290,7 +260,7 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 		var more int64
 
 		decision.Unrecorded = true
-		more, err = action.run(ib, ctx, identityKeys(keys), decision)
+		more, err = action.run(operator.For(ib.db), ctx, identityKeys(keys), decision)
 		n += more
 	}
 
@@ -303,11 +273,11 @@ func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64,
 
 var resolvingActions = map[ResolutionKind]struct {
 	doing string
-	run   func(ib *Inbox, ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error)
+	run   func(o *operator.Operator, ctx context.Context, keys []identity.Key, d operator.Decision) (int64, error)
 }{
-	ResolutionDiscarded: {"discarding", (*Inbox).discard},
-	ResolutionCancelled: {"cancelling", (*Inbox).cancel},
-	ResolutionErased:    {"erasing", (*Inbox).erase},
+	ResolutionDiscarded: {"discarding", (*operator.Operator).DiscardAll},
+	ResolutionCancelled: {"cancelling", (*operator.Operator).CancelAll},
+	ResolutionErased:    {"erasing", (*operator.Operator).EraseAll},
 }
 
 func resolutionOf(r *wire.Resolution) *Resolution {

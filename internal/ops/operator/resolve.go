@@ -6,8 +6,10 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -118,12 +120,28 @@ func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []iden
 }
 
 // EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
-// returns how many of the given keys were on record, and the keys that it has left alone because their messages are in use.
-func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (n int64, busy []identity.Key, err error) {
-	return o.eraseWithLinks(ctx, keys, make(store.Keys), d)
+// returns how many of the given keys were on record. If messages stay in use for too long, the error is [store.ErrInFlight].
+func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
+	const pause = 100 * time.Millisecond
+
+	for start := time.Now(); ; store.Sleep(ctx, pause) {
+		var n int64
+
+		n, keys, err = o.eraseWithLinks(ctx, keys, make(store.Keys), d)
+		erased += n
+
+		switch {
+		case err != nil || len(keys) == 0:
+			return erased, err
+		case time.Since(start) > o.db.Timing.Erase:
+			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
+				store.ErrInFlight, len(keys), keys[0])
+		}
+	}
 }
 
-// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again.
+// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again. It returns the
+// keys that it has left alone because their messages are in use.
 func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, busy []identity.Key, err error) {
 	for _, key := range keys {
 		visited[key] = true
