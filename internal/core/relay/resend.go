@@ -118,12 +118,11 @@ func (p *pass) resendShard(ctx context.Context, shard *store.DB) error {
 // readDue returns a page of the outputs that have waited for long enough.
 func readDue(ctx context.Context, shard *store.DB, after store.Position) (due []store.Waiting, err error) {
 	err = shard.Read(ctx, func(tx *store.Tx) error {
-		now, err := shard.Upkeep.Clock(ctx, tx)
-		if err != nil {
+		if due, err = shard.Ledger.WaitingOutputs(ctx, tx, after, pageSize); err != nil || len(due) == 0 {
 			return err
 		}
 
-		due, err = shard.Ledger.WaitingOutputs(ctx, tx, after, pageSize)
+		now, err := shard.Upkeep.Clock(ctx, tx)
 		for len(due) > 0 && now.Time().Sub(due[len(due)-1].Since.Time()) < shard.Timing.Resend {
 			due = due[:len(due)-1]
 		}
