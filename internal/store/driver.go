@@ -19,6 +19,9 @@ type Driver struct {
 	WaitsForServer bool
 	// ReportsResults means that the driver tells whether a result is open; see [Tx.IfIdle].
 	ReportsResults bool
+	// SuitsPoolers means that a statement with arguments is safe outside a transaction. lib/pq sends an unnamed statement and
+	// its arguments in two requests, which a pooler may pass to different connections of the server.
+	SuitsPoolers bool
 	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has a
 	// weakness if the linked version lacks something that the engine finds by reflection.
 	Weakness string

@@ -29,7 +29,7 @@ func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected
 	if stmt := tx.prepared(statement); stmt != nil {
 		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
 	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
-		result, err = tx.SQL.ExecContext(ctx, statement, args...)
+		result, err = tx.execText(ctx, statement, args)
 	}
 
 	if err != nil {
@@ -73,7 +73,7 @@ func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 	if stmt := tx.prepared(statement); stmt != nil {
 		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
 	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
-		rows, err = tx.SQL.QueryContext(ctx, statement, args...)
+		rows, err = tx.queryText(ctx, statement, args)
 	}
 
 	if err != nil {
@@ -232,7 +232,7 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 
 // prepared returns nil if the statement has to be sent as text.
 func (tx *Tx) prepared(statement string) *sql.Stmt {
-	if stmts := tx.db.prepared.Load(); stmts != nil && (tx.Inline == nil || tx.ShardKey != nil) {
+	if stmts := tx.db.prepared.Load(); stmts != nil && tx.SQL != nil && (tx.Inline == nil || tx.ShardKey != nil) {
 		return (*stmts)[statement]
 	}
 

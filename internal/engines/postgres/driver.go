@@ -54,7 +54,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	case libPQ:
 		return store.Driver{Known: true, WaitsForServer: true}
 	case pgxStdlib:
-		return store.Driver{Known: true, ReportsResults: true}
+		return store.Driver{Known: true, ReportsResults: true, SuitsPoolers: true}
 	default:
 		return store.Driver{Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
 			"a failover, and each event costs an extra statement; supported drivers are lib/pq and jackc/pgx/v5"}

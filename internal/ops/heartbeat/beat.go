@@ -276,20 +276,36 @@ func decode[T document](rows []store.Note, prefix string) (documents []stored[T]
 	return documents
 }
 
-// addToHistories locks the consumers' documents, and returns the rows that add the series to them.
-func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[string]Series, now Minute) ([]store.Note, error) {
-	if err := db.Upkeep.LockNote(ctx, tx, lockRow); err != nil {
+// lockDocuments locks the consumers' documents until the transaction ends.
+func lockDocuments(ctx context.Context, db *store.DB, tx *store.Tx) error {
+	if err := tx.RequireAtomic(); err != nil {
+		return err
+	}
+
+	return db.Upkeep.LockNote(ctx, tx, lockRow)
+}
+
+// readLocked locks the consumers' documents, and returns the documents whose names have a prefix.
+func readLocked[T document](ctx context.Context, db *store.DB, tx *store.Tx, prefix string) ([]stored[T], error) {
+	if err := lockDocuments(ctx, db, tx); err != nil {
 		return nil, err
 	}
 
-	found, err := db.Upkeep.Notes(ctx, tx, historyPrefix)
+	rows, err := db.Upkeep.Notes(ctx, tx, prefix)
+
+	return decode[T](rows, prefix), err
+}
+
+// addToHistories locks the consumers' documents, and returns the rows that add the series to them.
+func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[string]Series, now Minute) ([]store.Note, error) {
+	found, err := readLocked[history](ctx, db, tx, historyPrefix)
 	if err != nil {
 		return nil, err
 	}
 
 	before := make(map[string]Series)
 
-	for _, h := range decode[history](found, historyPrefix) {
+	for _, h := range found {
 		if h.value.Series != nil {
 			before[h.value.Consumer] = h.value.Series
 		}
@@ -306,6 +322,10 @@ func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[s
 // writeRows writes rows in statements that fit into the packets of old MySQL servers.
 func writeRows(ctx context.Context, db *store.DB, tx *store.Tx, rows []store.Note) error {
 	const perStatement = 100
+
+	if err := tx.RequireAtomic(); err != nil && len(rows) > perStatement {
+		return err
+	}
 
 	for chunk := range slices.Chunk(rows, perStatement) {
 		if err := db.Upkeep.WriteNotes(ctx, tx, chunk); err != nil {

@@ -59,17 +59,13 @@ const maxEntries = 1000
 
 // addToRoster locks the consumers' documents, and returns the rows that add or renew their entries.
 func addToRoster(ctx context.Context, db *store.DB, tx *store.Tx, b Beat, consumers []string) ([]store.Note, error) {
-	if err := db.Upkeep.LockNote(ctx, tx, lockRow); err != nil {
-		return nil, err
-	}
-
-	found, err := db.Upkeep.Notes(ctx, tx, entryPrefix)
+	found, err := readLocked[entry](ctx, db, tx, entryPrefix)
 	if err != nil {
 		return nil, err
 	}
 
 	roster := make(map[string]entry)
-	for _, e := range decode[entry](found, entryPrefix) {
+	for _, e := range found {
 		roster[e.value.Consumer] = e.value
 	}
 
@@ -117,7 +113,7 @@ const keepRetired = 7 * 24 * time.Hour
 // WriteMark replaces a consumer's mark, and dates it.
 func WriteMark(ctx context.Context, db *store.DB, m Mark) error {
 	return db.Write(ctx, func(tx *store.Tx) (err error) {
-		if err = db.Upkeep.LockNote(ctx, tx, lockRow); err != nil {
+		if err = lockDocuments(ctx, db, tx); err != nil {
 			return err
 		}
 

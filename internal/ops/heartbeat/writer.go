@@ -119,7 +119,7 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 		rostered []string
 	)
 
-	err := w.db.Within(ctx, limits, func(tx *store.Tx) error {
+	err := w.db.Autocommit(ctx, limits.Lock, func(ctx context.Context, tx *store.Tx) error {
 		now, err := w.db.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
@@ -297,7 +297,7 @@ func (w *Writer) deleteExpired(ctx context.Context) {
 	defer cancel()
 
 	err := w.db.Within(ctx, limits, func(tx *store.Tx) error {
-		if err := w.db.Upkeep.LockNote(ctx, tx, lockRow); err != nil {
+		if err := lockDocuments(ctx, w.db, tx); err != nil {
 			return err
 		}
 

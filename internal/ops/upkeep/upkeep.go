@@ -277,14 +277,18 @@ func (u *Upkeep) take(ctx context.Context, owner identity.Key, d time.Duration) 
 	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease) // or a silent server keeps it from noticing that the lease is lost
 	defer cancel()
 
-	return u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
-		leads, err := u.DB.Upkeep.Lead(ctx, tx, "lead", owner, d)
-		if err == nil && !leads {
-			err = errOtherLeads
-		}
+	var leads bool
+
+	err := u.DB.Autocommit(ctx, lockWait, func(ctx context.Context, tx *store.Tx) (err error) {
+		leads, err = u.DB.Upkeep.Lead(ctx, tx, "lead", owner, d)
 
 		return err
 	})
+	if err == nil && !leads {
+		return errOtherLeads
+	}
+
+	return err
 }
 
 // renewUntilLost renews the lease until it is lost or ctx ends, and returns why.

@@ -1,0 +1,94 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"time"
+)
+
+// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. It first runs
+// fn without a transaction, which saves the statements that begin, set up and commit. After any failure it repeats fn in a
+// transaction, and only that transaction's error counts.
+//
+// fn must use the context that it gets, and on a server no query with arguments.
+func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
+	if db.canAutocommit() && db.withoutTx(ctx, lockWait, fn) == nil {
+		return nil
+	}
+
+	return db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
+}
+
+// canAutocommit reports whether a bare connection will do. A [Proxied] engine has to prepare its session, and MySQL's autocommit
+// may be off. Without prepared statements, only a transaction may keep a pooler from changing the server's connection.
+func (db *DB) canAutocommit() bool {
+	_, proxied := db.Engine.(Proxied)
+
+	return !proxied && !db.Settings.Unprepared && db.driver.Load() != nil
+}
+
+// withoutTx calls fn with a Tx whose field SQL is nil.
+func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
+	if db.Engine.OneWriter() { // its busy_timeout limits the wait, and closing a connection could lose an in-memory database
+		db.writing.Lock()
+		defer db.writing.Unlock()
+
+		return db.withConnection(ctx, func(conn Connection) error { return fn(ctx, &Tx{Connection: conn, db: db}) })
+	}
+
+	return db.withConnection(ctx, func(conn Connection) error {
+		ctx, cancel := context.WithTimeout(ctx, lockWait) // replaces the transaction's lock timeout
+		defer cancel()
+
+		stop := db.interruptIfLate(ctx, conn.Conn)
+		defer stop()
+
+		err := fn(ctx, &Tx{Connection: conn, db: db})
+		if ctx.Err() == nil {
+			return err
+		}
+
+		db.discard(conn.Conn) // the driver's request to cancel could hit the next user's statement
+
+		return ctx.Err() // also after a success, which may be a cancelled wait for a standby
+	})
+}
+
+var errNeedsTx = errors.New("the work needs a transaction")
+
+// RequireAtomic returns an error if statements are committed one by one. [DB.Autocommit] then begins a transaction.
+func (tx *Tx) RequireAtomic() error {
+	if tx.SQL == nil {
+		return errNeedsTx
+	}
+
+	return nil
+}
+
+// execText sends a statement that is not prepared for the pool.
+func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
+	switch {
+	case tx.SQL != nil:
+		return tx.SQL.ExecContext(ctx, statement, args...)
+	case tx.db.driver.Load().SuitsPoolers:
+		return tx.Conn.ExecContext(ctx, statement, args...)
+	}
+
+	stmt, err := tx.Conn.PrepareContext(ctx, statement) // gives the statement a name, which a pooler follows
+	if err != nil {
+		return nil, err
+	}
+	defer stmt.Close()
+
+	return stmt.ExecContext(ctx, args...)
+}
+
+// queryText is like execText, for a query.
+func (tx *Tx) queryText(ctx context.Context, statement string, args []any) (*sql.Rows, error) {
+	if tx.SQL == nil {
+		return tx.Conn.QueryContext(ctx, statement, args...)
+	}
+
+	return tx.SQL.QueryContext(ctx, statement, args...)
+}
