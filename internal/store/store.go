@@ -52,7 +52,6 @@ import (
 type Engine interface {
 	Dialect
 	Ledger
-	ConsumerStatements
 	Upkeep
 	Diagnostics
 }

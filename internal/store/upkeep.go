@@ -14,6 +14,8 @@ type Upkeep interface {
 
 	// Clock returns the time.
 	Clock(ctx context.Context, tx *Tx) (Time, error)
+	// CurrentSchema returns the schema in which the connection finds unqualified tables.
+	CurrentSchema(ctx context.Context, tx *Tx) (string, error)
 	// Lead takes or extends a named lease, for a duration from now on, and locks it until the transaction ends.
 	// It returns false if another owner has it.
 	Lead(ctx context.Context, tx *Tx, lease string, owner identity.Key, d time.Duration) (bool, error)
@@ -82,7 +84,7 @@ func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &
 type NoteStatements interface {
 	// WriteNotes creates or replaces notes with distinct names, in one statement.
 	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error
-	// LockNote creates or locks a note. It waits for a second at most.
+	// LockNote creates or locks a note, and keeps its text. It waits for the transaction's lock timeout, or for a second on MySQL.
 	LockNote(ctx context.Context, tx *Tx, name string) error
 	// Notes returns the notes whose names begin with a text that has no wildcards of LIKE.
 	Notes(ctx context.Context, tx *Tx, prefix string) ([]Note, error)
@@ -94,15 +96,3 @@ type Note struct{ Name, Text string }
 
 // ScanNote reads the columns name and text.
 func ScanNote(rows *sql.Rows, n *Note) error { return rows.Scan(&n.Name, &n.Text) }
-
-// ConsumerPrefix followed by a consumer's printable name is the name of the note that has the consumer's settings.
-const ConsumerPrefix = "consumer "
-
-// ConsumerStatements write the note that has a consumer's settings. [NoteStatements.LockNote] cannot replace LockConsumer,
-// because it may erase the note's text.
-type ConsumerStatements interface {
-	// LockConsumer creates or locks a consumer's note. It returns the schema in which the connection finds unqualified tables.
-	LockConsumer(ctx context.Context, tx *Tx, name string) (schema string, err error)
-	// UpdateConsumer replaces the text of a consumer's note.
-	UpdateConsumer(ctx context.Context, tx *Tx, name, settings string) error
-}

@@ -41,24 +41,11 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 	return nil
 }
 
-// LockConsumer creates or locks a consumer's row, and returns the connection's schema.
-func (Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (string, error) {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES (CONCAT('consumer ', ?), REPEAT(X'00', 16))
-		ON DUPLICATE KEY UPDATE ends_at = NULL`, name)
-	if err != nil {
-		return "", err
-	}
-
+// CurrentSchema returns the connection's database.
+func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
 	if tx.Shard != "" { // DATABASE() would include the shard
 		return serverOf(tx).keyspace.name, nil
 	}
 
 	return store.Get[string](ctx, tx, `SELECT COALESCE(DATABASE(), '')`)
-}
-
-// UpdateConsumer replaces a consumer's settings.
-func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, name, settings string) error {
-	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = ? WHERE duty = CONCAT('consumer ', ?)`, settings, name)
-
-	return err
 }

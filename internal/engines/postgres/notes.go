@@ -17,8 +17,11 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 }
 
 // LockNote relies on the transaction's lock timeout.
-func (e Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
-	return e.WriteNotes(ctx, tx, []store.Note{{Name: name}})
+func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
+	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')
+		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
+
+	return err
 }
 
 // Notes reads the table of the upkeep, which is small.
@@ -34,20 +37,7 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 	return err
 }
 
-// LockConsumer creates or locks a consumer's row, and returns the connection's schema.
-func (Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (string, error) {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('consumer ' || $1::text, '00000000-0000-0000-0000-000000000000')
-		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
-	if err != nil {
-		return "", err
-	}
-
+// CurrentSchema returns the first schema of the search path that exists.
+func (Engine) CurrentSchema(ctx context.Context, tx *store.Tx) (string, error) {
 	return store.Get[string](ctx, tx, `SELECT COALESCE(current_schema()::text, '')`)
-}
-
-// UpdateConsumer replaces a consumer's settings.
-func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, name, settings string) error {
-	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = $1 WHERE duty = 'consumer ' || $2::text`, settings, name)
-
-	return err
 }

@@ -31,16 +31,7 @@ func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) err
 	return err
 }
 
-// LockConsumer creates or locks a consumer's row, and returns the connection's schema.
-func (e Engine) LockConsumer(ctx context.Context, tx *store.Tx, name string) (string, error) {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES ('consumer ' || ?1, zeroblob(16)) ON CONFLICT (duty) DO NOTHING`, name)
-
-	return e.DefaultSchema(), err
-}
-
-// UpdateConsumer replaces a consumer's settings.
-func (Engine) UpdateConsumer(ctx context.Context, tx *store.Tx, name, settings string) error {
-	_, err := tx.Exec(ctx, `UPDATE {upkeep} SET last_error = ?1 WHERE duty = 'consumer ' || ?2`, settings, name)
-
-	return err
+// CurrentSchema returns "main".
+func (e Engine) CurrentSchema(context.Context, *store.Tx) (string, error) {
+	return e.DefaultSchema(), nil
 }

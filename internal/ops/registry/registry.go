@@ -29,6 +29,9 @@ const (
 	reportedFor  = 24 * time.Hour
 )
 
+// notePrefix followed by a consumer's printable name is the name of the note that has the consumer's record.
+const notePrefix = "consumer "
+
 // Settings are the options of an inbox that are compared.
 type Settings struct {
 	Options           string        `json:"options"` // the names of those that affect keys
@@ -38,12 +41,11 @@ type Settings struct {
 
 // Registry has the consumers of one inbox. It is safe for concurrent use.
 type Registry struct {
-	db         *store.DB
-	statements store.ConsumerStatements
-	settings   Settings
-	seen       sync.Map // by printable name
-	pending    atomic.Int32
-	writing    sync.Mutex // so that registrations take one connection
+	db       *store.DB
+	settings Settings
+	seen     sync.Map // by printable name
+	pending  atomic.Int32
+	writing  sync.Mutex // so that registrations take one connection
 }
 
 // sighting is the first message of a consumer in this process.
@@ -54,8 +56,8 @@ type sighting struct {
 }
 
 // New returns a registry without connecting.
-func New(db *store.DB, statements store.ConsumerStatements, s Settings) *Registry {
-	return &Registry{db: db, statements: statements, settings: s}
+func New(db *store.DB, s Settings) *Registry {
+	return &Registry{db: db, settings: s}
 }
 
 // Note notes the consumer of an event, without blocking. ctx is the message's context.
@@ -119,7 +121,11 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 // register replaces a consumer's record, and returns its conflict with the earlier records.
 func (r *Registry) register(ctx context.Context, s sighting) (found conflict, err error) {
 	err = r.db.Write(ctx, func(tx *store.Tx) error {
-		schema, err := r.statements.LockConsumer(ctx, tx, s.consumer)
+		if err := r.db.Upkeep.LockNote(ctx, tx, notePrefix+s.consumer); err != nil {
+			return err
+		}
+
+		schema, err := r.db.Upkeep.CurrentSchema(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -144,14 +150,14 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 			return err
 		}
 
-		return r.statements.UpdateConsumer(ctx, tx, s.consumer, string(encoded))
+		return r.db.Upkeep.WriteNotes(ctx, tx, []store.Note{{Name: notePrefix + s.consumer, Text: string(encoded)}})
 	})
 
 	return found, err
 }
 
 func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]record, now store.Time, err error) {
-	rows, err := r.db.Upkeep.Notes(ctx, tx, store.ConsumerPrefix)
+	rows, err := r.db.Upkeep.Notes(ctx, tx, notePrefix)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -161,7 +167,7 @@ func (r *Registry) load(ctx context.Context, tx *store.Tx) (stored map[string]re
 	for _, row := range rows {
 		var rec record
 		if json.Unmarshal([]byte(row.Text), &rec) == nil { // a row that was just created is empty
-			stored[strings.TrimPrefix(row.Name, store.ConsumerPrefix)] = rec
+			stored[strings.TrimPrefix(row.Name, notePrefix)] = rec
 		}
 	}
 
