@@ -288,7 +288,7 @@ var errProbed = errors.New("the probe has succeeded")
 // replication it rolls back to a savepoint and commits, which waits for the standby.
 func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
-		if _, err := tx.Exec(ctx, "SAVEPOINT inbox_probe"); err != nil {
+		if err := tx.Run(ctx, "SAVEPOINT inbox_probe"); err != nil {
 			return err
 		}
 
@@ -296,9 +296,7 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 			return cmp.Or(err, errProbed)
 		}
 
-		_, err := tx.Exec(ctx, "ROLLBACK TO SAVEPOINT inbox_probe")
-
-		return err
+		return tx.Run(ctx, "ROLLBACK TO SAVEPOINT inbox_probe")
 	})
 
 	switch {

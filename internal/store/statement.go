@@ -39,10 +39,17 @@ func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected
 	return result.RowsAffected()
 }
 
+// Run runs a statement whose number of affected rows does not matter.
+func (tx *Tx) Run(ctx context.Context, statement string, args ...any) error {
+	_, err := tx.Exec(ctx, statement, args...)
+
+	return err
+}
+
 // ExecEach runs several statements with the same arguments.
 func (tx *Tx) ExecEach(ctx context.Context, statements []string, args ...any) error {
 	for _, statement := range statements {
-		if _, err := tx.Exec(ctx, statement, args...); err != nil {
+		if err := tx.Run(ctx, statement, args...); err != nil {
 			return err
 		}
 	}

@@ -19,14 +19,10 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE "key" = ? AND step LIKE ?`, key[:], pattern)
-
-	return err
+	return tx.Run(ctx, `DELETE FROM {steps} WHERE "key" = ? AND step LIKE ?`, key[:], pattern)
 }
 
 // MarkExhausted records that a dead letter ran out of attempts.
 func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = ?, rejected = false WHERE "key" = ? AND dead_at IS NOT NULL`, attempts, key[:])
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET attempts = ?, rejected = false WHERE "key" = ? AND dead_at IS NOT NULL`, attempts, key[:])
 }

@@ -68,10 +68,8 @@ func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 
 	tx.Leftovers.Add(1)
 
-	_, err := tx.Exec(ctx, `SET wait_timeout = 2147483 /*M! , idle_transaction_timeout = 0,
+	return tx.Run(ctx, `SET wait_timeout = 2147483 /*M! , idle_transaction_timeout = 0,
 		idle_write_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */`)
-
-	return err
 }
 
 // DescribeDriver knows go-sql-driver/mysql, which closes the connection when a statement's context ends.

@@ -99,13 +99,13 @@ func briefly(ctx context.Context, tx *store.Tx, fn func() error) error {
 func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
 	tx.Leftovers.Add(1)
 
-	if _, err := tx.Exec(ctx, set); err != nil {
+	if err := tx.Run(ctx, set); err != nil {
 		return err
 	}
 
 	err := fn()
 
-	_, restoring := tx.Exec(ctx, restore)
+	restoring := tx.Run(ctx, restore)
 	if restoring == nil {
 		tx.Leftovers.Add(-1)
 	}

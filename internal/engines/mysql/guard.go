@@ -84,7 +84,7 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 	}
 
 	if err == nil && g.tx.Batch {
-		_, err = g.tx.Exec(ctx, setMark)
+		err = g.tx.Run(ctx, setMark)
 	}
 
 	g.engaged.Store(err == nil)
@@ -117,9 +117,7 @@ func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 		return nil
 	}
 
-	_, err := g.tx.Exec(ctx, `SET `+strings.Join(set, ", "))
-
-	return err
+	return g.tx.Run(ctx, `SET `+strings.Join(set, ", "))
 }
 
 // hasEnded reports whether the answer to the last successful statement showed no transaction.
@@ -151,9 +149,9 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 // isBatchOpen also detects a commit. The batch must stop then: a later failure would roll back the writes of further handlers,
 // but not their claims.
 func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool, error) {
-	_, err := tx.Exec(ctx, releaseMark)
+	err := tx.Run(ctx, releaseMark)
 	if err == nil {
-		_, err = tx.Exec(ctx, setMark)
+		err = tx.Run(ctx, setMark)
 	}
 
 	if number(err) != noSavepoint {
@@ -161,7 +159,7 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 	}
 
 	if err = checkStamp(ctx, tx, claimed); err == nil { // the claim is committed, so the rest of the handler's writes must follow
-		_, err = tx.Exec(ctx, `COMMIT`)
+		err = tx.Run(ctx, `COMMIT`)
 	}
 
 	return false, err

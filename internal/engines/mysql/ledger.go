@@ -90,7 +90,7 @@ func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find,
 	for len(events) > 0 {
 		rows := eventList(events)
 
-		_, err := tx.Exec(ctx, insert, append(slices.Clone(args), rows)...)
+		err := tx.Run(ctx, insert, append(slices.Clone(args), rows)...)
 		if number(err) != duplicate {
 			for _, e := range events {
 				added[e.Key] = err == nil
@@ -163,10 +163,8 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 		return err
 	}
 
-	_, err = tx.Exec(ctx, `UPDATE {keys}
+	return tx.Run(ctx, `UPDATE {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, keysOf(found), stamp)
-
-	return err
 }
 
 const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}
@@ -204,7 +202,5 @@ const deleteMessages = `DELETE p FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE
 
 // DeleteMessages deletes stored messages.
 func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, deleteMessages, keyList(keys))
-
-	return err
+	return tx.Run(ctx, deleteMessages, keyList(keys))
 }

@@ -99,9 +99,8 @@ func insertMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 	rows := list(messages, func(m queue.Message) []any {
 		return []any{m.Key.Hex(), m.OrderingKey, m.Leased, m.Delay.Microseconds(), m.Refused, m.Start - messages[0].Start, m.Size}
 	})
-	_, err := tx.Exec(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 
-	return err
+	return tx.Run(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 }
 
 // MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it gets a larger
@@ -209,7 +208,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 		return f, err
 	}
 
-	_, err = tx.Exec(ctx, leaseFetched, rowList(locked), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
+	err = tx.Run(ctx, leaseFetched, rowList(locked), outage, outage, l.Owner[:], l.Number, l.Duration.Microseconds())
 
 	return f, err
 }
@@ -233,7 +232,7 @@ const (
 func (e Engine) Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error) {
 	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
 	if err == nil && len(free) > 0 {
-		_, err = tx.Exec(ctx, renew, keysOf(free), d.Microseconds())
+		err = tx.Run(ctx, renew, keysOf(free), d.Microseconds())
 	}
 
 	if err != nil || len(free) == len(tokens) {
@@ -279,7 +278,7 @@ func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, 
 
 	published = slices.DeleteFunc(slices.Clone(published), func(key identity.Key) bool { return !gone[key] })
 	if err == nil && len(published) > 0 {
-		_, err = tx.Exec(ctx, deletePublished, keyList(published))
+		err = tx.Run(ctx, deletePublished, keyList(published))
 	}
 
 	return gone, err
@@ -310,9 +309,8 @@ func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.C
 	}
 
 	completions = slices.DeleteFunc(slices.Clone(completions), func(c queue.Completion) bool { return !released[c.Key] })
-	_, err = tx.Exec(ctx, release, list(completions, func(c queue.Completion) []any {
+
+	return released, tx.Run(ctx, release, list(completions, func(c queue.Completion) []any {
 		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err)
 	}))
-
-	return released, err
 }

@@ -139,7 +139,7 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order, blocking"
 	}
 
-	_, err := tx.Exec(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
+	err := tx.Run(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
 	if number(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
 		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
 	}
@@ -167,7 +167,7 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	var denied []error
 
 	for _, probe := range writeProbes {
-		if _, err := tx.Exec(ctx, probe); e.ClassifyError(err) == store.Forbidden {
+		if err := tx.Run(ctx, probe); e.ClassifyError(err) == store.Forbidden {
 			denied = append(denied, err)
 		} else if err != nil {
 			return err

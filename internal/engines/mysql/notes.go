@@ -8,20 +8,16 @@ import (
 
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
 		SELECT r.name, REPEAT(X'00', 16), r.note FROM `+listTable(`name VARCHAR(300) PATH '$[0]', note VARCHAR(2000) PATH '$[1]'`)+`
 		ON DUPLICATE KEY UPDATE last_error = VALUES(last_error)`,
 		list(notes, func(n store.Note) []any { return []any{n.Name, n.Text} }))
-
-	return err
 }
 
 // LockNote creates or locks a note.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	return briefly(ctx, tx, func() error {
-		_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES (?, REPEAT(X'00', 16)) ON DUPLICATE KEY UPDATE ends_at = NULL`, name)
-
-		return err
+		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES (?, REPEAT(X'00', 16)) ON DUPLICATE KEY UPDATE ends_at = NULL`, name)
 	})
 }
 
@@ -33,7 +29,7 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 // DeleteNotes deletes one row at a time. For a list the optimizer may read the whole table, and wait for the locks of ordering keys.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
 	for _, name := range names {
-		if _, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = ?`, name); err != nil {
+		if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ?`, name); err != nil {
 			return err
 		}
 	}

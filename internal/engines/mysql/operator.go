@@ -52,15 +52,11 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 // REPLACE needs the privilege to delete, without which a user could not resume the consumer.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	statement, args := `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`, []any{consumer}
-	if paused {
-		statement = `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`
-		args = append(args, record)
+	if !paused {
+		return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`, consumer)
 	}
 
-	_, err := tx.Exec(ctx, statement, args...)
-
-	return err
+	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`, consumer, record)
 }
 
 const paused = `SELECT SUBSTRING(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
@@ -82,7 +78,7 @@ func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, st
 		return err
 	}
 
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
+	err := tx.Run(ctx, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
 	if number(err) == duplicate {
 		err = nil
 	}
@@ -285,11 +281,9 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 // Lead writes one row, which the others wait for. Its columns are set one after another.
 func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (leads bool, err error) {
 	err = briefly(ctx, tx, func() error {
-		_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
+		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
 			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
 				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, lease, owner[:], d.Microseconds())
-
-		return err
 	})
 	if err != nil {
 		return false, err
@@ -300,12 +294,10 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 
 // RecordPass keeps the last success and the last failure of a duty.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
 		VALUES (?, CASE WHEN ? = '' THEN {now} END, CASE WHEN ? <> '' THEN {now} END, NULLIF(?, ''))
 		ON DUPLICATE KEY UPDATE succeeded_at = COALESCE(VALUES(succeeded_at), succeeded_at),
 			failed_at = COALESCE(VALUES(failed_at), failed_at), last_error = COALESCE(VALUES(last_error), last_error)`, duty, failure, failure, failure)
-
-	return err
 }
 
 // Duties returns them ordered by duty.

@@ -20,7 +20,7 @@ const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 2
 
 // LockOrder locks rows. The lock functions of MySQL belong to the session and not to the transaction.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
-	if _, err := tx.Exec(ctx, lockOrder, numberList(locks)); err != nil {
+	if err := tx.Run(ctx, lockOrder, numberList(locks)); err != nil {
 		return "", err
 	}
 
@@ -110,7 +110,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 
 	if len(next) > 0 {
 		slices.SortFunc(next, func(a, b rowID) int { return cmp.Compare(a.seq, b.seq) })
-		_, err = tx.Exec(ctx, makeDue, rowList(next))
+		err = tx.Run(ctx, makeDue, rowList(next))
 	}
 
 	return newBounds, err

@@ -14,12 +14,10 @@ import (
 
 // WriteHistories leaves room for the other columns, so that the row still fits into a packet.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	_, err := tx.Exec(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
+	return tx.Run(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
 		list(writes, func(w queue.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
-
-	return err
 }
 
 const (
@@ -31,10 +29,8 @@ const (
 
 // Block marks dead letters.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {keys}
+	return tx.Run(ctx, `UPDATE {keys}
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`, keyList(keys))
-
-	return err
 }
 
 // LockUnleased does not wait for handlers.
@@ -71,9 +67,7 @@ func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.K
 		return err
 	}
 
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ? WHERE "key" = ?`, data, key[:])
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET message = ? WHERE "key" = ?`, data, key[:])
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
@@ -91,15 +85,13 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 
 // KeepSteps takes shard keys from the events' records. ON DUPLICATE KEY UPDATE would need the privilege to update steps.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
-	_, err := tx.Exec(ctx, `INSERT IGNORE INTO {steps} ("key", step, result[[, shard_key]])
+	return tx.Run(ctx, `INSERT IGNORE INTO {steps} ("key", step, result[[, shard_key]])
 		SELECT l.key, UNHEX(r.step), UNHEX(r.result)[[, l.shard_key]]
 		FROM `+listTable(`k CHAR(32) PATH '$[0]', step VARCHAR(510) PATH '$[1]', result MEDIUMTEXT PATH '$[2]'`)+`
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`,
 		list(steps, func(s operator.EventStep) []any {
 			return []any{s.Key.Hex(), hex.EncodeToString([]byte(s.Name)), hex.EncodeToString(s.Result)}
 		}))
-
-	return err
 }
 
 // StepsWithPrefix reads the primary key.

@@ -132,10 +132,10 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 
 	args := routed(tx, key[:], o.Encoded, o.Stamp, o.Waits)
 
-	_, err := tx.Exec(ctx, routedOutputs, args...)
+	err := tx.Run(ctx, routedOutputs, args...)
 	if number(err) == duplicate { // Vitess has no REPLACE for sharded tables
-		if _, err = tx.Exec(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...); err == nil {
-			_, err = tx.Exec(ctx, routedOutputs, args...)
+		if err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...); err == nil {
+			err = tx.Run(ctx, routedOutputs, args...)
 		}
 	}
 
@@ -144,9 +144,7 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 
 // DeleteMessages deletes the message of a routed transaction.
 func (Sharded) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, routedDelete, routed(tx, keys[0][:])...)
-
-	return err
+	return tx.Run(ctx, routedDelete, routed(tx, keys[0][:])...)
 }
 
 // Steps returns the results of an event's steps.
@@ -169,7 +167,7 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
 	}
 
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
+	err := tx.Run(ctx, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
 	if number(err) == duplicate {
 		return nil
 	}

@@ -18,7 +18,7 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 		return err
 	}
 
-	if _, err := tx.Exec(ctx, setTimeout, strconv.FormatInt(d.Milliseconds(), 10)); err != nil {
+	if err := tx.Run(ctx, setTimeout, strconv.FormatInt(d.Milliseconds(), 10)); err != nil {
 		return err
 	}
 
@@ -26,21 +26,15 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 		return err
 	}
 
-	_, err = tx.Exec(ctx, setTimeout, previous)
-
-	return err
+	return tx.Run(ctx, setTimeout, previous)
 }
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE key = $1 AND step LIKE $2`, key.String(), pattern)
-
-	return err
+	return tx.Run(ctx, `DELETE FROM {steps} WHERE key = $1 AND step LIKE $2`, key.String(), pattern)
 }
 
 // MarkExhausted records that a dead letter ran out of attempts.
 func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = $1, rejected = false WHERE key = $2 AND dead_at IS NOT NULL`, attempts, key.String())
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET attempts = $1, rejected = false WHERE key = $2 AND dead_at IS NOT NULL`, attempts, key.String())
 }

@@ -189,11 +189,9 @@ func (Engine) Ping(ctx context.Context, conn store.IdleConn) error {
 // LiftIdleLimit sets the longest limit, because the claim would replace 0 by the inbox's limit. TCP keepalives then find a
 // vanished host in about a minute, unless a proxy answers them.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
+	return tx.Run(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
 		set_config('tcp_keepalives_idle', '30', true), set_config('tcp_keepalives_interval', '10', true),
 		set_config('tcp_keepalives_count', '3', true)`)
-
-	return err
 }
 
 // HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out again.

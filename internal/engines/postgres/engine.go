@@ -85,25 +85,19 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 	}
 
 	if l.Lock == 0 && l.Statement == 0 {
-		_, err := tx.Exec(ctx, useIndexes)
-
-		return err
+		return tx.Run(ctx, useIndexes)
 	}
 
-	_, err := tx.Exec(ctx, useIndexes+`, set_config('lock_timeout', $1::bigint || 'ms', true),
+	return tx.Run(ctx, useIndexes+`, set_config('lock_timeout', $1::bigint || 'ms', true),
 		set_config('statement_timeout', $2::bigint || 'ms', true), set_config('idle_in_transaction_session_timeout', '5s', true),
 		(SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings WHERE name = 'transaction_timeout')`,
 		l.Lock.Milliseconds(), l.Statement.Milliseconds())
-
-	return err
 }
 
 // Unlimit sets those limits that the server knows.
 func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings
+	return tx.Run(ctx, `SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings
 		WHERE name IN ('lock_timeout', 'statement_timeout', 'transaction_timeout')`)
-
-	return err
 }
 
 // escaped is for a value between double quotes, https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO

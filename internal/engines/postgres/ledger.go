@@ -156,7 +156,7 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 		return store.Keys{t.Key: n == 1}, err
 	}
 
-	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
+	if err := tx.Run(ctx, useIndexesOnce); err != nil {
 		return nil, err
 	}
 
@@ -195,10 +195,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough
 
 // Unclaim recognises the rows of the transaction by their xmin.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {ledger} SET processed_at = NULL
+	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL
 		WHERE key = ANY($1::uuid[]) AND xmin::text = ($2::text::bigint % 4294967296)::text`, keyList(claimed), stamp)
-
-	return err
 }
 
 var processed = `SELECT ` + sightings(`l.processed_at IS NOT NULL`) + `, ` + restorePlanner + ` || ` + isReplicated + `
@@ -206,7 +204,7 @@ var processed = `SELECT ` + sightings(`l.processed_at IS NOT NULL`) + `, ` + res
 
 // Processed tests whether events are processed.
 func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
-	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
+	if err := tx.Run(ctx, useIndexesOnce); err != nil {
 		return nil, err
 	}
 
@@ -223,7 +221,7 @@ const duplicates = `SELECT string_agg(uuid_send(l.key) || int4send(COALESCE(l.fi
 func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
 	const fingerprintAt, sizeAt, outputsAt = 16, 20, 24
 
-	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
+	if err := tx.Run(ctx, useIndexesOnce); err != nil {
 		return nil, err
 	}
 
@@ -274,12 +272,10 @@ const (
 // DeleteMessages deletes stored messages.
 func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	if len(keys) == 1 {
-		_, err := tx.Exec(ctx, deleteMessage, keys[0].String())
-
-		return err
+		return tx.Run(ctx, deleteMessage, keys[0].String())
 	}
 
-	if _, err := tx.Exec(ctx, useIndexesOnce); err != nil {
+	if err := tx.Run(ctx, useIndexesOnce); err != nil {
 		return err
 	}
 

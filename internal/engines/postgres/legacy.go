@@ -81,12 +81,10 @@ func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key
 func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error {
 	const change = ` SET key = ($2::uuid[])[array_position($1::uuid[], key)] WHERE key = ANY(ARRAY(SELECT key FROM free))`
 
-	_, err := tx.Exec(ctx, `WITH free AS MATERIALIZED (
+	return tx.Run(ctx, `WITH free AS MATERIALIZED (
 			SELECT c.key FROM unnest($1::uuid[], $2::uuid[]) AS c (key, target) WHERE (SELECT true FROM {ledger} AS l WHERE l.key = c.target) IS NULL
 		), outputs AS (UPDATE {outputs}`+change+`), payloads AS (UPDATE {payloads}`+change+`)
 		UPDATE {ledger}`+change, lists(changes, 2, func(c store.KeyChange) []string { return []string{c.Old.String(), c.New.String()} })...)
-
-	return err
 }
 
 // FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are equal,
@@ -97,21 +95,17 @@ func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 		return err
 	}
 
-	_, err = tx.Exec(ctx, `ALTER TABLE `+table+` ADD CONSTRAINT upgrade_the_inbox_library
+	return tx.Run(ctx, `ALTER TABLE `+table+` ADD CONSTRAINT upgrade_the_inbox_library
 		CHECK (NOT `+isTimedKey+` OR `+hasPlausibleTime+` OR processed_at <> received_at) NOT VALID`)
-
-	return err
 }
 
 // CopyRecord only needs the privileges of a service.
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
-	_, err := tx.Exec(ctx, `WITH copied AS (
+	return tx.Run(ctx, `WITH copied AS (
 			INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)
 			SELECT $2::uuid, received_at, COALESCE(processed_at, now()), consumer, source, event_id, event_type || {limit_idle}
 			FROM {ledger} WHERE key = $1::uuid ON CONFLICT (key) DO NOTHING RETURNING key
 		)
 		INSERT INTO {outputs} (key, messages) SELECT c.key, o.messages FROM copied AS c, {outputs} AS o WHERE o.key = $1::uuid
 		ON CONFLICT (key) DO NOTHING`, change.Old.String(), change.New.String())
-
-	return err
 }

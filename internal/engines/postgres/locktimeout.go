@@ -19,7 +19,7 @@ func (Engine) RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err err
 	const runDeferred = `SET CONSTRAINTS ALL IMMEDIATE`
 
 	if !acceptsScripts(tx) {
-		if _, err := tx.Exec(ctx, runDeferred); err != nil {
+		if err := tx.Run(ctx, runDeferred); err != nil {
 			return false, err
 		}
 

@@ -81,7 +81,7 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 	const goOn = `SELECT setval(pg_get_serial_sequence('{payloads}', 'seq'), max(seq)) FROM {payloads}`
 
-	if _, err := tx.Exec(ctx, goOn); err != nil {
+	if err := tx.Run(ctx, goOn); err != nil {
 		return fmt.Errorf("the sequence of stored messages was reset, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
 			tx.Tables.Fill(goOn), err)
 	}
@@ -304,9 +304,7 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 
 // MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
+	return tx.Run(ctx, `UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
 		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
 		AND w.seq = ANY(ARRAY(SELECT `+active("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`, orderingKeyList(keys, bounds)...)
-
-	return err
 }

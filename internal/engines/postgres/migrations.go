@@ -60,9 +60,7 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 // LockMigrations takes one lock for all inboxes of the database, since two of them may create the same schema. The
 // number is arbitrary: it is the first bytes of SHA-256("watermill-inbox migrations").
 func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(6298859078355778429)`)
-
-	return err
+	return tx.Run(ctx, `SELECT pg_advisory_xact_lock(6298859078355778429)`)
 }
 
 // ApplyStatement runs the statement as it is.
@@ -85,7 +83,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 
 // ProbeTable has an insertion planned that names all columns and the key.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
-	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
+	err := tx.Run(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
 
 	var coded interface{ SQLState() string }
@@ -98,9 +96,7 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 
 // ProbeWrites needs the privilege to insert, and a server that is no standby.
 func (Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL::uuid WHERE false`)
-
-	return err
+	return tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL::uuid WHERE false`)
 }
 
 // Inboxes looks for tables with a side table for the upkeep. Names of inboxes contain no spaces.

@@ -8,20 +8,16 @@ import (
 
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
 		SELECT n.name, '00000000-0000-0000-0000-000000000000', n.text FROM unnest($1::text[], $2::text[]) AS n (name, text)
 		ON CONFLICT (duty) DO UPDATE SET last_error = excluded.last_error`,
 		lists(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
-
-	return err
 }
 
 // LockNote relies on the transaction's lock timeout.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')
 		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
-
-	return err
 }
 
 // Notes reads the table of the upkeep, which is small.
@@ -31,10 +27,8 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 
 // DeleteNotes deletes notes.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = ANY($1::text[])`,
+	return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ANY($1::text[])`,
 		lists(names, 1, func(name string) []string { return []string{name} })...)
-
-	return err
 }
 
 // CurrentSchema returns the first schema of the search path that exists.

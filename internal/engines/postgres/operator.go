@@ -55,18 +55,16 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`, key.String(), step, result)
-
-	return err
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`, key.String(), step, result)
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 // Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would also need
 // the privilege to update, which a service may lack.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
+	err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
 	if err == nil && paused {
-		_, err = tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+		err = tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
 			VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`, consumer, record)
 	}
 
@@ -84,7 +82,7 @@ const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' O
 func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error) {
 	n, err := tx.Exec(ctx, `WITH message AS (DELETE FROM {payloads} WHERE key = $1) DELETE FROM {ledger} WHERE key = $1`, key.String())
 	if err == nil { // a statement of its own, to see what a handler has committed for which that one waited
-		_, err = tx.Exec(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
+		err = tx.Run(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
 			key.String(), steps, n == 1)
 	}
 
@@ -141,7 +139,7 @@ func unprocessedIn(table string) string {
 
 // Search reads the table in whatever way the planner likes: it may be most of it.
 func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
-	if _, err := tx.Exec(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
+	if err := tx.Run(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
 		return nil, err
 	}
 

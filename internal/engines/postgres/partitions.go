@@ -53,7 +53,7 @@ func fillRange(t store.Tables, r store.Range, statement string) string {
 // do runs statements about a partition.
 func do(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
 	for _, statement := range statements {
-		if _, err := tx.Exec(ctx, fillRange(tx.Tables, r, statement)); err != nil {
+		if err := tx.Run(ctx, fillRange(tx.Tables, r, statement)); err != nil {
 			return fmt.Errorf("%.60s: %w", statement, err)
 		}
 	}
@@ -139,9 +139,7 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 
 // useBRIN makes other indexes too expensive. Without statistics, the planner would read all keys of a period.
 func useBRIN(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `SELECT set_config('enable_bitmapscan', 'on', true), set_config('cpu_index_tuple_cost', '1000', true)`)
-
-	return err
+	return tx.Run(ctx, `SELECT set_config('enable_bitmapscan', 'on', true), set_config('cpu_index_tuple_cost', '1000', true)`)
 }
 
 // Attach takes milliseconds, whatever the size of the ledger. Prepared statements find the new table by themselves.

@@ -17,7 +17,7 @@ const isReplicated = `current_setting('synchronous_standby_names') <> ''`
 func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) error {
 	n, err := tx.Exec(ctx, `SELECT true FROM {ledger} WHERE key = $1 FOR KEY SHARE`, key.String())
 	if err == nil && n == 0 { // purged meanwhile, but other events of the transaction depend on the wait
-		_, err = tx.Exec(ctx, touchAnyRecord)
+		err = tx.Run(ctx, touchAnyRecord)
 	}
 
 	return err

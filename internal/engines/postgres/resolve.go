@@ -16,13 +16,11 @@ import (
 // WriteHistories finds each message's arguments by the position of its key. Before version 14, substring allocates the
 // requested length for a compressed value, however short the value is.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
+	return tx.Run(ctx, `UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
 			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
 		lists(writes, 3, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
 		})...)
-
-	return err
 }
 
 const (
@@ -34,9 +32,7 @@ const (
 
 // Block marks dead letters.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`, keyList(keys))
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`, keyList(keys))
 }
 
 // LockUnleased does not wait for handlers.
@@ -57,24 +53,18 @@ func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lo
 
 // Abandon deletes messages, and records their events as processed.
 func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]))
+	return tx.Run(ctx, `WITH gone AS (DELETE FROM {payloads} WHERE key = ANY($1::uuid[]))
 		UPDATE {ledger} SET processed_at = now() WHERE key = ANY($1::uuid[]) AND {unprocessed}`, keyList(keys))
-
-	return err
 }
 
 // DeleteResults deletes outputs and steps.
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`, keyList(keys))
-
-	return err
+	return tx.Run(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`, keyList(keys))
 }
 
 // ReplaceMessage replaces the encoding of a message.
 func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET message = $2 WHERE key = $1`, key.String(), data)
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
@@ -88,14 +78,12 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 
 // KeepSteps keeps steps of several events.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result)
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result)
 		SELECT s.key, s.step, decode(s.result, 'hex') FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
 		ON CONFLICT DO NOTHING`,
 		lists(steps, 3, func(s operator.EventStep) []string {
 			return []string{s.Key.String(), s.Name, hex.EncodeToString(s.Result)}
 		})...)
-
-	return err
 }
 
 // StepsWithPrefix reads the primary key.

@@ -27,12 +27,10 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 
 // RecordPass keeps the last success and the last failure of a duty.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
+	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES ($1::text, CASE WHEN $2::text = '' THEN now() END, CASE WHEN $2::text <> '' THEN now() END, NULLIF($2::text, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
 			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`, duty, failure)
-
-	return err
 }
 
 // Duties returns them ordered by duty.
@@ -152,10 +150,8 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 			cursor = slices.MaxFunc(list, identity.Key.Compare)
 
 			// A statement of its own, so that it sees events committed before these rows were locked.
-			_, err = tx.Exec(ctx, fillRange(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
+			return tx.Run(ctx, fillRange(tx.Tables, r, `DELETE FROM {outputs} WHERE key = ANY($1::uuid[])
 				AND key NOT IN (SELECT key FROM {partition} WHERE key = ANY($1::uuid[]))`), keyList(list))
-
-			return err
 		})
 		if err != nil {
 			return err

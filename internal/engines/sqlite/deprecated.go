@@ -25,14 +25,10 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.
 func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, pattern string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {steps} WHERE key = ?1 AND step LIKE ?2`, key[:], pattern)
-
-	return err
+	return tx.Run(ctx, `DELETE FROM {steps} WHERE key = ?1 AND step LIKE ?2`, key[:], pattern)
 }
 
 // MarkExhausted records that a dead letter ran out of attempts.
 func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET attempts = ?1, rejected = false WHERE key = ?2 AND dead_at IS NOT NULL`, attempts, key[:])
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET attempts = ?1, rejected = false WHERE key = ?2 AND dead_at IS NOT NULL`, attempts, key[:])
 }

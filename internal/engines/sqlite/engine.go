@@ -89,7 +89,7 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 	}
 
 	if err == nil && l != nil && l.Writes {
-		_, err = tx.Exec(ctx, `DELETE FROM {upkeep} WHERE false`)
+		err = tx.Run(ctx, `DELETE FROM {upkeep} WHERE false`)
 	}
 
 	return err

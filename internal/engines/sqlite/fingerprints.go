@@ -23,9 +23,9 @@ func storeFingerprints(ctx context.Context, tx *store.Tx, events []store.Event, 
 	switch len(events) {
 	case 0:
 	case 1:
-		_, err = tx.Exec(ctx, storeOneFingerprint, events[0].Key[:], int64(events[0].Fingerprint))
+		err = tx.Run(ctx, storeOneFingerprint, events[0].Key[:], int64(events[0].Fingerprint))
 	default:
-		_, err = tx.Exec(ctx, storeManyFingerprints, list(events, func(e store.Event) []string {
+		err = tx.Run(ctx, storeManyFingerprints, list(events, func(e store.Event) []string {
 			return []string{e.Key.Hex(), strconv.Itoa(int(e.Fingerprint))}
 		}))
 	}

@@ -106,9 +106,7 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ 
 
 // Unclaim recognises the rows of the transaction by their time.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE key {in_list} AND processed_at = ?2`, keyList(claimed), stamp)
-
-	return err
+	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE key {in_list} AND processed_at = ?2`, keyList(claimed), stamp)
 }
 
 // Processed tests whether events are processed.
@@ -140,7 +138,5 @@ const deleteMessages = `DELETE FROM {payloads} WHERE key {in_list}`
 
 // DeleteMessages deletes stored messages.
 func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, deleteMessages, keyList(keys))
-
-	return err
+	return tx.Run(ctx, deleteMessages, keyList(keys))
 }

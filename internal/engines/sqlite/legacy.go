@@ -65,7 +65,7 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 	pairs := list(changes, func(c store.KeyChange) []string { return []string{c.Old.Hex(), c.New.Hex()} })
 
 	for _, table := range []string{"{outputs}", "{payloads}", "{ledger}"} {
-		_, err := tx.Exec(ctx, `UPDATE `+table+` AS t SET key = unhex({1}) FROM json_each(?1) AS r
+		err := tx.Run(ctx, `UPDATE `+table+` AS t SET key = unhex({1}) FROM json_each(?1) AS r
 			WHERE t.key = unhex({0}) AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = unhex({1}))`, pairs)
 		if err != nil {
 			return err
@@ -77,10 +77,8 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 
 // FenceLegacyKeys adds a trigger, since SQLite cannot add a constraint.
 func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
-	_, err := tx.Exec(ctx, `CREATE TRIGGER `+tx.Tables.Side("fence").String()+` BEFORE INSERT ON {:ledger}
+	return tx.Run(ctx, `CREATE TRIGGER `+tx.Tables.Side("fence").String()+` BEFORE INSERT ON {:ledger}
 		WHEN new.key < x'01' OR new.key >= x'04' AND new.key < x'80' BEGIN SELECT RAISE(ABORT, 'upgrade_the_inbox_library'); END`)
-
-	return err
 }
 
 // CopyRecord copies the outputs only together with the record.
@@ -92,8 +90,6 @@ func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChan
 		return err
 	}
 
-	_, err = tx.Exec(ctx, `INSERT INTO {outputs} (key, messages) SELECT ?2, messages FROM {outputs} WHERE key = ?1
+	return tx.Run(ctx, `INSERT INTO {outputs} (key, messages) SELECT ?2, messages FROM {outputs} WHERE key = ?1
 		ON CONFLICT (key) DO NOTHING`, change.Old[:], change.New[:])
-
-	return err
 }

@@ -59,9 +59,8 @@ func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identit
 			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
 		}
 	})
-	_, err := tx.Exec(ctx, storeMessages, rows, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
 
-	return 0, err
+	return 0, tx.Run(ctx, storeMessages, rows, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), data)
 }
 
 // StoreProbeMessage stores one message in a queue of its own.
@@ -143,11 +142,11 @@ func (Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, pu
 
 // finishEvents records events as processed whose messages are gone, and deletes the outputs of those that are published.
 func finishEvents(ctx context.Context, tx *store.Tx, gone store.Keys, published []identity.Key) error {
-	_, err := tx.Exec(ctx, recordFinished, keyList(slices.Collect(maps.Keys(gone))))
+	err := tx.Run(ctx, recordFinished, keyList(slices.Collect(maps.Keys(gone))))
 
 	published = slices.DeleteFunc(slices.Clone(published), func(key identity.Key) bool { return !gone[key] })
 	if err == nil && len(published) > 0 {
-		_, err = tx.Exec(ctx, deletePublished, keyList(published))
+		err = tx.Run(ctx, deletePublished, keyList(published))
 	}
 
 	return err
@@ -191,16 +190,12 @@ func orderingKeyList(keys []store.OrderingKey) any {
 
 // MakeDue makes the first message of each ordering key due.
 func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) (map[store.OrderingKey]int64, error) {
-	_, err := tx.Exec(ctx, makeDue, orderingKeyList(keys))
-
-	return nil, err
+	return nil, tx.Run(ctx, makeDue, orderingKeyList(keys))
 }
 
 // MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
+	return tx.Run(ctx, `UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
 		WHERE due_at IS NOT NULL AND owner IS NULL
 		AND ordering_key IN (SELECT CAST({0} AS INTEGER) FROM json_each(?1) AS r)`, orderingKeyList(keys))
-
-	return err
 }

@@ -29,7 +29,7 @@ func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 
 	found, err := schema.ReadCatalog(ctx, tx, e)
 	if err == nil && (found.Version < all[len(all)-1].Version || !found.IsComplete()) {
-		_, err = tx.Exec(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
+		err = tx.Run(ctx, `ROLLBACK; BEGIN IMMEDIATE`)
 	}
 
 	return err
@@ -54,10 +54,8 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 
 // ProbeTable has an insertion planned that names all columns and the key.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
-	_, err := tx.Exec(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
+	return tx.Run(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
-
-	return err
 }
 
 // ProbeWrites does not wait for another writer, which proves that writing works.
@@ -68,7 +66,7 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	}
 
 	if err = setBusyTimeout(ctx, tx, 1); err == nil {
-		_, err = tx.Exec(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
+		err = tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
 	}
 
 	if e.ClassifyError(err) == store.Conflict {

@@ -8,11 +8,9 @@ import (
 
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) SELECT {0}, zeroblob(16), {1} FROM json_each(?1) AS r WHERE true
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) SELECT {0}, zeroblob(16), {1} FROM json_each(?1) AS r WHERE true
 		ON CONFLICT (duty) DO UPDATE SET last_error = excluded.last_error`,
 		list(notes, func(n store.Note) []string { return []string{n.Name, n.Text} }))
-
-	return err
 }
 
 // LockNote locks nothing: there is one writer.
@@ -25,10 +23,8 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 
 // DeleteNotes deletes notes.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {upkeep} WHERE duty IN (SELECT {0} FROM json_each(?1) AS r)`,
+	return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty IN (SELECT {0} FROM json_each(?1) AS r)`,
 		list(names, func(name string) []string { return []string{name} }))
-
-	return err
 }
 
 // CurrentSchema returns "main".

@@ -43,22 +43,16 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`, key[:], step, result)
-
-	return err
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`, key[:], step, result)
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	statement, args := `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`, []any{consumer}
-	if paused {
-		statement = `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`
-		args = append(args, record)
+	if !paused {
+		return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`, consumer)
 	}
 
-	_, err := tx.Exec(ctx, statement, args...)
-
-	return err
+	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`, consumer, record)
 }
 
 // Paused reads the table of the upkeep, which is small.
@@ -216,12 +210,10 @@ func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identi
 
 // RecordPass keeps the last success and the last failure of a duty.
 func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
+	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES (?1, CASE WHEN ?2 = '' THEN {now} END, CASE WHEN ?2 <> '' THEN {now} END, NULLIF(?2, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
 			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`, duty, failure)
-
-	return err
 }
 
 // Duties returns them ordered by duty.

@@ -19,7 +19,7 @@ const (
 func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs) (bool, error) {
 	n, err := tx.Exec(ctx, storeOutputs, key[:], o.Encoded)
 	if err == nil && n == 1 {
-		_, err = tx.Exec(ctx, storeWaiting, key[:], o.Stamp, o.Waits)
+		err = tx.Run(ctx, storeWaiting, key[:], o.Stamp, o.Waits)
 	}
 
 	return n == 1, err
@@ -32,7 +32,7 @@ const stampOfOutputs = `COALESCE((SELECT w.stamp FROM {waiting} AS w WHERE w.key
 func (Engine) ReplaceOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs, lastError string) error {
 	n, err := tx.Exec(ctx, `UPDATE {outputs} AS o SET messages = ?2 WHERE key = ?1 AND `+stampOfOutputs+` = ?3`, key[:], o.Encoded, o.Stamp)
 	if err == nil && n == 1 {
-		_, err = tx.Exec(ctx, `UPDATE {waiting} SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
+		err = tx.Run(ctx, `UPDATE {waiting} SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
 			WHERE key = ?1`, key[:], o.Waits, lastError)
 	}
 
@@ -41,11 +41,9 @@ func (Engine) ReplaceOutputs(ctx context.Context, tx *store.Tx, key identity.Key
 
 // DeleteOutputs deletes the rows that still have their stamps.
 func (Engine) DeleteOutputs(ctx context.Context, tx *store.Tx, rows []store.OutputsID) error {
-	_, err := tx.Exec(ctx, `DELETE FROM {outputs} WHERE rowid IN (SELECT o.rowid FROM json_each(?1) AS r
+	return tx.Run(ctx, `DELETE FROM {outputs} WHERE rowid IN (SELECT o.rowid FROM json_each(?1) AS r
 		CROSS JOIN {outputs} AS o ON o.key = unhex({0}) WHERE `+stampOfOutputs+` = CAST({1} AS INTEGER))`,
 		list(rows, func(r store.OutputsID) []string { return []string{r.Key.Hex(), strconv.FormatInt(r.Stamp, 10)} }))
-
-	return err
 }
 
 // describeWaiting returns the columns of [store.ScanWaiting] for the rows w that wait.

@@ -15,13 +15,11 @@ import (
 
 // WriteHistories goes through hexadecimal digits, because SQLite can only concatenate text.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
+	return tx.Run(ctx, `UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
 		FROM json_each(?1) AS r WHERE p.key = unhex({0})`,
 		list(writes, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.Hex(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
 		}))
-
-	return err
 }
 
 const (
@@ -33,9 +31,7 @@ const (
 
 // Block marks dead letters.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`, keyList(keys))
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`, keyList(keys))
 }
 
 // LockUnleased locks nothing: there is one writer.
@@ -60,9 +56,7 @@ func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.K
 
 // ReplaceMessage replaces the encoding of a message.
 func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
-	_, err := tx.Exec(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
-
-	return err
+	return tx.Run(ctx, `UPDATE {payloads} SET message = ?2 WHERE key = ?1`, key[:], data)
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
@@ -75,13 +69,11 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 
 // KeepSteps keeps steps of several events.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
-	_, err := tx.Exec(ctx, `INSERT INTO {steps} (key, step, result, made_at)
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result, made_at)
 		SELECT unhex({0}), {1}, unhex({2}), {now} FROM json_each(?1) AS r WHERE true ON CONFLICT (key, step) DO NOTHING`,
 		list(steps, func(s operator.EventStep) []string {
 			return []string{s.Key.Hex(), s.Name, hex.EncodeToString(s.Result)}
 		}))
-
-	return err
 }
 
 // StepsWithPrefix reads the primary key.
