@@ -219,13 +219,7 @@ func (db *DB) AnyShard(ctx context.Context, fn func(shard *DB) error) error {
 // Gather reads each shard in a transaction of its own, and concatenates the results.
 func Gather[T any](ctx context.Context, db *DB, read func(tx *Tx) ([]T, error)) (all []T, err error) {
 	err = db.EachShard(ctx, func(shard *DB) error {
-		var found []T
-
-		err := shard.Read(ctx, func(tx *Tx) (err error) {
-			found, err = read(tx)
-
-			return err
-		})
+		found, err := Query(ctx, shard, read)
 		all = append(all, found...)
 
 		return err

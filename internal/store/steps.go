@@ -143,14 +143,10 @@ func (k *StepKeeper) Close() {
 
 // ReadSteps returns the kept results of an event, in a transaction of its own. It waits for the end of an outage.
 func (db *DB) ReadSteps(ctx context.Context, event Event) (kept []Step, err error) {
-	read := func(tx *Tx) (err error) {
+	err = db.readEvent(ctx, event, func(tx *Tx) (err error) {
 		kept, err = db.Ledger.Steps(ctx, tx, event.Key)
 
 		return err
-	}
-
-	err = db.Outages.For(event.ShardKey).Hold(ctx, func() error {
-		return db.Retry(func() error { return db.inTx(ctx, Limits{ShardKey: event.ShardKey}, read) }, nil)
 	})
 
 	return kept, err

@@ -22,14 +22,8 @@ type Snapshot struct {
 func (s Snapshot) Now() time.Time { return s.now.Time() }
 
 // Read reads all documents.
-func Read(ctx context.Context, db *store.DB) (s Snapshot, err error) {
-	err = db.Read(ctx, func(tx *store.Tx) error {
-		s, err = readSnapshot(ctx, db, tx)
-
-		return err
-	})
-
-	return s, err
+func Read(ctx context.Context, db *store.DB) (Snapshot, error) {
+	return store.Query(ctx, db, func(tx *store.Tx) (Snapshot, error) { return readSnapshot(ctx, db, tx) })
 }
 
 // readSnapshot reads the documents in one statement, so that counts which move between them are seen once.

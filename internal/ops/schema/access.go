@@ -59,27 +59,25 @@ func (s *Schema) CheckPolicies(ctx context.Context, tx *store.Tx, needed Needs) 
 }
 
 // Risks returns missing privileges, and the settings that expose the tables or break backups. It changes nothing.
-func (s *Schema) Risks(ctx context.Context) (risks []store.SchemaRisk, err error) {
+func (s *Schema) Risks(ctx context.Context) ([]store.SchemaRisk, error) {
 	control, ok := s.Migrator.(AccessControl)
 	if !ok {
 		return nil, nil
 	}
 
-	err = s.db.Read(ctx, func(tx *store.Tx) error {
+	return store.Query(ctx, s.db, func(tx *store.Tx) ([]store.SchemaRisk, error) {
 		gaps, err := control.AccessGaps(ctx, tx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
-		risks, err = control.AccessRisks(ctx, tx)
+		risks, err := control.AccessRisks(ctx, tx)
 		if len(gaps) > 0 {
 			risks = slices.Insert(risks, 0, summarizeGaps(gaps))
 		}
 
-		return err
+		return risks, err
 	})
-
-	return risks, err
 }
 
 func summarizeGaps(gaps []AccessGap) store.SchemaRisk {

@@ -163,13 +163,7 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 
 // Pending returns the version of the tables, the newest known one, and the SQL that leads there.
 func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int, pending string, err error) {
-	var p migrationPlan
-
-	err = s.db.Read(ctx, func(tx *store.Tx) (err error) {
-		p, err = s.planMigration(ctx, tx, layout)
-
-		return err
-	})
+	p, err := store.Query(ctx, s.db, func(tx *store.Tx) (migrationPlan, error) { return s.planMigration(ctx, tx, layout) })
 
 	pending = Script(p.statements)
 	if p.converter != nil {
@@ -180,14 +174,8 @@ func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int
 }
 
 // InboxNames returns the names of all inboxes in the database.
-func (s *Schema) InboxNames(ctx context.Context) (names []string, err error) {
-	err = s.db.Read(ctx, func(tx *store.Tx) error {
-		names, err = s.Inboxes(ctx, tx)
-
-		return err
-	})
-
-	return names, err
+func (s *Schema) InboxNames(ctx context.Context) ([]string, error) {
+	return store.Query(ctx, s.db, func(tx *store.Tx) ([]string, error) { return s.Inboxes(ctx, tx) })
 }
 
 // Probe fails unless the tables have all columns and keys, and the role may use them. It neither writes nor waits for writers.
@@ -243,20 +231,13 @@ func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) e
 		return err
 	}
 
-	var found Catalog
-
-	cause := s.db.Read(ctx, func(tx *store.Tx) (err error) {
-		found, err = s.inspectTables(ctx, tx)
-		if err == nil && found.isLegacy() {
-			return store.ErrLegacy
-		}
-
-		return err
-	})
+	found, cause := store.Query(ctx, s.db, func(tx *store.Tx) (Catalog, error) { return s.inspectTables(ctx, tx) })
 
 	switch {
 	case errors.As(cause, new(store.SchemaError)):
 		return cause
+	case cause == nil && found.isLegacy():
+		return store.ErrLegacy
 	case cause != nil || found.Version == 0 || !found.IsComplete():
 		return err
 	}

@@ -167,14 +167,14 @@ func (u *Upkeep) tables(ctx context.Context, tx *store.Tx, now time.Time, droppi
 }
 
 // ListPartitions describes all partitions of the ledger. It returns none if the ledger is not partitioned.
-func (u *Upkeep) ListPartitions(ctx context.Context) (partitions []store.Partition, err error) {
+func (u *Upkeep) ListPartitions(ctx context.Context) ([]store.Partition, error) {
 	engine, ok := u.DB.Engine.(store.Partitioner)
 	if !ok {
 		return nil, nil
 	}
 
-	err = u.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		partitions, err = engine.Partitions(ctx, tx)
+	return store.Query(ctx, u.DB, func(tx *store.Tx) ([]store.Partition, error) {
+		partitions, err := engine.Partitions(ctx, tx)
 
 		for i, p := range partitions {
 			if err == nil {
@@ -182,10 +182,8 @@ func (u *Upkeep) ListPartitions(ctx context.Context) (partitions []store.Partiti
 			}
 		}
 
-		return err
+		return partitions, err
 	})
-
-	return partitions, err
 }
 
 // Waiting for an exclusive lock makes all consumers wait. These waits are therefore short, and repeated after pauses in
