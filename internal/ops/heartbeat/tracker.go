@@ -103,20 +103,18 @@ type Consumer struct {
 	probe    atomic.Pointer[readiness.Probe] // under the middleware alone
 	isProbed atomic.Bool                     // no message needs to be searched for a probe
 
-	mu             sync.Mutex
-	oldest, newest *Attempt // the running attempts
-	running        int
-	subscriptions  []*readiness.Probe
-	hasSubscribed  bool
-	stuck          stuckMessage
+	mu            sync.Mutex
+	running       map[*Attempt]struct{}
+	subscriptions []*readiness.Probe
+	hasSubscribed bool
+	stuck         stuckMessage
 }
 
 // Attempt is a running attempt.
 type Attempt struct {
-	consumer     *Consumer
-	eventID      string
-	began        time.Time
-	older, newer *Attempt
+	consumer *Consumer
+	eventID  string
+	began    time.Time
 }
 
 // Begin notes the beginning of an attempt. The caller must call End once.
@@ -126,38 +124,21 @@ func (c *Consumer) Begin(eventID string) *Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if a.older = c.newest; a.older == nil {
-		c.oldest = a
-	} else {
-		a.older.newer = a
+	if c.running == nil {
+		c.running = make(map[*Attempt]struct{})
 	}
 
-	c.newest = a
-	c.running++
+	c.running[a] = struct{}{}
 
 	return a
 }
 
 // End notes the end of the attempt.
 func (a *Attempt) End() {
-	c := a.consumer
+	a.consumer.mu.Lock()
+	defer a.consumer.mu.Unlock()
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if a.older == nil {
-		c.oldest = a.newer
-	} else {
-		a.older.newer = a.newer
-	}
-
-	if a.newer == nil {
-		c.newest = a.older
-	} else {
-		a.newer.older = a.older
-	}
-
-	c.running--
+	delete(a.consumer.running, a)
 }
 
 // Subscribe counts a subscription of the inbox's subscriber until end is called. probe may be nil.
@@ -251,8 +232,9 @@ func (c *Consumer) observe() (s ConsumerState) {
 		s.Topic = identity.Printable(p.Topic)
 	}
 
-	if s.Running = c.running; c.oldest != nil {
-		s.LongestAttempt, s.LongestEventID = time.Since(c.oldest.began), identity.Printable(c.oldest.eventID)
+	if s.Running = len(c.running); s.Running > 0 {
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b *Attempt) int { return a.began.Compare(b.began) })
+		s.LongestAttempt, s.LongestEventID = time.Since(oldest.began), identity.Printable(oldest.eventID)
 	}
 
 	if time.Since(c.stuck.last) <= maxRepeatPause {
