@@ -99,9 +99,30 @@ func (Engine) Interrupter(driverConn any) io.Closer {
 	return closer
 }
 
-// idle is the status outside of a transaction, see ReadyForQuery in
-// https://www.postgresql.org/docs/current/protocol-message-formats.html.
-const idle = 'I'
+// The statuses of a connection, see ReadyForQuery in https://www.postgresql.org/docs/current/protocol-message-formats.html.
+const (
+	unknownStatus = 0
+	idle          = 'I' // outside of a transaction
+	inTransaction = 'T' // in a transaction that no error has aborted
+)
+
+// readStatus returns the status that the server has sent with its last answer. It holds the lock of the connection, because
+// database/sql may be rolling back at this moment.
+func readStatus(tx *store.Tx) (status byte, err error) {
+	err = tx.OnConn(func(driverConn any) error {
+		if tx.Status == nil {
+			tx.Status = statusOf(driverConn)
+		}
+
+		if tx.Status != nil {
+			status = tx.Status()
+		}
+
+		return nil
+	})
+
+	return status, err
+}
 
 // statusOf returns a function that reads the transaction status which the server sent with its last answer from the driver's
 // connection, or nil if the driver is neither lib/pq nor pgx. lib/pq checks

@@ -100,28 +100,6 @@ func claimBatch(ctx context.Context, tx *store.Tx, statement string, args []any)
 	return claimed, err
 }
 
-// keysAndStamp runs a statement that returns keys and the stamp of the transaction, if it has written something.
-func keysAndStamp(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
-	claimed := make(store.Keys)
-
-	return claimed, tx.Each(ctx, func(rows *sql.Rows) error {
-		var (
-			row   []byte
-			stamp string
-		)
-
-		if err := rows.Scan(&row, &stamp); err != nil {
-			return err
-		}
-
-		if stamp != "" {
-			tx.Stamp = stamp
-		}
-
-		return claimed.Add(row)
-	}, statement, args...)
-}
-
 const (
 	claimOneLeased = `WITH owned AS MATERIALIZED (
 			SELECT key FROM {payloads} WHERE key = $1 AND owner = $2 AND lease = $3 FOR UPDATE
@@ -175,19 +153,14 @@ const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::
 
 // IsOpen reads the status that the server has sent with its last answer, if the driver has it. Only the stamp tells whether
 // it still is the same transaction.
-func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough bool) (open bool, err error) {
-	// database/sql may be rolling back at this moment, because the context has ended. Raw has the lock of the connection.
-	err = tx.OnConn(func(driverConn any) error {
-		if tx.Status == nil {
-			tx.Status = statusOf(driverConn)
-		}
+func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough bool) (bool, error) {
+	status, err := readStatus(tx)
+	if err != nil || status == idle {
+		return false, err
+	}
 
-		open = tx.Status != nil && tx.Status() != idle
-
-		return nil
-	})
-	if err != nil || tx.Status != nil && (!open || !thorough) {
-		return open, err
+	if status != unknownStatus && !thorough {
+		return true, nil
 	}
 
 	return store.Get[bool](ctx, tx, isCurrent, tx.Stamp)
@@ -279,9 +252,7 @@ func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.
 		return err
 	}
 
-	_, err := keysAndStamp(ctx, tx, deleteMessages, keyList(keys))
-
-	return err
+	return tx.Run(ctx, deleteMessages, keyList(keys))
 }
 
 // keyList returns a list of keys as an argument.

@@ -38,7 +38,16 @@ var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE 
 
 // StoreEvents writes events that are not on record.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	return keysAndStamp(ctx, tx, storeEvents, lists(events, 6, columns)...)
+	var keys, restored []byte
+
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&keys, &restored) }, storeEvents, lists(events, 6, columns)...)
+	if err != nil {
+		return nil, err
+	}
+
+	fresh := make(store.Keys)
+
+	return fresh, fresh.Add(keys)
 }
 
 // Unfinished tests whether the messages of events have to be stored again.
@@ -250,7 +259,7 @@ const lockOrder = `SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000
 
 // LockOrder takes advisory locks.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server string, err error) {
-	return store.Get[string](ctx, tx, lockOrder, lists(locks, 1, func(lock int) []string { return []string{strconv.Itoa(lock)} })...)
+	return store.Get[string](ctx, tx, lockOrder, numberList(locks)...)
 }
 
 var makeDue = `WITH looked AS MATERIALIZED (
@@ -275,14 +284,11 @@ func active(value string) string {
 }
 
 func orderingKeyList(keys []store.OrderingKey, bounds []int64) []any {
-	places := make([]int, len(keys))
-	for i := range places {
-		places[i] = i
-	}
+	return append(numberList(keys), numberList(bounds)...)
+}
 
-	return lists(places, 2, func(i int) []string {
-		return []string{strconv.FormatInt(int64(keys[i]), 10), strconv.FormatInt(bounds[i], 10)}
-	})
+func numberList[N ~int | ~int64](numbers []N) []any {
+	return lists(numbers, 1, func(n N) []string { return []string{strconv.FormatInt(int64(n), 10)} })
 }
 
 // MakeDue makes the first message of each ordering key due.

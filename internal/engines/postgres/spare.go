@@ -13,24 +13,13 @@ var _ store.SpareKeeper = Engine{}
 const (
 	setSpare     = `SAVEPOINT ` + store.SpareName
 	releaseSpare = `RELEASE SAVEPOINT ` + store.SpareName
-
-	// inTransaction is the status in a transaction that no error has aborted.
-	inTransaction = 'T'
 )
 
 // CanKeepSpare reads the status that the server has sent with its last answer.
-func (Engine) CanKeepSpare(tx *store.Tx) (can bool) {
-	_ = tx.OnConn(func(driverConn any) error { // a closed connection fails the release
-		if tx.Status == nil {
-			tx.Status = statusOf(driverConn)
-		}
+func (Engine) CanKeepSpare(tx *store.Tx) bool {
+	status, _ := readStatus(tx) // a closed connection fails the release
 
-		can = tx.Status != nil && tx.Status() == inTransaction
-
-		return nil
-	})
-
-	return can && acceptsScripts(tx)
+	return status == inTransaction && acceptsScripts(tx)
 }
 
 // RenewSpare releases first: savepoints of one name would nest, and each would hold a slot in the server's lock table.
