@@ -97,16 +97,10 @@ type Records map[identity.Key]Record
 
 // ProcessedRecords runs a statement that returns the columns key, fingerprint and outputs of processed events.
 func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...any) (Records, error) {
-	found := make(Records)
+	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *Record) error {
+		r.Known, r.Processed = true, true
 
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
-		var key identity.Key
-
-		r := Record{Known: true, Processed: true}
-		err := rows.Scan(&key, &r.Fingerprint, &r.Outputs)
-		found[key] = r
-
-		return err
+		return rows.Scan(key, &r.Fingerprint, &r.Outputs)
 	}, statement, args...)
 }
 
@@ -152,17 +146,7 @@ type Sightings map[identity.Key]Sighting
 
 // Sightings runs a statement that returns the columns key, fingerprint and a condition.
 func (tx *Tx) Sightings(ctx context.Context, statement string, args ...any) (Sightings, error) {
-	found := make(Sightings)
-
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
-		var (
-			key identity.Key
-			s   Sighting
-		)
-
-		err := rows.Scan(&key, &s.Fingerprint, &s.Matches)
-		found[key] = s
-
-		return err
+	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, s *Sighting) error {
+		return rows.Scan(key, &s.Fingerprint, &s.Matches)
 	}, statement, args...)
 }

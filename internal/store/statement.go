@@ -118,6 +118,25 @@ func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) 
 	return found, err
 }
 
+// ByKey is like [Rows], for rows that each belong to one event.
+func ByKey[T any](
+	ctx context.Context, tx *Tx, scan func(rows *sql.Rows, key *identity.Key, row *T) error, statement string, args ...any,
+) (map[identity.Key]T, error) {
+	found := make(map[identity.Key]T)
+
+	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+		var (
+			key identity.Key
+			row T
+		)
+
+		err := scan(rows, &key, &row)
+		found[key] = row
+
+		return err
+	}, statement, args...)
+}
+
 // ScanValue is the scan function of [Rows] for a single column.
 func ScanValue[T any](rows *sql.Rows, value *T) error { return rows.Scan(value) }
 

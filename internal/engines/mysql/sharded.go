@@ -182,21 +182,18 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key
 		return f, err
 	}
 
-	shardKeys := make(map[identity.Key]store.ShardKey)
-
-	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
+	shardKeys, err := store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, shardKey *store.ShardKey) (err error) {
 		var (
-			key     identity.Key
 			text    string
 			integer int64
 		)
 
 		if e.TextKeys {
-			err = rows.Scan(&key, &text)
-			shardKeys[key] = text
+			err = rows.Scan(key, &text)
+			*shardKey = text
 		} else {
-			err = rows.Scan(&key, &integer)
-			shardKeys[key] = integer
+			err = rows.Scan(key, &integer)
+			*shardKey = integer
 		}
 
 		return err

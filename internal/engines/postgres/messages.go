@@ -149,15 +149,8 @@ func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 
 // readRecords sets the fields of fetched messages that come from the ledger.
 func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) error {
-	records := make(map[identity.Key]queue.Leased, len(messages))
-
-	err := tx.Each(ctx, func(rows *sql.Rows) error {
-		var r queue.Leased
-
-		err := rows.Scan(&r.Key, &r.Processed, &r.ReceivedAt)
-		records[r.Key] = r
-
-		return err
+	records, err := store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *queue.Leased) error {
+		return rows.Scan(key, &r.Processed, &r.ReceivedAt)
 	}, finished, lists(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
 
 	for i, m := range messages {

@@ -58,15 +58,10 @@ func columns(e store.Event) []string {
 // claim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows were
 // written.
 func claim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
-	claimed := make(store.Keys)
+	return store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, claimed *bool) error {
+		*claimed = true
 
-	return claimed, tx.Each(ctx, func(rows *sql.Rows) error {
-		var key identity.Key
-
-		err := rows.Scan(&key, &tx.Stamp)
-		claimed[key] = true
-
-		return err
+		return rows.Scan(key, &tx.Stamp)
 	}, statement, args...)
 }
 
