@@ -297,11 +297,8 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 	forget := context.AfterFunc(ctx, func() {
 		defer close(interrupted)
 
-		timer := time.NewTimer(lateness)
-		defer timer.Stop()
-
 		select {
-		case <-timer.C:
+		case <-time.After(lateness):
 			_ = interrupter.Close()
 		case <-returned:
 		}

@@ -18,12 +18,10 @@ func LacksTables(err error) bool {
 // AwaitMigration repeats check while it reports [ErrPending], and returns its last result. It returns ctx's error if ctx ends first.
 // Unlike an outage, this wait does not hold up the work that the old tables allow.
 func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Context) error) error {
-	select {
-	case o.migrating <- struct{}{}:
-		defer func() { <-o.migrating }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := o.migrating.Acquire(ctx, 1); err != nil {
+		return err
 	}
+	defer o.migrating.Release(1)
 
 	for pause, waits := firstProbeBackoff, false; ctx.Err() == nil; pause = min(2*pause, o.db.Timing.MaxProbeBackoff) {
 		switch err := check(ctx); {

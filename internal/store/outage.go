@@ -12,6 +12,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/google/uuid"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -31,14 +32,14 @@ type Outages struct {
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 
-	migrating chan struct{} // a lock that the goroutine holds which checks for a pending migration
+	migrating *semaphore.Weighted // a lock that the goroutine holds which checks for a pending migration
 
-	probing     chan struct{} // a lock that the probing goroutine holds; it guards the fields below
-	lastSuccess time.Time     // when the last successful probe began
-	outageStart time.Time     // when the current outage began, or zero
-	recovered   time.Time     // when the last outage ended
-	lastLogged  time.Time     // when the current problem was last logged
-	backoff     time.Duration // the pause before the next probe
+	probing     *semaphore.Weighted // a lock that the probing goroutine holds; it guards the fields below
+	lastSuccess time.Time           // when the last successful probe began
+	outageStart time.Time           // when the current outage began, or zero
+	recovered   time.Time           // when the last outage ended
+	lastLogged  time.Time           // when the current problem was last logged
+	backoff     time.Duration       // the pause before the next probe
 }
 
 const (
@@ -47,7 +48,7 @@ const (
 )
 
 func newOutages(db *DB) *Outages {
-	return &Outages{db: db, migrating: make(chan struct{}, 1), probing: make(chan struct{}, 1), backoff: firstProbeBackoff}
+	return &Outages{db: db, migrating: semaphore.NewWeighted(1), probing: semaphore.NewWeighted(1), backoff: firstProbeBackoff}
 }
 
 // IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
@@ -71,8 +72,8 @@ func (o *Outages) SinceOutage() time.Duration {
 func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
 	called := time.Now()
 
-	if o.lockProbing(ctx) {
-		defer o.unlockProbing()
+	if o.probing.Acquire(ctx, 1) == nil {
+		defer o.probing.Release(1)
 
 		for ctx.Err() == nil && !o.probeSince(ctx, called) {
 			Sleep(ctx, o.backoff)
@@ -111,8 +112,8 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	if !o.unavailable.Load() && o.lockProbing(waiting) {
-		defer o.unlockProbing()
+	if !o.unavailable.Load() && o.probing.Acquire(waiting, 1) == nil {
+		defer o.probing.Release(1)
 
 		if o.recovered.After(called) {
 			return unavailable
@@ -129,18 +130,6 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 
 	return healthy
 }
-
-// lockProbing takes the probing lock, and returns false if ctx ends first.
-func (o *Outages) lockProbing(ctx context.Context) bool {
-	select {
-	case o.probing <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (o *Outages) unlockProbing() { <-o.probing }
 
 // probeSince probes unless a probe has succeeded since t, and reports whether the database is available. The caller
 // holds the probing lock.
@@ -201,14 +190,13 @@ func (o *Outages) markUnavailable(err error) {
 
 // logHeld logs why work is held although probes succeed.
 func (o *Outages) logHeld(why advice.Failure, err error) {
-	select {
-	case o.probing <- struct{}{}:
-		defer o.unlockProbing()
+	if !o.probing.TryAcquire(1) { // a probe is running; a later call logs the problem
+		return
+	}
+	defer o.probing.Release(1)
 
-		if o.mayLog() {
-			why.Log(o.db.Settings.Logger, err, o.db.logFields())
-		}
-	default: // a probe is running; a later call logs the problem
+	if o.mayLog() {
+		why.Log(o.db.Settings.Logger, err, o.db.logFields())
 	}
 }
 
