@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -28,30 +29,33 @@ func (db *DB) canAutocommit() bool {
 	return !proxied && !db.Settings.Unprepared && db.driver.Load() != nil
 }
 
-// withoutTx calls fn with a Tx whose field SQL is nil.
+// withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have written an outdated
+// time, or its wait for a standby may have been cancelled.
 func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
-	if db.Engine.OneWriter() { // its busy_timeout limits the wait, and closing a connection could lose an in-memory database
+	if db.Engine.OneWriter() {
 		db.writing.Lock()
 		defer db.writing.Unlock()
-
-		return db.withConnection(ctx, func(conn Connection) error { return fn(ctx, &Tx{Connection: conn, db: db}) })
 	}
 
 	return db.withConnection(ctx, func(conn Connection) error {
-		ctx, cancel := context.WithTimeout(ctx, lockWait) // replaces the transaction's lock timeout
+		tx := &Tx{Connection: conn, db: db}
+
+		limited, cancel := context.WithTimeout(ctx, lockWait) // replaces the transaction's lock timeout
 		defer cancel()
 
-		stop := db.interruptIfLate(ctx, conn.Conn)
-		defer stop()
-
-		err := fn(ctx, &Tx{Connection: conn, db: db})
-		if ctx.Err() == nil {
-			return err
+		if db.Engine.OneWriter() { // an interrupt does not end its wait, and closing a connection could lose an in-memory database
+			return cmp.Or(fn(ctx, tx), limited.Err())
 		}
 
-		db.discard(conn.Conn) // the driver's request to cancel could hit the next user's statement
+		stop := db.interruptIfLate(limited, conn.Conn)
+		defer stop()
 
-		return ctx.Err() // also after a success, which may be a cancelled wait for a standby
+		err := fn(limited, tx)
+		if limited.Err() != nil { // the driver's request to cancel could hit the next user's statement
+			db.discard(conn.Conn)
+		}
+
+		return cmp.Or(err, limited.Err())
 	})
 }
 
