@@ -85,7 +85,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 func (db *DB) beginOn(
 	ctx context.Context, conn *sqlx.Conn, shard string, opts *sql.TxOptions, limits *Limits,
 ) (tx *Tx, err error) {
-	tx = &Tx{Connection: db.connectionOf(conn), Shard: shard, MayCommit: new(atomic.Bool), db: db}
+	tx = &Tx{Connection: db.connectionOf(conn), Shard: shard, db: db}
 	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
 
 	if limits != nil {

@@ -50,7 +50,7 @@ type Tx struct {
 	Replicated bool
 
 	// MayCommit is set by Commit and End. Until then, an engine may refuse a commit, because it comes from the handler.
-	// It is a separate allocation, so that a driver's commit hook does not keep the inbox alive.
+	// Only such an engine creates it. It is a separate allocation, so that a driver's commit hook does not keep the inbox alive.
 	MayCommit *atomic.Bool
 
 	db              *DB
@@ -103,7 +103,9 @@ func (tx *Tx) Commit(ctx context.Context) error {
 	tx.committing.Lock()
 	defer tx.committing.Unlock()
 
-	tx.MayCommit.Store(true)
+	if tx.MayCommit != nil {
+		tx.MayCommit.Store(true)
+	}
 
 	start := time.Now()
 
@@ -169,7 +171,9 @@ func (tx *Tx) end(err error) (lost bool) {
 
 	if db.Engine.OneWriter() { // let the connection's next user commit; OnConn waits for a running statement of the handler
 		_ = tx.OnConn(func(any) error {
-			tx.MayCommit.Store(true)
+			if tx.MayCommit != nil {
+				tx.MayCommit.Store(true)
+			}
 
 			return nil
 		})

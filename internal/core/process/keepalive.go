@@ -31,8 +31,8 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 		t.idleLimitLifted = true
 	}
 
-	t.handler = bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Fields: t.logFields}
-	t.Session.RecogniseOwner(t.handler.IsCalling)
+	t.handler = bypass.Handler{DB: db, Tx: t.Store, Session: t.Session, Advice: t.p.Advice, Event: t}
+	t.Session.RecogniseOwner(&t.handler)
 
 	t.pings.Start(pingInterval(db.Settings.Idle), func() bool {
 		t.ping()
@@ -88,7 +88,8 @@ func (t *Transaction) learnIdleLimit() {
 	}
 }
 
-func (t *Transaction) logFields() watermill.LogFields {
+// LogFields describes the event whose handler was called last.
+func (t *Transaction) LogFields() watermill.LogFields {
 	if m := t.running.Load(); m != nil {
 		return m.Call.Event.LogFields()
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -74,6 +75,7 @@ const defaultBusyTimeout = 5000
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		err := tx.OnConn(func(driverConn any) error {
+			tx.MayCommit = new(atomic.Bool)
 			refuseCommits(driverConn, tx.MayCommit)
 
 			return nil

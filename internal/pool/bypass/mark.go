@@ -11,35 +11,36 @@ import (
 
 const base = 4
 
-// frameFunc adds a frame to the stack, then the frames for rest, and then calls fn.
-type frameFunc func(rest int, fn func() error) error
-
-// callWithNumber calls fn with a number on the stack.
-func callWithNumber(number int, fn func() error) error { return frameFor(number)(number/base, fn) }
-
-// frameFor returns the function that stands for the last digit of number.
-func frameFor(number int) frameFunc {
-	if number == 0 {
-		return start
+// callWithNumber calls fn with a number on the stack. All calls are direct, so that fn needs no allocation.
+func callWithNumber(number int, fn func() error) error {
+	switch digit, rest := number%base, number/base; {
+	case number == 0:
+		return start(fn)
+	case digit == 0:
+		return digit0(rest, fn)
+	case digit == 1:
+		return digit1(rest, fn)
+	case digit == 2:
+		return digit2(rest, fn)
+	default:
+		return digit3(rest, fn)
 	}
-
-	return [base]frameFunc{digit0, digit1, digit2, digit3}[number%base]
 }
 
 //go:noinline
-func digit0(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
+func digit0(rest int, fn func() error) error { return callWithNumber(rest, fn) }
 
 //go:noinline
-func digit1(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
+func digit1(rest int, fn func() error) error { return callWithNumber(rest, fn) }
 
 //go:noinline
-func digit2(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
+func digit2(rest int, fn func() error) error { return callWithNumber(rest, fn) }
 
 //go:noinline
-func digit3(rest int, fn func() error) error { return frameFor(rest)(rest/base, fn) }
+func digit3(rest int, fn func() error) error { return callWithNumber(rest, fn) }
 
 //go:noinline
-func start(_ int, fn func() error) error { return fn() }
+func start(fn func() error) error { return fn() }
 
 // marks are the return addresses in start, in the functions of the digits, and in the runtime's functions that run
 // deferred calls.
@@ -56,11 +57,11 @@ func learnMarks() (m marks) {
 	const allDigits = 3*base*base*base + 2*base*base + 1*base + 0 // the stack has start, 3, 2, 1 and 0, innermost first
 
 	_ = callWithNumber(allDigits, func() error {
-		var stack [1 + base]uintptr
+		var stack [1 + 2*base]uintptr // every other frame is callWithNumber
 
 		runtime.Callers(2, stack[:]) // without Callers and this function
 
-		m = marks{start: stack[0], digits: [base]uintptr{stack[4], stack[3], stack[2], stack[1]}}
+		m = marks{start: stack[0], digits: [base]uintptr{stack[8], stack[6], stack[4], stack[2]}}
 
 		return nil
 	})

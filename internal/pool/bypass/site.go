@@ -20,7 +20,7 @@ func (h *Handler) WarnOfCallSite(w advice.Warning) {
 	}
 
 	if site := CallSite(); !h.Advice.HasWarned(w, site) {
-		h.Advice.WarnIn(site, w, errors.New("the context was dropped at or before "+site), h.Fields().Add(watermill.LogFields{"call_site": site}))
+		h.Advice.WarnIn(site, w, errors.New("the context was dropped at or before "+site), h.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
 	}
 }
 

@@ -121,7 +121,7 @@ func (s *Statement) giveWay(size int) error {
 
 	s.Session.GiveWay(err)
 	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, because the pool had no second "+
-		"connection for it; passing msg.Context() or a larger pool avoids that", s.Fields().Add(watermill.LogFields{"call_site": site}))
+		"connection for it; passing msg.Context() or a larger pool avoids that", s.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
 
 	return err
 }

@@ -97,13 +97,16 @@ func (sc *Scope) EnterCallback() (leave func()) {
 	return func() { sc.session.callback.Store(nil) }
 }
 
-// RecogniseOwner sets a function that recognises the goroutine which calls the handlers. That saves a [call.Goroutine] for
+// Owner is the goroutine that calls the handlers.
+type Owner interface{ IsCalling() bool }
+
+// RecogniseOwner lets the session recognise its owner. That saves a [call.Goroutine] for
 // each of their savepoints, which would take a tenth of an event's processor time. It must precede the first handler.
-func (s *Session) RecogniseOwner(isOwner func() bool) { s.isOwner = isOwner }
+func (s *Session) RecogniseOwner(owner Owner) { s.owner = owner }
 
 // goroutine identifies the calling goroutine within the session.
 func (s *Session) goroutine() string {
-	if s.isOwner != nil && s.isOwner() {
+	if s.owner != nil && s.owner.IsCalling() {
 		return "owner"
 	}
 

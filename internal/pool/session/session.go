@@ -33,17 +33,17 @@ type Session struct {
 	dialect store.Dialect
 
 	turnLimit time.Duration // see SetTurnLimit
-	isOwner   func() bool   // see RecogniseOwner; may be nil
+	owner     Owner         // see RecogniseOwner; may be nil
 	requested bool          // the transaction began with an isolation level
 	adapted   bool          // see Adapt
 
 	// These fields are used without mu.
-	callback         atomic.Pointer[string]                  // see Scope.EnterCallback
-	exposed          atomic.Bool                             // user code has the sql.Tx itself, see Expose
-	reported         atomic.Pointer[error]                   // by Fail; see takeReported
-	interrupt        atomic.Pointer[context.CancelCauseFunc] // see SetInterrupt
-	mayHaveCommitted atomic.Bool                             // see noteMayCommit
-	wrote            atomic.Bool                             // see MayHaveWritten
+	callback         atomic.Pointer[string] // see Scope.EnterCallback
+	exposed          atomic.Bool            // user code has the sql.Tx itself, see Expose
+	reported         atomic.Pointer[error]  // by Fail; see takeReported
+	interrupt        atomic.Value           // a context.CancelCauseFunc, see SetInterrupt
+	mayHaveCommitted atomic.Bool            // see noteMayCommit
+	wrote            atomic.Bool            // see MayHaveWritten
 
 	mu     sync.Mutex
 	cursor *Cursor // the result that occupies the connection, or nil
@@ -185,8 +185,8 @@ func (s *Session) failForRetry(reason error) {
 	s.fail(reason)
 	s.mustRetry = true
 
-	if interrupt := s.interrupt.Load(); interrupt != nil {
-		(*interrupt)(ErrMustRetry)
+	if interrupt, ok := s.interrupt.Load().(context.CancelCauseFunc); ok {
+		interrupt(ErrMustRetry)
 	}
 }
 
@@ -200,7 +200,7 @@ func (s *Session) handlerError() error {
 }
 
 // SetInterrupt sets the function that ends the running handler's context when the session fails with [ErrMustRetry].
-func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(&interrupt) }
+func (s *Session) SetInterrupt(interrupt context.CancelCauseFunc) { s.interrupt.Store(interrupt) }
 
 // Explain returns the error of a handler's call, given the error that the handler has returned. After [ErrMustRetry]
 // the result wraps only the original failure, so that nothing which the handler has added to it decides the outcome.
