@@ -4,10 +4,10 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -182,15 +182,15 @@ func TestAfterAnInterruptedInTxNothingIsWrittenOutsideOfTheTransaction(t *testin
 	t.Parallel()
 
 	forSQLite(t, "", func(t *testing.T, db *testdb.DB) {
+		statement, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+
 		handler := db.New(t, fixture.Consumer(billing)).Middleware(
 			func(msg *message.Message) ([]*message.Message, error) {
 				tx, _ := inbox.TxFromContext(msg.Context())
 
-				short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
-				defer cancel()
-
 				err := inbox.InTx(msg.Context(), func(tx *sql.Tx) error {
-					_, err := tx.ExecContext(short, "INSERT INTO "+db.Table("effects")+` (event)
+					_, err := tx.ExecContext(statement, "INSERT INTO "+db.Table("effects")+` (event)
 						WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT 'endless' FROM n`)
 
 					return err
@@ -202,7 +202,25 @@ func TestAfterAnInterruptedInTxNothingIsWrittenOutsideOfTheTransaction(t *testin
 				return nil, insertEffect(db, tx, "outside")
 			})
 
-		if _, err := handler(delivery("e1")); err == nil {
+		// A statement that is cancelled before it begins leaves the transaction open. A long write spills into the log.
+		file := db.Lines(t, "SELECT file FROM pragma_database_list WHERE name = 'main'")[0]
+		logSize := func() int64 {
+			info, err := os.Stat(file + "-wal")
+			require.OK(t, err)
+
+			return info.Size()
+		}
+		before, done := logSize(), make(chan error, 1)
+
+		go func() {
+			_, err := handler(delivery("e1"))
+			done <- err
+		}()
+
+		require.Eventually(t, "the statement writes", func() bool { return logSize() > before+1<<20 })
+		interrupt()
+
+		if require.Await(t, "the handler", done) == nil {
 			t.Error("the event is handled")
 		}
 
