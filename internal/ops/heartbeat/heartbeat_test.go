@@ -135,7 +135,7 @@ func TestTheLongestAttemptAndAStuckMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (
 			c        Consumer
-			attempts []*Attempt
+			attempts []Attempt
 		)
 
 		for _, id := range []string{"e1", "e2", "e3", "e4"} {

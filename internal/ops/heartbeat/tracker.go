@@ -104,7 +104,8 @@ type Consumer struct {
 	isProbed atomic.Bool                     // no message needs to be searched for a probe
 
 	mu            sync.Mutex
-	running       map[*Attempt]struct{}
+	running       map[Attempt]struct{}
+	attempts      uint64 // begun so far
 	subscriptions []*readiness.Probe
 	hasSubscribed bool
 	stuck         stuckMessage
@@ -113,28 +114,29 @@ type Consumer struct {
 // Attempt is a running attempt.
 type Attempt struct {
 	consumer *Consumer
+	number   uint64 // in the order of their beginning
 	eventID  string
 	began    time.Time
 }
 
 // Begin notes the beginning of an attempt. The caller must call End once.
-func (c *Consumer) Begin(eventID string) *Attempt {
-	a := &Attempt{consumer: c, eventID: eventID, began: time.Now()}
-
+func (c *Consumer) Begin(eventID string) Attempt {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	if c.running == nil {
-		c.running = make(map[*Attempt]struct{})
+		c.running = make(map[Attempt]struct{})
 	}
 
+	c.attempts++
+	a := Attempt{consumer: c, number: c.attempts, eventID: eventID, began: time.Now()}
 	c.running[a] = struct{}{}
 
 	return a
 }
 
 // End notes the end of the attempt.
-func (a *Attempt) End() {
+func (a Attempt) End() {
 	a.consumer.mu.Lock()
 	defer a.consumer.mu.Unlock()
 
@@ -233,7 +235,7 @@ func (c *Consumer) observe() (s ConsumerState) {
 	}
 
 	if s.Running = len(c.running); s.Running > 0 {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b *Attempt) int { return a.began.Compare(b.began) })
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int { return cmp.Compare(a.number, b.number) })
 		s.LongestAttempt, s.LongestEventID = time.Since(oldest.began), identity.Printable(oldest.eventID)
 	}
 
