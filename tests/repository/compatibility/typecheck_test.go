@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/tools/go/packages"
@@ -64,9 +65,15 @@ func typeCheck(t *testing.T, tree, workspace string, folders []string) (found []
 	return found
 }
 
+// compiling keeps parallel tests from compiling the same dependencies at the same time.
+var compiling sync.Mutex
+
 // exportData compiles the packages with these paths, and returns a function that opens their export data.
 func exportData(t *testing.T, tree, workspace string, paths []string) importer.Lookup {
 	t.Helper()
+
+	compiling.Lock()
+	defer compiling.Unlock()
 
 	list := append([]string{"GOWORK=" + workspace, "go", "list", "-export", "-f", "{{.ImportPath}} {{.Export}}"}, paths...)
 	files := make(map[string]string)
