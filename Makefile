@@ -36,9 +36,12 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false
 # Debug information costs time to compile and to link, and stack traces do not need it.
 NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
+# The cloud SDKs are large, and the tests hardly run them. Without optimisation they compile in a third of the time.
+CLOUD     = github.com/aws github.com/Azure cloud.google.com google.golang.org/api github.com/envoyproxy github.com/apache/arrow-go
+UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
 # often saves the compiler and the tests about 15 % of their time.
-SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
+SETTINGS  = GOWORK="$(WORKSPACE)" GOFLAGS="$(shell GOWORK=off go env GOFLAGS) $(NO_DEBUG) $(UNTUNED) $(or $(OVERLAY),$(RACE))" GORACE="$(GORACE) atexit_sleep_ms=0" GOGC=400 GOMEMLIMIT=2GiB
 # Without vet, which is part of `make lint`.
 GO_TEST   = go test -vet=off -p 3 -count=$(COUNT) -run "$(RUN)" -timeout 30m
 TEST      = $(SETTINGS) $(GO_TEST)
@@ -104,11 +107,11 @@ lint: $(LINT) ## Check style and common mistakes in every module
 fmt: $(LINT) ## Format every module
 	@for module in $(MODULES); do (cd $$module && $(CURDIR)/$(LINT) fmt ./...) || exit 1; done
 
-# With the flags of Vitess's build, so that the two share the standard library.
+# With the flags of Vitess's build, so that all tools share the standard library.
+GO_INSTALL = GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN=$(CURDIR)/bin go install -gcflags=all=-dwarf=false -ldflags='-s -w'
 $(LINT):
 	@echo "building golangci-lint $(GOLANGCI_LINT_VERSION), some minutes"
-	GOFLAGS= GOWORK=off CGO_ENABLED=0 GOGC=400 GOBIN=$(CURDIR)/bin go install -gcflags=all=-dwarf=false -ldflags='-s -w' \
-		github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
+	$(GO_INSTALL) github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT_VERSION)
 	mv bin/golangci-lint $@
 
 .PHONY: $(SERVERS) $(REPORT)

@@ -8,8 +8,8 @@ test_short: ## Run the unit tests of all modules with -race; needs no servers
 
 # PostgreSQL and the metrics are optional for `make test`, but their clients have minimum versions too.
 .PHONY: test_oldest
-test_oldest: $(SERVERS) ## Run make test on the oldest Go, with the minimum versions in the libraries' go.mod files; installs PostgreSQL
-	@$(SERVERS) -with postgres -install
+test_oldest: $(SERVERS) ## Run make test on the oldest Go, with the minimum versions in the libraries' go.mod files; installs PostgreSQL and NATS
+	@$(SERVERS) -with postgres,nats -install
 	@GOTOOLCHAIN=go1.25.12 $(MAKE) --no-print-directory test QUICK='$(or $(SUITES),$(QUICK)) ./metrics'
 
 .PHONY: test_release
@@ -161,7 +161,7 @@ pin: ## Make the published modules and the folders in EXAMPLES require HEAD, whi
 
 .PHONY: check_pins
 check_pins: ## Fail if a module requires an outdated or unknown commit of another module
-	@go run ./tests/repository/release check
+	@$(SETTINGS) go run ./tests/repository/release check
 
 .PHONY: release
 release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pushing it; see RELEASING.md
@@ -172,7 +172,7 @@ release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pus
 # would hide the versions that a module requires.
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities in the packages that the modules import
-	@GOFLAGS= GOWORK=off GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+	@$(GO_INSTALL) golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 	@export GOFLAGS= GOWORK=off GOVERSION=go1.999; db=https://vuln.go.dev; curl -sfm 10 -o /dev/null $$db/index/db.json || \
 		db=file://$$(go mod download -json golang.org/x/vulndb@latest | sed -n 's/.*"Dir": "\(.*\)".*/\1/p')/data/osv; \
 	for module in $(MODULES); do \
@@ -185,4 +185,4 @@ tools: $(LINT) ## Build the linter ahead of the targets that use it
 
 .PHONY: settings
 settings:
-	@echo 'export $(SETTINGS)'
+	@$(info export $(SETTINGS)):

@@ -23,8 +23,10 @@ func installNATS(ctx context.Context, out io.Writer) error {
 	}
 	version := os.Getenv(NATSVersion)
 	fmt.Fprintf(out, "building nats-server %s, about a minute\n", version)
-	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOGC=400", "GOBIN="+filepath.Dir(path),
-		"go", "install", "-gcflags=github.com/nats-io/...=-dwarf=false", "-ldflags=-s -w", "github.com/nats-io/nats-server/v2@v"+version)
+
+	// The standard library has the flags of make test, which then finds it compiled. Optimising the server takes longer than it saves.
+	return runQuietly(ctx, "env", "GOFLAGS=", "GOWORK=off", "GOGC=400", "GOBIN="+filepath.Dir(path), "go", "install",
+		"-gcflags=all=-dwarf=false", "-gcflags=github.com/nats-io/...=-dwarf=false -N -l", "-ldflags=-s -w", "github.com/nats-io/nats-server/v2@v"+version)
 }
 
 func natsPath() (string, error) {
