@@ -30,19 +30,28 @@ func Default() Engine {
 	return PQ
 }
 
-// Sample returns the included engines for the subtest with this name. With -short it leaves out repetitions: a test uses one of
-// the PostgreSQL drivers, and only every third test that SQLite can run is repeated on a server, where creating the tables costs
-// more than most tests. The choice is the same in every run.
+// Sample returns the included engines for the subtest with this name. Two kinds of run leave out repetitions, and use one of the
+// PostgreSQL drivers for a test. The choice is the same in every run.
+//
+//   - With -short, only every seventh test that SQLite can run is repeated on a server, where creating the tables costs more than
+//     most tests.
+//   - With INBOX_TEST_SAMPLE, only every third test that PostgreSQL can run is repeated on the other engines.
 func Sample(t *testing.T, name string, engines ...Engine) []Engine {
 	t.Helper()
 
-	if testing.Short() {
-		hash := hashName(t, name)
-		if slices.Contains(engines, SQLite) && hash%3 != 0 {
-			return []Engine{SQLite}
-		}
+	hash := hashName(t, name)
 
+	switch {
+	case testing.Short() && slices.Contains(engines, SQLite) && hash%7 != 0:
+		engines = []Engine{SQLite}
+	case testing.Short():
 		engines = withOneDriver(engines, hash)
+	case os.Getenv("INBOX_TEST_SAMPLE") != "":
+		engines = withOneDriver(engines, hash)
+
+		if i := slices.IndexFunc(engines, func(e Engine) bool { return e.Dialect == inbox.Postgres }); i >= 0 && hash%3 != 0 {
+			engines = []Engine{engines[i]}
+		}
 	}
 
 	return Included(t, engines...)
