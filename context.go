@@ -129,7 +129,7 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
 func completeInTx(ctx context.Context, fn func(tx *process.Member) error) error {
 	if p := attempt.From(ctx); p.Attempt != nil && p.Call == nil {
-		return p.Attempt.Source.RunInTx(ctx, func(tx attempt.Tx) error { return fn(tx.(*process.Member)) })
+		return p.Attempt.Source.RunInTx(ctx, func(m attempt.Member) error { return fn(m.(*process.Member)) })
 	}
 
 	return fmt.Errorf("inbox: %w", errNoTx)

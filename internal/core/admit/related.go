@@ -167,5 +167,5 @@ func (a *Admission) IsAdmitted(msg *message.Message) bool {
 func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
 	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
 
-	return p != nil && p.Call == nil && !p.Detached && p.Attempt.State().Wrapped && p.Attempt.Tx() == nil
+	return p != nil && p.Call == nil && !p.Detached && p.Attempt.State().Wrapped && p.Attempt.Member() == nil
 }

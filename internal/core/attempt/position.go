@@ -12,7 +12,7 @@ import (
 // the transaction. A position never changes.
 type Position struct {
 	Attempt  *Attempt         // nil if the context belongs to no attempt
-	Call     Tx               // the transaction of the handler call that got the context; nil in front of the handler
+	Call     Member           // the member whose handler call got the context; nil in front of the handler
 	Message  *message.Message // the message that the handler got in that call
 	Detached bool             // set by inbox.WithoutTx
 	InOnce   bool             // the context was given to a function of inbox.Once
@@ -94,10 +94,10 @@ func (a *Attempt) DispatchContext(ctx context.Context, topic, consumer string) c
 	return p.into(ctx)
 }
 
-// CallContext returns the context for a call of the handler with msg in tx. The context stays bound to tx, so a goroutine
+// CallContext returns the context for a call of the handler with msg. The context stays bound to m, so a goroutine
 // that outlives the call cannot write in a later transaction of the attempt.
-func (a *Attempt) CallContext(ctx context.Context, tx Tx, msg *message.Message) context.Context {
-	return Position{Attempt: a, Call: tx, Message: msg, route: routeOf(ctx), outer: From(ctx)}.into(ctx)
+func (a *Attempt) CallContext(ctx context.Context, m Member, msg *message.Message) context.Context {
+	return Position{Attempt: a, Call: m, Message: msg, route: routeOf(ctx), outer: From(ctx)}.into(ctx)
 }
 
 // WithStandIn returns the context for a copy that the running handler gets in place of its message.
@@ -133,15 +133,15 @@ func Leave(ctx context.Context) context.Context {
 	return p.into(context.WithoutCancel(ctx))
 }
 
-// Tx returns the transaction that code at this position uses, or nil. The transaction may have ended.
-func (p *Position) Tx() Tx {
+// Member returns the member whose transaction the code at this position uses, or nil. The transaction may have ended.
+func (p *Position) Member() Member {
 	switch {
 	case p.Attempt == nil || p.Detached:
 		return nil
 	case p.Call != nil:
 		return p.Call
 	default:
-		return p.Attempt.Tx()
+		return p.Attempt.Member()
 	}
 }
 

@@ -8,10 +8,10 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-type fakeTx struct{ name string }
+type fakeMember struct{ name string }
 
-func (*fakeTx) Open() bool { return true }
-func (*fakeTx) Abort()     {}
+func (*fakeMember) Open() bool { return true }
+func (*fakeMember) Abort()     {}
 
 // subscriberSource stands for a subscriber of the inbox.
 type subscriberSource struct{ Source }
@@ -49,7 +49,7 @@ func TestFrom(t *testing.T) {
 
 	var (
 		a             = New(Setup{Source: subscriberSource{}}, State{})
-		first, second = &fakeTx{"first"}, &fakeTx{"second"}
+		first, second = &fakeMember{"first"}, &fakeMember{"second"}
 		front         = routed(t, a.DispatchContext(t.Context(), "orders", "billing"), "any name", "orders")
 		call          = a.CallContext(front, first, nil)
 	)
@@ -59,7 +59,7 @@ func TestFrom(t *testing.T) {
 	for name, c := range map[string]struct {
 		ctx        context.Context
 		attempt    *Attempt
-		tx         Tx
+		member     Member
 		dispatched bool
 	}{
 		"an unrelated context":                    {ctx: t.Context()},
@@ -72,8 +72,8 @@ func TestFrom(t *testing.T) {
 		"with the values of a finished call":      {KeepValues(front, call), a, second, true},
 	} {
 		p := From(c.ctx)
-		if _, dispatched := p.Dispatched(); p.Attempt != c.attempt || p.Tx() != c.tx || dispatched != c.dispatched {
-			t.Errorf("%s: attempt %p, transaction %v, dispatched %t", name, p.Attempt, p.Tx(), dispatched)
+		if _, dispatched := p.Dispatched(); p.Attempt != c.attempt || p.Member() != c.member || dispatched != c.dispatched {
+			t.Errorf("%s: attempt %p, member %v, dispatched %t", name, p.Attempt, p.Member(), dispatched)
 		}
 	}
 
@@ -91,7 +91,7 @@ func TestKeepValues_takes_no_cancellation_from_the_handler(t *testing.T) {
 
 	for name, baseOf := range map[string]func(front context.Context) context.Context{
 		"derived": func(front context.Context) context.Context {
-			return New(Setup{}, State{}).CallContext(front, &fakeTx{}, nil)
+			return New(Setup{}, State{}).CallContext(front, &fakeMember{}, nil)
 		},
 		"replaced": func(context.Context) context.Context { return t.Context() },
 	} {

@@ -9,9 +9,9 @@ import (
 // Result says what has become of an event in one call of the middleware or of InTx.
 type Result struct {
 	Outcome  Outcome
-	Err      error // set if the outcome is Failed, Ignored or Held
-	Tx       Tx    // the committed transaction, if the outcome is Committed
-	Collides bool  // the outcome is Duplicate or Stored, and the recorded event has another payload
+	Err      error  // set if the outcome is Failed, Ignored or Held
+	Member   Member // of the committed transaction, if the outcome is Committed
+	Collides bool   // the outcome is Duplicate or Stored, and the recorded event has another payload
 
 	Saved   wire.Outputs       // the messages that the commit has saved; for a Duplicate, those that are still saved
 	Outputs []*message.Message // the returned messages that the router is to publish; a Failed call may have some too

@@ -23,7 +23,7 @@ type Source interface {
 	// Refused is called with the reason why no transaction was opened.
 	Refused(err error)
 	// RunInTx runs fn in a transaction that completes the message.
-	RunInTx(ctx context.Context, fn func(tx Tx) error) error
+	RunInTx(ctx context.Context, fn func(m Member) error) error
 	// Reserve makes sure that no other copy of the event runs beside this attempt. It reports whether the event is
 	// on record instead.
 	Reserve() (duplicate bool, err error)

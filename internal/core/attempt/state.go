@@ -200,7 +200,7 @@ func (a *Attempt) End(r *Result) (claim Claim, err error) {
 	}
 
 	err = a.updateIf("End", func(s *State) bool { return s.Open != Nobody }, func(s *State) {
-		a.tx, claim = nil, s.Claim
+		a.member, claim = nil, s.Claim
 		s.close(r)
 	})
 

@@ -38,8 +38,8 @@ type Batches struct {
 
 	mu         sync.Mutex
 	slotsInUse int
-	running    map[identity.Key]*member // events that have been taken, and not ended
-	waiting    []*member
+	running    map[identity.Key]*waiter // events that have been taken, and not ended
+	waiting    []*waiter
 	scheduler  *scheduler
 	contention contention
 	suspects   map[identity.Key]struct{} // events that failed alone, and would therefore fail a batch
@@ -57,7 +57,7 @@ func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 
 	return func() process.Scheduler {
 		return &Batches{
-			p: p, budget: budget, limiter: limiter, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*member),
+			p: p, budget: budget, limiter: limiter, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*waiter),
 		}
 	}
 }
@@ -118,19 +118,19 @@ func (b *Batches) plan() (slots, size int) {
 
 func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }
 
-// member is an event that waits for its turn.
-type member struct {
+// waiter is an event that waits for its turn, and then for the end of its transaction.
+type waiter struct {
 	call     *process.Call
 	slot     *slot     // while it is running
 	alone    bool      // the event has failed in a batch, or would fail a batch
 	repeated bool      // its handler has run before, and the scheduler has counted that call
-	turn     chan turn // has room for the only turn that the member gets
+	turn     chan turn // has room for the only turn that the waiter gets
 }
 
-// turn ends a member's wait. If both fields are nil, the member is refused because of its predecessor.
+// turn ends a waiter's wait. If both fields are nil, the waiter is refused because of its predecessor.
 type turn struct {
-	tx   *process.Member // the member's part of the batch that has processed it
-	slot *slot           // otherwise, the slot in which the member is to run alone
+	member *process.Member // the event's part of the batch that has processed it
+	slot   *slot           // otherwise, the slot in which the waiter is to run alone
 }
 
 // process processes an event in a batch, or alone once it has got a slot. used is the result of meterAlone.
@@ -143,32 +143,32 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 	c.Unbind() // the transaction of the batch has ended
 
 	if t.slot != nil {
-		t.tx, err = b.runAlone(c, t.slot, used)
-	} else if t.tx != nil {
+		t.member, err = b.runAlone(c, t.slot, used)
+	} else if t.member != nil {
 		c.NoteBatched()
 	}
 
 	switch {
 	case err != nil:
 		return attempt.Result{}, err
-	case t.tx == nil:
+	case t.member == nil:
 		return attempt.Result{Outcome: attempt.Refused}, nil
 	default:
-		return t.tx.Result(), nil
+		return t.member.Result(), nil
 	}
 }
 
 // join waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the context
 // ends the waiting, unless the batch has started.
 func (b *Batches) join(c *process.Call) (turn, error) {
-	m := &member{call: c, turn: make(chan turn, 1)}
+	w := &waiter{call: c, turn: make(chan turn, 1)}
 
 	b.mu.Lock()
 
-	_, m.alone = b.suspects[c.Event.Key]
-	m.repeated = m.alone
-	m.alone = m.alone || c.AvoidsBatches()
-	b.waiting = append(b.waiting, m)
+	_, w.alone = b.suspects[c.Event.Key]
+	w.repeated = w.alone
+	w.alone = w.alone || c.AvoidsBatches()
+	b.waiting = append(b.waiting, w)
 	b.mu.Unlock()
 
 	if !c.MayHaveOutputs && !c.HasPublished() && !b.collects.Load() { // otherwise the next message could publish or write first
@@ -191,7 +191,7 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 
 	for {
 		select {
-		case t := <-m.turn:
+		case t := <-w.turn:
 			return t, nil
 		case <-before:
 			before = nil
@@ -201,7 +201,7 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 			ended = nil
 
 			switch {
-			case !b.withdraw(m):
+			case !b.withdraw(w):
 			case c.Ticket.MustWait(), c.Ticket.PredecessorFailed(): // its predecessors have used up its time
 				return turn{}, nil
 			default:
@@ -219,12 +219,12 @@ func (b *Batches) fillSlots() {
 	b.fillSlotsLocked()
 }
 
-// withdraw removes a member, and reports whether it was still waiting.
-func (b *Batches) withdraw(m *member) bool {
+// withdraw removes a waiter, and reports whether it was still in the queue.
+func (b *Batches) withdraw(w *waiter) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	i := slices.Index(b.waiting, m)
+	i := slices.Index(b.waiting, w)
 	if i >= 0 {
 		b.waiting = slices.Delete(b.waiting, i, i+1)
 	}
@@ -239,8 +239,8 @@ func (b *Batches) fillSlotsLocked() {
 			return
 		}
 
-		members := b.take(size)
-		if len(members) == 0 {
+		waiters := b.take(size)
+		if len(waiters) == 0 {
 			return
 		}
 
@@ -248,15 +248,15 @@ func (b *Batches) fillSlotsLocked() {
 		b.slotsInUse++
 		s := &slot{admission: b.scheduler.begin(time.Now())}
 
-		for _, m := range members {
-			m.slot = s
+		for _, w := range waiters {
+			w.slot = s
 		}
 
-		if len(members) > 1 {
-			b.start(s, members)
+		if len(waiters) > 1 {
+			b.start(s, waiters)
 		} else {
 			s.timer = time.AfterFunc(b.p.DB.Timing.Slot, func() { b.release(s) })
-			members[0].turn <- turn{slot: s}
+			waiters[0].turn <- turn{slot: s}
 		}
 	}
 }
@@ -269,34 +269,34 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 	return busy && !b.waiting[0].alone && len(b.waiting) < min(size, len(b.running)/b.slotsInUse)*3/4-1
 }
 
-// take removes the next members from the queue: either one event that must run alone, or a batch of up to size events.
+// take removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
 //
 // A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all members wait for
 // the database's lock. A message also waits for the previous message of its ordering key, unless both are in the same batch.
-func (b *Batches) take(size int) (members []*member) {
+func (b *Batches) take(size int) (waiters []*waiter) {
 	var (
-		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken members that a successor may join
+		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken waiters that a successor may join
 		last  bool                               // nothing more is taken
-		rest  []*member
+		rest  []*waiter
 		i     int
 	)
 
 	for ; i < len(b.waiting) && !last; i++ {
-		m := b.waiting[i]
-		ticket := m.call.Ticket
-		m.alone = m.alone || m.call.IsThrottled()
+		w := b.waiting[i]
+		ticket := w.call.Ticket
+		w.alone = w.alone || w.call.IsThrottled()
 
 		switch {
 		case ticket.PredecessorFailed():
-			m.turn <- turn{}
-		case b.running[m.call.Event.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], m.alone && len(members) > 0:
-			rest = append(rest, m)
-		case len(members) > 0 && b.p.ConfiguredOptions(m.call) != b.p.ConfiguredOptions(members[0].call): // of another consumer
-			rest = append(rest, m)
+			w.turn <- turn{}
+		case b.running[w.call.Event.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], w.alone && len(waiters) > 0:
+			rest = append(rest, w)
+		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call): // of another consumer
+			rest = append(rest, w)
 		default:
-			b.running[m.call.Event.Key], batch[ticket.Outcome()] = m, !m.call.HasPublished()
-			members = append(members, m)
-			last = m.alone || len(members) == size
+			b.running[w.call.Event.Key], batch[ticket.Outcome()] = w, !w.call.HasPublished()
+			waiters = append(waiters, w)
+			last = w.alone || len(waiters) == size
 		}
 	}
 
@@ -305,7 +305,7 @@ func (b *Batches) take(size int) (members []*member) {
 	clear(b.waiting[:removed])
 	b.waiting = b.waiting[removed:]
 
-	return members
+	return waiters
 }
 
 // slot is the right to run one transaction. It is released when the transaction ends or takes too long.
@@ -316,18 +316,18 @@ type slot struct {
 }
 
 // runAlone processes an event in its slot, and then releases the slot.
-func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (tx *process.Member, err error) {
+func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (member *process.Member, err error) {
 	*used = usage{}
 
 	err = call.Observe(func() (err error) {
-		tx, err = b.p.RunAlone(c)
+		member, err = b.p.RunAlone(c)
 
 		return err
 	}, func(_ call.Ending, err error) {
-		b.finish(c, s, *used, err, err == nil && tx.Outcome == attempt.Ignored)
+		b.finish(c, s, *used, err, err == nil && member.Outcome == attempt.Ignored)
 	})
 
-	return tx, err
+	return member, err
 }
 
 // finish is called when an event has been processed alone. If that has failed, the event becomes a suspect.
@@ -345,8 +345,8 @@ func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignore
 	}
 
 	o := observation{size: 1, finished: 1, inFlight: b.inFlight()}
-	if m := b.forgetRunning(c); m != nil {
-		o.usage, o.repeated = used, m.repeated
+	if w := b.forgetRunning(c); w != nil {
+		o.usage, o.repeated = used, w.repeated
 	}
 
 	if err != nil || ignored {
@@ -360,17 +360,17 @@ func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignore
 	b.releaseLocked(s, o)
 }
 
-// forgetRunning lets other deliveries of an event start. It returns the member, or nil if the call was not running. The
+// forgetRunning lets other deliveries of an event start. It returns the waiter, or nil if the call was not running. The
 // caller holds the mutex.
-func (b *Batches) forgetRunning(c *process.Call) *member {
-	m := b.running[c.Event.Key]
-	if m == nil || m.call != c {
+func (b *Batches) forgetRunning(c *process.Call) *waiter {
+	w := b.running[c.Event.Key]
+	if w == nil || w.call != c {
 		return nil
 	}
 
 	delete(b.running, c.Event.Key)
 
-	return m
+	return w
 }
 
 // abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may start.
@@ -378,8 +378,8 @@ func (b *Batches) abandon(c *process.Call) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if m := b.forgetRunning(c); m != nil && !m.slot.freed {
-		m.slot.timer.Reset(0)
+	if w := b.forgetRunning(c); w != nil && !w.slot.freed {
+		w.slot.timer.Reset(0)
 	}
 
 	b.fillSlotsLocked()

@@ -17,8 +17,8 @@ import (
 // needs more than that unclaimed, and the event then runs alone.
 
 // orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
-func orderingKeyOf(tx *process.Member) store.OrderingKey {
-	if claimer, ok := tx.Call.Claimer.(*claims.UnlessHeld); ok {
+func orderingKeyOf(m *process.Member) store.OrderingKey {
+	if claimer, ok := m.Call.Claimer.(*claims.UnlessHeld); ok {
 		return claimer.Key
 	}
 
@@ -29,8 +29,8 @@ func orderingKeyOf(tx *process.Member) store.OrderingKey {
 func (r *batch) findHolds(ctx context.Context) (err error) {
 	var keys []store.OrderingKey
 
-	for _, tx := range r.Members {
-		if key := orderingKeyOf(tx); key != 0 {
+	for _, m := range r.Members {
+		if key := orderingKeyOf(m); key != 0 {
 			keys = append(keys, key)
 		}
 	}
@@ -54,11 +54,11 @@ func (r *batch) claim(ctx context.Context) error {
 
 	var others []identity.Key
 
-	for _, tx := range byKey {
-		if fresh[tx.Call.Event.Key] {
-			tx.Outcome = attempt.Claimed
-		} else if _, leased := tx.Call.Claimer.(claims.Leased); !leased {
-			others = append(others, tx.Call.Event.Key)
+	for _, m := range byKey {
+		if fresh[m.Call.Event.Key] {
+			m.Outcome = attempt.Claimed
+		} else if _, leased := m.Call.Claimer.(claims.Leased); !leased {
+			others = append(others, m.Call.Event.Key)
 		}
 	}
 
@@ -71,9 +71,9 @@ func (r *batch) claim(ctx context.Context) error {
 		return err
 	}
 
-	for _, tx := range byKey {
-		if record, ok := duplicates[tx.Call.Event.Key]; ok {
-			tx.Record, tx.Outcome = record, attempt.Duplicate
+	for _, m := range byKey {
+		if record, ok := duplicates[m.Call.Event.Key]; ok {
+			m.Record, m.Outcome = record, attempt.Duplicate
 		}
 	}
 
@@ -90,10 +90,10 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 		tokens []store.Token
 	)
 
-	for _, tx := range members {
-		if leased, ok := tx.Call.Claimer.(claims.Leased); ok {
+	for _, m := range members {
+		if leased, ok := m.Call.Claimer.(claims.Leased); ok {
 			tokens = append(tokens, leased.Token)
-		} else if event, ok := r.holds.Claimable(tx.Call.Event, orderingKeyOf(tx)); ok {
+		} else if event, ok := r.holds.Claimable(m.Call.Event, orderingKeyOf(m)); ok {
 			events = append(events, event)
 		}
 	}
@@ -117,9 +117,9 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 // markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If the batch
 // has claimed another event of the same key, the key is free, and the member stays unclaimed.
 func markHeld(members []*process.Member) {
-	for _, tx := range members {
-		key := orderingKeyOf(tx)
-		if tx.Outcome != attempt.Unclaimed || key == 0 {
+	for _, m := range members {
+		key := orderingKeyOf(m)
+		if m.Outcome != attempt.Unclaimed || key == 0 {
 			continue
 		}
 
@@ -127,17 +127,17 @@ func markHeld(members []*process.Member) {
 			return other.Outcome == attempt.Claimed && orderingKeyOf(other) == key
 		})
 		if !isFree {
-			tx.Outcome = attempt.Held
+			m.Outcome = attempt.Held
 		}
 	}
 }
 
 // setWrote records whether the user's code may have written something for a member.
-func (r *batch) setWrote(tx *process.Member, wrote bool) {
+func (r *batch) setWrote(m *process.Member, wrote bool) {
 	r.writesMu.Lock()
 	defer r.writesMu.Unlock()
 
-	r.wrote[tx] = wrote
+	r.wrote[m] = wrote
 }
 
 // unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of members for
@@ -148,9 +148,9 @@ func (r *batch) unclaim() error {
 
 	r.writesMu.Lock()
 
-	for _, tx := range r.Members {
-		if tx.Outcome == attempt.Claimed && !r.wrote[tx] {
-			keys = append(keys, tx.Call.Event.Key)
+	for _, m := range r.Members {
+		if m.Outcome == attempt.Claimed && !r.wrote[m] {
+			keys = append(keys, m.Call.Event.Key)
 		}
 	}
 

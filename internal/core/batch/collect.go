@@ -28,14 +28,14 @@ func (b *Batches) Collect(*process.Member, *process.BatchFunc, *message.Message)
 
 // Collect implements [process.Collector]. It takes no message inside a savepoint, whose rollback must undo the function's writes,
 // or if the batch has several messages of one ordering key, which would get out of order.
-func (r *batch) Collect(tx *process.Member, fn *process.BatchFunc, msg *message.Message) bool {
+func (r *batch) Collect(m *process.Member, fn *process.BatchFunc, msg *message.Message) bool {
 	r.batches.collects.Store(true)
 
 	if r.ordered || r.Session.IsInSavepoint() {
 		return false
 	}
 
-	r.setWrote(tx, false)
+	r.setWrote(m, false)
 
 	copied := msg.Copy()
 	copied.SetContext(context.WithoutCancel(msg.Context()))
@@ -47,7 +47,7 @@ func (r *batch) Collect(tx *process.Member, fn *process.BatchFunc, msg *message.
 	}
 
 	c := r.collections[i]
-	c.members, c.messages = append(c.members, tx), append(c.messages, copied)
+	c.members, c.messages = append(c.members, m), append(c.messages, copied)
 
 	return true
 }
@@ -67,11 +67,11 @@ func (r *batch) callCollected(ctx context.Context) error {
 func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
 	start := r.batches.p.Timed.Now()
 
-	for _, tx := range c.members {
-		r.setWrote(tx, true)
-		tx.Grant()
+	for _, m := range c.members {
+		r.setWrote(m, true)
+		m.Grant()
 
-		defer tx.Revoke()
+		defer m.Revoke()
 	}
 
 	r.Session.BeginCall(c.members[0], false)

@@ -57,14 +57,14 @@ func (b *Batches) measure(u *usage, s *session.Session, run func() error) error 
 func (b *Batches) meterAlone(c *process.Call) *usage {
 	used, run := new(usage), c.Run
 
-	c.Run = func(ctx context.Context, tx *process.Member) (outputs []*message.Message, err error) {
-		if tx.StoreTx().Batch { // the batch measures its members
-			return run(ctx, tx)
+	c.Run = func(ctx context.Context, m *process.Member) (outputs []*message.Message, err error) {
+		if m.StoreTx().Batch { // the batch measures its members
+			return run(ctx, m)
 		}
 
 		*used = usage{}
-		err = b.measure(used, tx.Transaction().Session, func() (err error) {
-			outputs, err = run(ctx, tx)
+		err = b.measure(used, m.Transaction().Session, func() (err error) {
+			outputs, err = run(ctx, m)
 
 			return err
 		})
@@ -165,12 +165,12 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 
 // checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because timing them in
 // the commit would be too late.
-func (r *batch) checkBeforeCommit(ctx context.Context, tx *process.Member) error {
+func (r *batch) checkBeforeCommit(ctx context.Context, m *process.Member) error {
 	if r.batches.limiter == nil || r.Store.LockTimeout == 0 {
-		return tx.CheckClaim(ctx, true)
+		return m.CheckClaim(ctx, true)
 	}
 
-	if err := tx.Check(); err != nil {
+	if err := m.Check(); err != nil {
 		return err
 	}
 

@@ -38,7 +38,7 @@ type batch struct {
 	wrote    map[*process.Member]bool // the members whose user code may have written something
 
 	// Guarded by Batches.mu.
-	waiting    []*member       // in the order of Members; nil for a member that has left
+	waiting    []*waiter       // in the order of Members; nil for a member that has left
 	running    *process.Member // the member whose handler is running, or nil
 	started    bool            // the events are claimed
 	committing bool
@@ -52,21 +52,21 @@ var (
 
 // start runs a batch on a goroutine of its own, because a handler may end its goroutine, or wait for any of the members. The
 // caller holds the mutex.
-func (b *Batches) start(s *slot, members []*member) {
-	calls := make([]*process.Call, len(members))
-	for i, m := range members {
-		calls[i] = m.call
+func (b *Batches) start(s *slot, waiters []*waiter) {
+	calls := make([]*process.Call, len(waiters))
+	for i, w := range waiters {
+		calls[i] = w.call
 	}
 
 	r := &batch{
-		Transaction: b.p.NewTransaction(calls...), batches: b, waiting: members, slot: s, timeout: b.chooseLockTimeout(len(members)),
-		wrote: make(map[*process.Member]bool, len(members)),
+		Transaction: b.p.NewTransaction(calls...), batches: b, waiting: waiters, slot: s, timeout: b.chooseLockTimeout(len(waiters)),
+		wrote: make(map[*process.Member]bool, len(waiters)),
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.OnFailure(r.unclaim)
 
-	for _, tx := range r.Members {
-		tx.Collector = r
+	for _, m := range r.Members {
+		m.Collector = r
 	}
 
 	s.timer = time.AfterFunc(b.p.DB.Timing.Slot, r.giveUp)
@@ -79,7 +79,7 @@ func (r *batch) run() {
 	defer cancel()
 
 	// An unfinished predecessor is always in this batch, see take.
-	r.ordered = slices.ContainsFunc(r.Members, func(tx *process.Member) bool { return tx.Call.Ticket.MustWait() })
+	r.ordered = slices.ContainsFunc(r.Members, func(m *process.Member) bool { return m.Call.Ticket.MustWait() })
 
 	_ = call.Observe(func() error { return r.Run(ctx, r.findHolds, r.claimRunCommit) }, func(_ call.Ending, err error) { r.finish(err) })
 }
@@ -111,15 +111,15 @@ func (r *batch) claimRunCommit(ctx context.Context) error {
 
 // mayCommit is checkBeforeCommit, but accepts a second transaction that a handler has begun after it has committed the claims. A
 // rollback would lose the writes of the later handlers, whose events count as processed.
-func (r *batch) mayCommit(ctx context.Context, tx *process.Member) error {
-	err := r.checkBeforeCommit(ctx, tx)
+func (r *batch) mayCommit(ctx context.Context, m *process.Member) error {
+	err := r.checkBeforeCommit(ctx, m)
 
 	detector, ok := r.batches.p.DB.Engine.(store.CommitDetector)
-	if !ok || !errors.Is(err, sql.ErrTxDone) || tx.Check() != nil {
+	if !ok || !errors.Is(err, sql.ErrTxDone) || m.Check() != nil {
 		return err
 	}
 
-	if committed, _ := detector.IsClaimedBy(ctx, r.Store, r.Store.Stamp, tx.Call.Event.Key); !committed { // err explains a failure here too
+	if committed, _ := detector.IsClaimedBy(ctx, r.Store, r.Store.Stamp, m.Call.Event.Key); !committed { // err explains a failure here too
 		return err
 	}
 
@@ -136,16 +136,16 @@ var errPublishes = errors.New("a handler publishes, so the events of an ordering
 func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Member, err error) {
 	claimed = make([]*process.Member, 0, len(r.Members))
 
-	for _, tx := range r.Members {
-		if tx.Outcome == attempt.Unclaimed && r.ordered {
+	for _, m := range r.Members {
+		if m.Outcome == attempt.Unclaimed && r.ordered {
 			return nil, errUnclaimed
 		}
 
-		if tx.Outcome != attempt.Claimed {
+		if m.Outcome != attempt.Claimed {
 			continue
 		}
 
-		if err := r.advance(tx, false); err != nil {
+		if err := r.advance(m, false); err != nil {
 			return nil, err
 		}
 
@@ -153,30 +153,30 @@ func (r *batch) runHandlers(ctx context.Context) (claimed []*process.Member, err
 			return nil, errOversized
 		}
 
-		run := func() error { return r.withinLockTimeout(func() error { return r.runHandler(ctx, tx) }) }
+		run := func() error { return r.withinLockTimeout(func() error { return r.runHandler(ctx, m) }) }
 		if err := r.batches.measure(&r.usage, r.Session, run); err != nil {
 			return nil, err
 		}
 
-		if r.ordered && len(tx.Kept()) > 0 {
+		if r.ordered && len(m.Kept()) > 0 {
 			return nil, errPublishes
 		}
 
-		claimed = append(claimed, tx)
+		claimed = append(claimed, m)
 	}
 
 	return claimed, nil
 }
 
 // runHandler recovers a panic, because no router protects the batch's goroutine. The panic recurs when the event runs alone.
-func (r *batch) runHandler(ctx context.Context, tx *process.Member) error {
-	r.setWrote(tx, true)
+func (r *batch) runHandler(ctx context.Context, m *process.Member) error {
+	r.setWrote(m, true)
 
 	err := call.Recover(func() error {
-		return tx.RunHandler(process.Values{Context: ctx, Of: context.WithoutCancel(tx.Call.Context)})
+		return m.RunHandler(process.Values{Context: ctx, Of: context.WithoutCancel(m.Call.Context)})
 	})
 	if err == nil {
-		return tx.CheckOpen(ctx)
+		return m.CheckOpen(ctx)
 	}
 
 	return err
@@ -206,13 +206,13 @@ func (r *batch) prepareCommit(ctx context.Context, claimed []*process.Member) er
 
 	var finished []*process.Member // stored messages that have nothing left to do
 
-	for _, tx := range claimed {
-		if err := tx.PrepareCommit(ctx); err != nil {
+	for _, m := range claimed {
+		if err := m.PrepareCommit(ctx); err != nil {
 			return err
 		}
 
-		if leased, ok := tx.Call.Claimer.(claims.Leased); ok && leased.IsFinishedBy(tx) {
-			finished = append(finished, tx)
+		if leased, ok := m.Call.Claimer.(claims.Leased); ok && leased.IsFinishedBy(m) {
+			finished = append(finished, m)
 		}
 	}
 
@@ -305,21 +305,21 @@ func (r *batch) finish(err error) {
 	// failure may share a transaction again.
 	unreached := err != nil && o.calls > 0
 
-	for i, tx := range slices.Backward(r.Members) {
-		ran := tx.HasRun()
+	for i, m := range slices.Backward(r.Members) {
+		ran := m.HasRun()
 		unreached = unreached && !ran
 
-		switch m := r.waiting[i]; {
-		case m == nil:
-		case tx.Outcome == attempt.Unclaimed:
-			m.repeated = ran && !b.collects.Load() // a function for many messages hides how many of them fail
+		switch w := r.waiting[i]; {
+		case w == nil:
+		case m.Outcome == attempt.Unclaimed:
+			w.repeated = ran && !b.collects.Load() // a function for many messages hides how many of them fail
 			r.requeue(i, !unreached)
 		default:
 			o.finished++
 			r.waiting[i] = nil
 
-			b.forgetRunning(m.call)
-			m.turn <- turn{tx: tx}
+			b.forgetRunning(w.call)
+			w.turn <- turn{member: m}
 		}
 	}
 
@@ -341,12 +341,12 @@ func (b *Batches) endingOf(err error) ending {
 
 // requeue moves a member to the front of the queue. The caller holds the mutex.
 func (r *batch) requeue(i int, alone bool) {
-	m := r.waiting[i]
-	if m == nil {
+	w := r.waiting[i]
+	if w == nil {
 		return
 	}
 
-	r.waiting[i], m.alone = nil, alone
-	r.batches.forgetRunning(m.call)
-	r.batches.waiting = slices.Insert(r.batches.waiting, 0, m)
+	r.waiting[i], w.alone = nil, alone
+	r.batches.forgetRunning(w.call)
+	r.batches.waiting = slices.Insert(r.batches.waiting, 0, w)
 }

@@ -52,7 +52,7 @@ type Member struct {
 
 // MemberAt returns the member whose transaction the code at a position uses, or nil. The transaction may have ended.
 func MemberAt(p *attempt.Position) *Member {
-	m, _ := p.Tx().(*Member)
+	m, _ := p.Member().(*Member)
 
 	return m
 }
@@ -110,7 +110,7 @@ func (m *Member) Result() attempt.Result {
 
 	switch m.Outcome {
 	case attempt.Committed:
-		r.Tx, r.Outputs, r.Saved = m, m.outputs.Returned, m.outputs
+		r.Member, r.Outputs, r.Saved = m, m.outputs.Returned, m.outputs
 	case attempt.Held:
 		r.Err = ErrHeld
 	case attempt.Stored:
@@ -154,7 +154,7 @@ func (m *Member) Revoke() {
 // Open reports whether the handler is still running.
 func (m *Member) Open() bool { return m.open.Load() }
 
-// Abort implements [attempt.Tx].
+// Abort implements [attempt.Member].
 func (m *Member) Abort() { m.transaction.Store.End(nil) }
 
 // Check returns why the transaction must not be committed, or nil.

@@ -109,7 +109,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 		m.warnOfPublishingWithoutTx(msg, own.Attempt)
 	case innermost.Attempt == nil:
 		bypass.Find(m.DB.Pool.DB).WarnOfCallSite(advice.PublishWithoutContext)
-	case innermost.Tx() != nil && !chained:
+	case innermost.Member() != nil && !chained:
 		m.Advice.Warn(advice.PublishInOtherInbox, innermost.Attempt.Event.Consumer)
 	}
 
