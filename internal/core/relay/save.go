@@ -110,32 +110,37 @@ func (r *Relay) unsaved() (changes []change) {
 	return changes
 }
 
-func (r *Relay) groupByShard(ctx context.Context, changes []change) (map[*store.DB][]change, error) {
+// groupByShard keeps the order of the changes. With an error, it leaves out the changes whose shards it could not locate.
+func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map[*store.DB][]change, err error) {
 	if !r.DB.IsSharded() {
 		return map[*store.DB][]change{r.DB: changes}, nil
 	}
 
 	var (
-		byShard = make(map[*store.DB][]change)
-		keyed   []change
-		keys    []store.ShardKey
+		keys    []store.ShardKey // of the changes without a shard
+		located []*store.DB
 	)
 
 	for _, c := range changes {
-		if c.shard != nil {
-			byShard[c.shard] = append(byShard[c.shard], c)
-		} else {
-			keyed, keys = append(keyed, c), append(keys, c.event.ShardKey)
+		if c.shard == nil {
+			keys = append(keys, c.event.ShardKey)
 		}
 	}
 
-	if len(keys) == 0 {
-		return byShard, nil
+	if len(keys) > 0 {
+		located, err = r.DB.Locate(ctx, keys)
 	}
 
-	shards, err := r.DB.Locate(ctx, keys)
-	for i, shard := range shards {
-		byShard[shard] = append(byShard[shard], keyed[i])
+	byShard = make(map[*store.DB][]change)
+
+	for _, c := range changes {
+		if c.shard == nil && len(located) > 0 {
+			c.shard, located = located[0], located[1:]
+		}
+
+		if c.shard != nil {
+			byShard[c.shard] = append(byShard[c.shard], c)
+		}
 	}
 
 	return byShard, err
