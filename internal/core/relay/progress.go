@@ -42,7 +42,13 @@ type progress struct {
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
 
 func newProgress(outputs wire.Outputs) *progress {
-	outputs.Returned = withoutCancel(publish.Copy(outputs.Returned))
+	outputs.Returned = publish.Copy(outputs.Returned)
+
+	for _, msg := range outputs.Returned {
+		if msg.Context().Done() != nil {
+			msg.SetContext(context.WithoutCancel(msg.Context()))
+		}
+	}
 
 	return &progress{left: outputs}
 }
@@ -287,13 +293,3 @@ func isAhead(saved, known wire.Outputs) bool {
 
 // size counts the calls of publishers that outputs need.
 func size(o wire.Outputs) int { return len(o.Kept) + min(len(o.Returned), 1) }
-
-func withoutCancel(messages []*message.Message) []*message.Message {
-	for _, msg := range messages {
-		if msg.Context().Done() != nil {
-			msg.SetContext(context.WithoutCancel(msg.Context()))
-		}
-	}
-
-	return messages
-}

@@ -116,10 +116,11 @@ func (p *pass) resendShard(ctx context.Context, shard *store.DB) error {
 }
 
 // readDue returns a page of the outputs that have waited for long enough.
-func readDue(ctx context.Context, shard *store.DB, after store.Position) (due []store.Waiting, err error) {
-	err = shard.Read(ctx, func(tx *store.Tx) error {
-		if due, err = shard.Ledger.WaitingOutputs(ctx, tx, after, pageSize); err != nil || len(due) == 0 {
-			return err
+func readDue(ctx context.Context, shard *store.DB, after store.Position) ([]store.Waiting, error) {
+	return store.Query(ctx, shard, func(tx *store.Tx) ([]store.Waiting, error) {
+		due, err := shard.Ledger.WaitingOutputs(ctx, tx, after, pageSize)
+		if err != nil || len(due) == 0 {
+			return nil, err
 		}
 
 		now, err := shard.Upkeep.Clock(ctx, tx)
@@ -127,10 +128,8 @@ func readDue(ctx context.Context, shard *store.DB, after store.Position) (due []
 			due = due[:len(due)-1]
 		}
 
-		return err
+		return due, err
 	})
-
-	return due, err
 }
 
 // resend publishes the outputs of one event. It returns only the database's errors.
@@ -149,14 +148,9 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 		return nil
 	}
 
-	var outputs wire.Outputs
+	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) { return shard.Ledger.Record(ctx, tx, w.Key, true) })
 
-	err := shard.Read(ctx, func(tx *store.Tx) error {
-		record, err := shard.Ledger.Record(ctx, tx, w.Key, true)
-		outputs, _ = wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
-
-		return err
-	})
+	outputs, _ := wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
 	if err != nil || len(outputs.Kept) == 0 && outputs.Routed == nil || !isOwn && outputs.Program != program() {
 		return err
 	}

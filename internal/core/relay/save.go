@@ -216,10 +216,7 @@ func (r *Relay) noteSave(err error) {
 	case err == nil:
 		r.failingSince, r.warned = time.Time{}, false
 	case store.IsPoolClosed(err):
-		r.mu.Lock()
-		defer r.mu.Unlock()
-
-		clear(r.events)
+		r.locked(func() { clear(r.events) })
 	case r.failingSince.IsZero():
 		r.failingSince = time.Now()
 	case !r.warned && time.Since(r.failingSince) > r.DB.Timing.Resend && !r.DB.Outages.IsUnavailable():
