@@ -11,6 +11,7 @@ import (
 
 	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -31,42 +32,15 @@ type turns struct {
 	sweepAt int
 }
 
-// turn tells when a broker's message has been answered.
+// turn tells when a broker's message has been answered. The zero value stands for a key without an earlier message.
 type turn struct {
-	acked, nacked <-chan struct{} // nil if the key has no earlier message
-	ticket        *ordering.Ticket
-}
-
-func (t turn) isOver() bool {
-	select {
-	case <-t.acked:
-		return true
-	case <-t.nacked:
-		return true
-	default:
-		return t.acked == nil
-	}
+	answer routed.Answer
+	ticket *ordering.Ticket
 }
 
 // precedes reports whether a ticket already makes its message follow this turn.
 func (t turn) precedes(next *ordering.Ticket) bool {
 	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
-}
-
-// await reports whether the message has been acked. It returns false after a nack, or when ctx ends.
-func (t turn) await(ctx context.Context) bool {
-	if t.acked == nil {
-		return true
-	}
-
-	select {
-	case <-t.acked:
-		return true
-	case <-t.nacked:
-	case <-ctx.Done():
-	}
-
-	return false
 }
 
 // join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that is over.
@@ -78,15 +52,15 @@ func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous tur
 	}
 
 	if len(ts.last) >= ts.sweepAt {
-		maps.DeleteFunc(ts.last, func(_ store.OrderingKey, t turn) bool { return t.isOver() })
+		maps.DeleteFunc(ts.last, func(_ store.OrderingKey, t turn) bool { return t.answer.IsGiven() })
 		ts.sweepAt = max(2*len(ts.last), smallestSweep)
 	}
 
-	if last := ts.last[key]; !last.isOver() {
+	if last := ts.last[key]; !last.answer.IsGiven() {
 		previous = last
 	}
 
-	ts.last[key] = turn{acked: msg.Acked(), nacked: msg.Nacked(), ticket: ticketOf(msg)}
+	ts.last[key] = turn{answer: routed.AnswerOf(msg), ticket: ticketOf(msg)}
 
 	return previous
 }
@@ -107,7 +81,7 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	var (
 		previous = s.turns.join(a.OrderingKey, arrived)
 		ticket   = ticketOf(arrived)
-		hasTurn  = previous.acked == nil && !ticket.MustWait() && !ticket.PredecessorFailed()
+		hasTurn  = previous == turn{} && !ticket.MustWait() && !ticket.PredecessorFailed()
 	)
 
 	switch {
@@ -123,7 +97,7 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 
 	s.receiver.storing.Go(func() {
 		switch {
-		case !previous.await(s.life.receiving) || s.life.isEnding(): // the broker has to deliver both messages again
+		case !previous.answer.Await(s.life.receiving) || s.life.isEnding(): // the broker has to deliver both messages again
 			nackInOrder(arrived)
 		case !ticket.AwaitTurn(): // already nacked
 		case s.needsLookup(a) && s.mayBeHeld(a), !s.dispatchUnstored(a):

@@ -1,12 +1,42 @@
 package routed
 
-import "github.com/ThreeDotsLabs/watermill/message"
+import (
+	"context"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+)
 
 // IsAcked reports whether a message has been acked.
 func IsAcked(msg *message.Message) bool { return isClosed(msg.Acked()) }
 
 // IsNacked reports whether a message has been nacked.
 func IsNacked(msg *message.Message) bool { return isClosed(msg.Nacked()) }
+
+// Answer follows a message's ack or nack without keeping the message in memory. The zero value counts as an ack, and so does the
+// answer of a message that does not come from message.NewMessage, which cannot be followed.
+type Answer struct{ acked, nacked <-chan struct{} }
+
+// AnswerOf returns the answer of a message.
+func AnswerOf(msg *message.Message) Answer { return Answer{msg.Acked(), msg.Nacked()} }
+
+// IsGiven reports whether the message has been acked or nacked.
+func (a Answer) IsGiven() bool { return a.acked == nil || isClosed(a.acked) || isClosed(a.nacked) }
+
+// Await waits for the answer. It returns false after a nack, or when ctx ends.
+func (a Answer) Await(ctx context.Context) (acked bool) {
+	if a.acked == nil {
+		return true
+	}
+
+	select {
+	case <-a.acked:
+		return true
+	case <-a.nacked:
+	case <-ctx.Done():
+	}
+
+	return false
+}
 
 func isClosed(ch <-chan struct{}) bool {
 	select {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 )
 
 // subscriber passes one handler's messages on to its router, unchanged.
@@ -33,7 +35,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 				s.router.assign(subscription, message.HandlerNameFromCtx(msg.Context()))
 			}
 
-			messages = messages.add(answer{msg.Acked(), msg.Nacked()})
+			messages = messages.add(routed.AnswerOf(msg))
 			out <- msg
 		}
 
@@ -43,27 +45,13 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 	return out, nil
 }
 
-// answer is a message's ack or nack, which follows the publishing of the messages that its handler has returned.
-type answer struct{ acked, nacked <-chan struct{} }
-
-func (a answer) isGiven() bool {
-	select {
-	case <-a.acked:
-	case <-a.nacked:
-	default:
-		return a.acked == nil // a message that does not come from message.NewMessage cannot be followed
-	}
-
-	return true
-}
-
-// inFlight has the answers that may be outstanding.
-type inFlight []answer
+// inFlight has the answers that may be outstanding. An answer follows the publishing of the messages that the handler has returned.
+type inFlight []routed.Answer
 
 // add drops the given answers whenever the slice is full.
-func (f inFlight) add(answers ...answer) inFlight {
+func (f inFlight) add(answers ...routed.Answer) inFlight {
 	if len(f)+len(answers) > cap(f) {
-		f = slices.DeleteFunc(f, answer.isGiven)
+		f = slices.DeleteFunc(f, routed.Answer.IsGiven)
 		f = slices.Grow(f, len(f))
 	}
 
@@ -71,14 +59,10 @@ func (f inFlight) add(answers ...answer) inFlight {
 }
 
 func (f inFlight) await(limit time.Duration) {
-	expired := time.After(limit)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
 
-	for _, a := range slices.DeleteFunc(f, answer.isGiven) {
-		select {
-		case <-a.acked:
-		case <-a.nacked:
-		case <-expired:
-			return
-		}
+	for _, answer := range f {
+		answer.Await(ctx)
 	}
 }
