@@ -61,7 +61,5 @@ func (s *Session) resume(sp *savepoint) error {
 		return nil
 	}
 
-	s.failForRetry(errOvertaken)
-
-	return s.handlerError()
+	return s.refuseForRetry(errOvertaken)
 }

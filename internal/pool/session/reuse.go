@@ -131,9 +131,7 @@ func (s *Session) checkControl(query *sqltext.Statement) error {
 	s.reuse.use.Needed = s.reuse.use.Needed || s.outermostBeginTx() != nil
 
 	if slices.ContainsFunc(s.savepoints, func(sp *savepoint) bool { return sp.omitted }) {
-		s.failForRetry(errNoSavepoint)
-
-		return s.handlerError()
+		return s.refuseForRetry(errNoSavepoint)
 	}
 
 	return nil
@@ -157,7 +155,5 @@ func (s *Session) checkRollback(sp *savepoint) error {
 		return nil
 	}
 
-	s.failForRetry(errNoSavepoint)
-
-	return s.handlerError()
+	return s.refuseForRetry(errNoSavepoint)
 }

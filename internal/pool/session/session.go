@@ -190,6 +190,13 @@ func (s *Session) failForRetry(reason error) {
 	}
 }
 
+// refuseForRetry is failForRetry during a handler's call, and returns the error for that call.
+func (s *Session) refuseForRetry(reason error) error {
+	s.failForRetry(reason)
+
+	return s.handlerError()
+}
+
 // handlerError returns the error that a handler's calls get from a failed session, or nil.
 func (s *Session) handlerError() error {
 	if err := s.check(); !s.mustRetry {
@@ -297,9 +304,7 @@ func (s *Session) checkCommit(effects sqltext.Effects) error {
 		return nil
 	}
 
-	s.failForRetry(errCommitInBatch)
-
-	return s.handlerError()
+	return s.refuseForRetry(errCommitInBatch)
 }
 
 // noteMayCommit precedes a statement that may commit the transaction.
