@@ -196,13 +196,9 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 	s.watched.Store(true)
 	defer s.watched.Store(false)
 
-	w := &lockWatch{db: s.DB, inspector: inspector, backend: backend}
-	stop := call.Every(s.DB.Timing.Bypass, func() bool {
-		w.check(s.Handler)
+	w := &lockWatch{Handler: s.Handler, inspector: inspector, backend: backend}
 
-		return w.problem == ""
-	})
-
+	stop := call.Every(s.DB.Timing.Bypass, w.check)
 	defer stop() // also after a panic
 
 	err := send()
@@ -220,7 +216,8 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 
 // lockWatch follows the waits of one statement.
 type lockWatch struct {
-	db        *store.DB
+	*Handler
+
 	inspector store.LockInspector
 	backend   int64
 
@@ -240,24 +237,26 @@ const (
 
 // check inspects the statement once. Without a connection it can neither see nor cancel the statement, so it finally rolls
 // the transaction back, which frees any lock that the statement waits for.
-func (w *lockWatch) check(h *Handler) {
-	ctx, cancel := context.WithTimeout(context.Background(), w.db.Timing.Bypass)
+func (w *lockWatch) check() (again bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), w.DB.Timing.Bypass)
 	defer cancel()
 
-	if err := h.Session.InspectLocks(ctx, w.inspect); err == nil {
+	if err := w.Session.InspectLocks(ctx, w.inspect); err == nil {
 		w.starvedSince = time.Time{}
 	} else if w.starvedSince.IsZero() {
 		w.starvedSince = time.Now()
-	} else if time.Since(w.starvedSince) >= w.db.Timing.Idle {
+	} else if time.Since(w.starvedSince) >= w.DB.Timing.Idle {
 		w.problem = fmt.Sprintf("may have waited for %s for a lock that this transaction holds (the pool has no "+
-			"connection left to check that)", w.db.Timing.Idle)
+			"connection left to check that)", w.DB.Timing.Idle)
 		w.rolledBack = true
-		_ = h.Tx.SQL.Rollback() // the attempt fails either way
+		_ = w.Tx.SQL.Rollback() // the attempt fails either way
 	}
+
+	return w.problem == ""
 }
 
 func (w *lockWatch) inspect(conn store.IdleConn) {
-	ctx, cancel := context.WithTimeout(context.Background(), w.db.Timing.Idle)
+	ctx, cancel := context.WithTimeout(context.Background(), w.DB.Timing.Idle)
 	defer cancel()
 
 	blocker, _ := w.inspector.FindBlocker(ctx, conn, w.backend) // after an error, the statement keeps running
@@ -270,9 +269,9 @@ func (w *lockWatch) inspect(conn store.IdleConn) {
 		w.problem = "waits for a lock that this transaction holds"
 	case blocker == store.UnknownBlocker && w.seen >= unknownChecks:
 		w.problem = "seems to wait for a lock that this transaction holds"
-	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.db.Timing.Bypass >= w.db.Timing.Idle:
+	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.DB.Timing.Bypass >= w.DB.Timing.Idle:
 		// Two handlers may be waiting for each other's transactions, in a deadlock that the server cannot see.
-		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way", w.db.Timing.Idle)
+		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way", w.DB.Timing.Idle)
 	default:
 		return
 	}
