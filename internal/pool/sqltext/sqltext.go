@@ -60,6 +60,7 @@ func IsPlainRead(text string) bool {
 var (
 	readVerbs  = []string{"select", "with", "values", "show"}
 	writeVerbs = []string{"insert", "update", "delete", "merge", "replace", "copy"}
+	dataVerbs  = []string{"select", "insert", "update", "delete", "replace", "with"} // of a DataCommand
 	writeWords = []string{"into", "insert", "update", "delete", "merge"}
 
 	// harmlessCalls are the keywords and built-in functions that commonly precede a parenthesis. Advancing a
@@ -152,30 +153,23 @@ func commandOf(text string) Command {
 
 	verb, rest := cutWord(skipSimpleComments(text))
 
-	for _, data := range [...]string{"select", "insert", "update", "delete", "replace", "with"} {
-		if strings.EqualFold(verb, data) {
-			return DataCommand
-		}
-	}
-
-	object, _ := cutWord(strings.TrimPrefix(rest, " "))
-
-	if strings.EqualFold(verb, "savepoint") ||
-		strings.EqualFold(verb, "release") && strings.EqualFold(object, "savepoint") ||
-		strings.EqualFold(verb, "rollback") && strings.EqualFold(object, "to") {
+	switch object, _ := cutWord(strings.TrimPrefix(rest, " ")); {
+	case verb.isAny(dataVerbs):
+		return DataCommand
+	case verb.is("savepoint"), verb.is("release") && object.is("savepoint"), verb.is("rollback") && object.is("to"):
 		return SavepointCommand
+	default:
+		return OtherCommand
 	}
-
-	return OtherCommand
 }
 
 const whiteSpace = " \t\r\n\f"
 
 // cutWord splits text before its first white space. word is empty if text has no white space.
-func cutWord(text string) (word, rest string) {
+func cutWord(text string) (word token, rest string) {
 	end := max(strings.IndexAny(text, whiteSpace), 0)
 
-	return text[:end], text[end:]
+	return token(text[:end]), text[end:]
 }
 
 // skipSimpleComments removes leading white space and comments. It stops at a comment that contains * or !, because MySQL
