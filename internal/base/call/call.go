@@ -50,18 +50,12 @@ func IfAborted(returned *bool, aborted func(how Ending, err error)) {
 	}
 
 	if value := recover(); value != nil {
-		aborted(Panicked, AbortError(value))
+		aborted(Panicked, HandlerPanic(value))
 		panic(value)
 	}
 
 	aborted(Exited, ErrExited)
 }
 
-// AbortError describes why a function has not returned, given the result of recover. Call it from the deferred function.
-func AbortError(recovered any) error {
-	if recovered == nil {
-		return ErrExited
-	}
-
-	return newPanicError("handler panicked", recovered)
-}
+// HandlerPanic describes the panic of a handler, given the result of recover. Call it from the deferred function.
+func HandlerPanic(value any) error { return newPanicError("handler panicked", value) }

@@ -108,10 +108,10 @@ func From(messageCtx context.Context) *Probe {
 // maxAnnounced bounds the list, since a program may invent topics.
 const maxAnnounced = 256
 
-var announced struct {
+var announced = struct {
 	mu      sync.Mutex
 	byTopic map[string]*Probe
-}
+}{byTopic: make(map[string]*Probe)}
 
 // Subscribe calls subscribe with a context that has the subscription's probe, and announces the probe if that succeeds.
 func Subscribe(ctx context.Context, topic string, ready, subscribe func(context.Context) error) error {
@@ -122,10 +122,6 @@ func Subscribe(ctx context.Context, topic string, ready, subscribe func(context.
 
 	announced.mu.Lock()
 	defer announced.mu.Unlock()
-
-	if announced.byTopic == nil {
-		announced.byTopic = make(map[string]*Probe)
-	}
 
 	if len(announced.byTopic) >= maxAnnounced {
 		maps.DeleteFunc(announced.byTopic, func(_ string, p *Probe) bool { return errors.Is(p.Err(), ErrEnded) })

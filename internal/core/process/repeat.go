@@ -21,7 +21,7 @@ func (m *Member) runUserCode(ctx context.Context) (outputs []*message.Message, e
 		}
 
 		if value := recover(); value != nil {
-			err = call.AbortError(value)
+			err = call.HandlerPanic(value)
 		}
 
 		m.Call.NoteVerdict(attempt.Verdict{}, nil)
