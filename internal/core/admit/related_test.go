@@ -44,7 +44,7 @@ func TestWatchdog_counts_neither_waiting_nor_repeated_runs(t *testing.T) {
 		}
 
 		start := time.Now()
-		if <-dog.Expired(); time.Since(start) != 3*time.Second {
+		if <-dog.Context().Done(); time.Since(start) != 3*time.Second {
 			t.Errorf("it expired after another %s, want 3s", time.Since(start))
 		}
 	})

@@ -30,9 +30,6 @@ func NewWatchdog(limit time.Duration) *Watchdog {
 	}}
 }
 
-// Expired is closed when the time is used up.
-func (w *Watchdog) Expired() <-chan struct{} { return w.expired.Done() }
-
 // Context returns a context that ends when the time is used up.
 func (w *Watchdog) Context() context.Context { return w.expired }
 

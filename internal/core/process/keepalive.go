@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -90,11 +91,7 @@ func (t *Transaction) learnIdleLimit() {
 
 // LogFields describes the event whose handler was called last.
 func (t *Transaction) LogFields() watermill.LogFields {
-	if m := t.running.Load(); m != nil {
-		return m.Call.Event.LogFields()
-	}
-
-	return t.first.Call.Event.LogFields()
+	return cmp.Or(t.running.Load(), &t.first).Call.Event.LogFields()
 }
 
 // isNested reports whether the call is made inside a running handler, which holds a connection.
