@@ -57,15 +57,9 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 	letter := store.Event{Event: ev.Event, ShardKey: ev.ShardKey}
 	letter.ID += "#" + hex.EncodeToString(hash[:8])
 	letter.Key = identity.KeyOf(letter.Event)
-	a := queue.Arrival{Event: letter, Message: msg, Refused: report.ErrCollision}
 
-	isNew, err := s.storeDead(a)
-	if err != nil {
+	if err := s.addDeadLetter(queue.Arrival{Event: letter, Message: msg, Refused: report.ErrCollision}); err != nil {
 		return err
-	}
-
-	if isNew {
-		s.tellDead(a)
 	}
 
 	return s.linkCollision(ev, letter.Key)
@@ -88,6 +82,16 @@ func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error 
 
 		return err
 	})
+}
+
+// addDeadLetter stores a refused arrival as a dead letter, and reports the dead letter unless its event was on record.
+func (s *subscription) addDeadLetter(a queue.Arrival) error {
+	isNew, err := s.storeDead(a)
+	if isNew {
+		s.tellDead(a)
+	}
+
+	return err
 }
 
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.
