@@ -217,7 +217,9 @@ func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 			s.handler.NoteSerializable()
 		}
 
-		return s.refuseForRetry(&IsolationError{Needed: needed})
+		s.failForRetry(&IsolationError{Needed: needed})
+
+		return ErrMustRetry
 	}
 
 	return nil
