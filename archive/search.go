@@ -146,7 +146,7 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 
 	for {
 		e, err := lines.next(s.matchesKey)
-		if errors.Is(err, io.EOF) && lines.number > 1 {
+		if err == io.EOF && lines.number > 1 { //nolint:errorlint // a wrapped EOF is a broken connection
 			return true, nil
 		}
 

@@ -1,6 +1,7 @@
 package archive_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -182,11 +184,14 @@ func TestAnObjectThatIsDeletedDuringASearchIsNoError(t *testing.T) {
 	}
 }
 
+// errClosedByServer is the error of an HTTP client whose server closes the connection.
+var errClosedByServer = &url.Error{Op: "Get", URL: "bucket", Err: io.EOF}
+
 // cutOff is a bucket whose server closes the connection before it answers a listing.
 type cutOff struct{ driver.Bucket }
 
 func (cutOff) ListPaged(context.Context, *driver.ListOptions) (*driver.ListPage, error) {
-	return nil, &url.Error{Op: "Get", URL: "bucket", Err: io.EOF}
+	return nil, errClosedByServer
 }
 
 func (cutOff) Close() error { return nil }
@@ -200,6 +205,45 @@ func TestAListingThatIsCutOffIsAnError(t *testing.T) {
 	}
 
 	requireNames(t, errs[0], "listing", "EOF")
+}
+
+// brokenDownload is a bucket with one object, whose server closes the connection after some bytes.
+type brokenDownload struct {
+	driver.Bucket
+
+	sent []byte
+}
+
+func (brokenDownload) ListPaged(context.Context, *driver.ListOptions) (*driver.ListPage, error) {
+	return &driver.ListPage{Objects: []*driver.ListObject{{Key: "20261209T120000.000Z-20261209T130000.000Z-A.jsonl.gz"}}}, nil
+}
+
+func (b brokenDownload) NewRangeReader(context.Context, string, int64, int64, *driver.ReaderOptions) (driver.Reader, error) {
+	return download{io.NopCloser(io.MultiReader(bytes.NewReader(b.sent), iotest.ErrReader(errClosedByServer)))}, nil
+}
+
+func (brokenDownload) Close() error { return nil }
+
+type download struct{ io.ReadCloser }
+
+func (download) Attributes() *driver.ReaderAttributes { return &driver.ReaderAttributes{} }
+func (download) As(any) bool                          { return false }
+
+func TestADownloadThatIsCutOffAnywhereIsAnError(t *testing.T) {
+	t.Parallel()
+
+	whole := objectOf(t, many(5, noon))
+
+	for length := range whole {
+		a := archiveIn(t, closing(t, blob.NewBucket(brokenDownload{sent: whole[:length]})))
+
+		rows, errs := found(t, a, archive.Query{})
+		if len(errs) != 1 {
+			t.Fatalf("%d of %d bytes gave %d rows and the errors %v, want one error", length, len(whole), len(rows), errs)
+		}
+
+		requireNames(t, errs[0], "A.jsonl.gz", "EOF")
+	}
 }
 
 func TestDamagedObjects(t *testing.T) {
