@@ -57,7 +57,7 @@ func (r *idReader) read(file io.Reader) error {
 	}
 
 	for range headerLine {
-		if _, err := text.ReadString('\n'); err != nil && !errors.Is(err, io.EOF) {
+		if _, err := text.ReadString('\n'); err != nil && err != io.EOF {
 			return err
 		}
 	}
@@ -68,7 +68,7 @@ func (r *idReader) read(file io.Reader) error {
 // peekText decodes a file according to its byte order mark, and returns its beginning without consuming it.
 func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 	text = bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
-	if head, err = text.Peek(headBytes); errors.Is(err, io.EOF) {
+	if head, err = text.Peek(headBytes); err == io.EOF {
 		err = nil
 	}
 
@@ -165,7 +165,7 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 		cells, err := rows.Read()
 
 		switch {
-		case errors.Is(err, io.EOF):
+		case err == io.EOF: // a wrapped EOF is a broken connection
 			return nil
 		case errors.As(err, &malformed):
 			return fmt.Errorf("line %d: %w", headerLine+malformed.StartLine, malformed.Err)

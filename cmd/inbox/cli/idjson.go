@@ -29,7 +29,7 @@ func (r *idReader) readJSON(text io.Reader, array bool) error {
 		return errors.New("the JSON array is incomplete")
 	}
 
-	if _, err := objects.Token(); !errors.Is(err, io.EOF) {
+	if _, err := objects.Token(); err != io.EOF {
 		return errors.New("the file continues after the JSON: split it there")
 	}
 
