@@ -257,7 +257,7 @@ func TestDamagedObjects(t *testing.T) {
 
 	for what, c := range map[string]struct {
 		lines []string
-		want  string
+		want  string // … stands for words that depend on the version of Go
 	}{
 		"a newer version":       {[]string{`{"format":"inbox-archive","version":2}`, line + "}"}, "version 2, but this library reads versions up to 1"},
 		"no version":            {[]string{`{"format":"inbox-archive"}`, line + "}"}, "version 0"},
@@ -266,7 +266,7 @@ func TestDamagedObjects(t *testing.T) {
 		"no JSON":               {[]string{header, "no JSON"}, "line 2: invalid character"},
 		"half a line":           {[]string{header, line}, "line 2: unexpected end of JSON input"},
 		"no key":                {[]string{header, `{"state":"processed"}`}, "line 2: inbox: not a key"},
-		"odd base64":            {[]string{header, line + `,"type":{"base64":"?"}}`}, "line 2: illegal base64"},
+		"odd base64":            {[]string{header, line + `,"type":{"base64":"?"}}`}, "line 2: …illegal base64"},
 		"neither text nor so":   {[]string{header, line + `,"type":{}}`}, "line 2: neither a string nor"},
 		"no time":               {[]string{header, line + `,"received_at":"noon"}`}, "line 2: parsing time"},
 		"header in the middle":  {[]string{header, `{"format":"inbox-archive","version":9}`}, "version 9"},
@@ -282,7 +282,8 @@ func TestDamagedObjects(t *testing.T) {
 			packed(t, bucket, name+"A.jsonl.gz", append(c.lines, "")...)
 
 			rows, errs := found(t, a, archive.Query{})
-			requireNames(t, errors.Join(errs...), `archive: object "`+name+`A.jsonl.gz": `, c.want)
+			requireNames(t, errors.Join(errs...), `archive: object "`+name+`A.jsonl.gz": `)
+			requireNames(t, errors.Join(errs...), strings.Split(c.want, "…")...)
 
 			if len(rows) != 1 || len(errs) != 1 {
 				t.Errorf("rows %v, errors %v", names(rows), errs)
