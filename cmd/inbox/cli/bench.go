@@ -214,5 +214,5 @@ func (a *app) printRates(contestants []contestant, rates []float64) error {
 		rows = append(rows, []string{c.name, fmt.Sprintf("%.0f", rates[i]), fmt.Sprintf("%.2f", rates[i]/rates[0])})
 	}
 
-	return a.printTable("TRANSACTIONS A_SECOND RATIO", rows)
+	return a.print(a.formatTable("TRANSACTIONS A_SECOND RATIO", rows))
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/watermill-inbox/inbox"
@@ -59,8 +60,8 @@ func healthOf(h inbox.Health, consumer string) inbox.ConsumerHealth {
 	return inbox.ConsumerHealth{}
 }
 
-// printHealth prints each consumer's state, with its counts of the last hour.
-func (a *app) printHealth(h inbox.Health, activity []inbox.Activity) error {
+// writeHealth lists each consumer's state, with its counts of the last hour.
+func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.Activity) {
 	counts := make(map[string]inbox.ActivityMinute)
 
 	for _, consumer := range activity {
@@ -91,20 +92,16 @@ func (a *app) printHealth(h inbox.Health, activity []inbox.Activity) error {
 	}
 
 	if len(rows) == 0 {
-		return nil
+		return
 	}
 
-	if err := a.printTable("CONSUMER STATE FOR READY HANDLED FAILED DUPLICATES", rows); err != nil {
-		return err
-	}
+	b.WriteString(a.formatTable("CONSUMER STATE FOR READY HANDLED FAILED DUPLICATES", rows))
 
 	if i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown }); i >= 0 {
-		fmt.Fprintf(a.out, "If a consumer was removed on purpose: inbox mark %s retired\n", bridge.Escape(h.Consumers[i].Consumer))
+		fmt.Fprintf(b, "If a consumer was removed on purpose: inbox mark %s retired\n", bridge.Escape(h.Consumers[i].Consumer))
 	}
 
-	_, err := fmt.Fprintln(a.out)
-
-	return err
+	b.WriteString("\n")
 }
 
 // healthFindings returns a finding of inbox doctor for each consumer that needs attention. Inbox.Check lacks them, because a

@@ -1,10 +1,10 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
@@ -37,7 +37,7 @@ func (a *app) printJSON(object any) error {
 		return err
 	}
 
-	var escaped bytes.Buffer
+	var escaped strings.Builder
 
 	for _, r := range line.String() {
 		if r > '~' && unicode.In(r, unicode.Cc, unicode.Bidi_Control) {
@@ -47,7 +47,14 @@ func (a *app) printJSON(object any) error {
 		}
 	}
 
-	_, err := escaped.WriteTo(a.out)
+	return a.print(escaped.String())
+}
+
+// print writes a text to the standard output, unless the text is empty.
+func (a *app) print(text string) (err error) {
+	if text != "" {
+		_, err = io.WriteString(a.out, text)
+	}
 
 	return err
 }
@@ -58,15 +65,13 @@ func (a *app) printResult(object any, text string) error {
 		return a.printJSON(object)
 	}
 
-	_, err := fmt.Fprintln(a.out, text)
-
-	return err
+	return a.print(text + "\n")
 }
 
 // printRows prints items as a table or, with --json, as objects.
 func printRows[T any](a *app, head string, items []T, objectOf func(T) any, rowOf func(T) []string) error {
 	if !a.flags.json {
-		return a.printTable(head, convertAll(items, rowOf))
+		return a.print(a.formatTable(head, convertAll(items, rowOf)))
 	}
 
 	for _, item := range items {
@@ -104,10 +109,10 @@ func (a *app) width() int {
 	return 80
 }
 
-// printTable prints rows under a header, or nothing if there are no rows. Cells beyond the header are printed below their row.
-func (a *app) printTable(head string, rows [][]string) error {
+// formatTable returns rows under a header, or "" if there are no rows. Cells beyond the header go below their row.
+func (a *app) formatTable(head string, rows [][]string) string {
 	if len(rows) == 0 {
-		return nil
+		return ""
 	}
 
 	const gap = 2
@@ -138,9 +143,7 @@ func (a *app) printTable(head string, rows [][]string) error {
 		}
 	}
 
-	_, err := fmt.Fprint(a.out, b.String())
-
-	return err
+	return b.String()
 }
 
 // indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped error ends in

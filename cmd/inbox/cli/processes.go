@@ -12,24 +12,16 @@ import (
 
 const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler (step 2)"
 
-func (a *app) printProcesses(all []inbox.Process) error {
+func (a *app) writeProcesses(b *strings.Builder, all []inbox.Process) {
 	if len(all) == 0 {
-		_, err := fmt.Fprint(a.out, "No process has reported: only Inbox.Plugin and Inbox.Run write heartbeats.\n\n")
-
-		return err
+		b.WriteString("No process has reported: only Inbox.Plugin and Inbox.Run write heartbeats.\n")
 	}
 
-	if err := a.printTable("HOST PID STATE HEARTBEAT STARTED", convertAll(all, processRow)); err != nil {
-		return err
-	}
+	b.WriteString(a.formatTable("HOST PID STATE HEARTBEAT STARTED", convertAll(all, processRow)))
 
 	for _, p := range all {
-		a.printFailing(p)
+		a.writeFailing(b, p)
 	}
-
-	_, err := fmt.Fprintln(a.out)
-
-	return err
 }
 
 func processRow(p inbox.Process) []string {
@@ -46,11 +38,11 @@ func processRow(p inbox.Process) []string {
 	}
 }
 
-// printFailing lists the events that a process expects to be delivered again.
-func (a *app) printFailing(p inbox.Process) {
+// writeFailing lists the events that a process expects to be delivered again.
+func (a *app) writeFailing(b *strings.Builder, p inbox.Process) {
 	for _, e := range p.Failing {
 		if e.Expected {
-			fmt.Fprintf(a.out, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
+			fmt.Fprintf(b, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
 				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
 		}
 	}

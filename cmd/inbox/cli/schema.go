@@ -53,9 +53,7 @@ func (a *app) schema() *cobra.Command {
 				ddl = "-- First merge this into the keyspace's VSchema:\n-- " + strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
 			}
 
-			_, err = fmt.Fprint(a.out, ddl)
-
-			return err
+			return a.print(ddl)
 		},
 	}
 	c.Flags().StringVar(&dialect, "dialect", "postgres", "postgres, mysql or sqlite")
@@ -94,9 +92,7 @@ func (a *app) migrate() *cobra.Command {
 			case m.Applied > m.Known:
 				return newerTablesError(m)
 			case dryRun:
-				_, err := fmt.Fprint(a.out, m.Pending)
-
-				return err
+				return a.print(m.Pending)
 			}
 
 			if err := ib.Migrate(c.Context()); err != nil {

@@ -355,7 +355,5 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 		fmt.Fprintf(&b, "\npayload\n%s\n", e.Message.Payload)
 	}
 
-	_, err := fmt.Fprint(a.out, bridge.EscapeLines(b.String()))
-
-	return err
+	return a.print(bridge.EscapeLines(b.String()))
 }

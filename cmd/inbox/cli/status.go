@@ -139,77 +139,68 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 		return a.printJSON(statusOf(health, activity))
 	}
 
+	var b strings.Builder
+
 	if again && isTerminal(a.out) {
-		fmt.Fprint(a.out, "\x1b[H\x1b[2J")
+		b.WriteString("\x1b[H\x1b[2J")
 	}
 
-	if err := a.printHealth(health, activity); err != nil {
-		return err
+	a.writeHealth(&b, health, activity)
+	a.writeBacklog(&b, health.Stats.Consumers)
+	writePauses(&b, health)
+	a.writeUnpublished(&b, health.Stats.Unpublished)
+	b.WriteString("\n")
+	a.writeProcesses(&b, health.Processes)
+	b.WriteString("\n")
+	a.writeUpkeep(&b, health.Stats.Upkeep)
+	fmt.Fprintf(&b, "\n%s in tables, %d partitions\n", size(health.Stats.Bytes), health.Stats.Partitions)
+
+	return a.print(b.String())
+}
+
+func (a *app) writeBacklog(b *strings.Builder, consumers []inbox.ConsumerStats) {
+	if len(consumers) == 0 {
+		b.WriteString("No unfinished events, no dead letters.\n")
 	}
 
-	var (
-		stats    = health.Stats
-		duties   [][]string
-		failures strings.Builder
-	)
+	b.WriteString(a.formatTable("CONSUMER RECEIVED LEASED WAITING DEAD OLDEST", convertAll(consumers, consumerRow)))
 
-	for _, u := range stats.Upkeep {
-		duties = append(duties, []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)})
-
-		if u.LastFailure.After(u.LastSuccess) {
-			fmt.Fprintf(&failures, "\n%s fails: %s\n", u.Duty, u.LastError)
-		}
-	}
-
-	if len(stats.Consumers) == 0 {
-		fmt.Fprintln(a.out, "No unfinished events, no dead letters.")
-	}
-
-	if err := a.printTable("CONSUMER RECEIVED LEASED WAITING DEAD OLDEST", convertAll(stats.Consumers, consumerRow)); err != nil {
-		return err
-	}
-
-	for _, s := range stats.Consumers {
+	for _, s := range consumers {
 		if s.BlockedKeys > 0 {
-			fmt.Fprintf(a.out, "%s has %s: inbox dead --blocking\n", bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
+			fmt.Fprintf(b, "%s has %s: inbox dead --blocking\n", bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
 		}
 	}
+}
 
-	for _, consumer := range stats.Paused {
+func writePauses(b *strings.Builder, health inbox.Health) {
+	for _, consumer := range health.Stats.Paused {
 		if healthOf(health, consumer).IgnoresPause {
-			fmt.Fprintf(a.out, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n", bridge.Escape(consumer), pauseIsIgnored)
+			fmt.Fprintf(b, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n", bridge.Escape(consumer), pauseIsIgnored)
 
 			continue
 		}
 
-		fmt.Fprintf(a.out, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
+		fmt.Fprintf(b, "%s is paused: inbox resume %[1]s\n", bridge.Escape(consumer))
 
-		if p, ok := stats.Pauses[consumer]; ok {
-			fmt.Fprintf(a.out, "  paused %s%s\n", ago(p.At), bridge.Escape(describeAuthor(p.By, p.Reason)))
+		if p, ok := health.Stats.Pauses[consumer]; ok {
+			fmt.Fprintf(b, "  paused %s%s\n", ago(p.At), bridge.Escape(describeAuthor(p.By, p.Reason)))
 		}
 	}
+}
 
-	if err := a.printUnpublished(stats.Unpublished); err != nil {
-		return err
-	}
-
-	fmt.Fprintln(a.out)
-
-	if err := a.printProcesses(health.Processes); err != nil {
-		return err
-	}
-
+func (a *app) writeUpkeep(b *strings.Builder, duties []inbox.UpkeepStats) {
 	if len(duties) == 0 {
-		fmt.Fprintln(a.out, "Upkeep has never run: call Inbox.Run in your service.")
+		b.WriteString("Upkeep has never run: call Inbox.Run in your service.\n")
 	}
 
-	if err := a.printTable("UPKEEP DONE FAILED", duties); err != nil {
-		return err
+	rows := convertAll(duties, func(u inbox.UpkeepStats) []string { return []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)} })
+	b.WriteString(a.formatTable("UPKEEP DONE FAILED", rows))
+
+	for _, u := range duties {
+		if u.LastFailure.After(u.LastSuccess) {
+			b.WriteString(bridge.EscapeLines(fmt.Sprintf("\n%s fails: %s\n", u.Duty, u.LastError)))
+		}
 	}
-
-	_, err := fmt.Fprintf(a.out, "%s\n%s in tables, %d partitions\n", bridge.EscapeLines(failures.String()), size(stats.Bytes), stats.Partitions)
-
-	return err
 }
 
 func consumerRow(s inbox.ConsumerStats) []string {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -74,7 +75,7 @@ func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filt
 		return answerNo("no event with unpublished messages matches")
 	}
 
-	return a.printTable("KEY SINCE EVENT", rows)
+	return a.print(a.formatTable("KEY SINCE EVENT", rows))
 }
 
 // unpublishedStatus is the JSON form of a consumer's unpublished messages. Fields are never removed or renamed.
@@ -90,19 +91,18 @@ func unpublishedStatusOf(u inbox.UnpublishedStats) unpublishedStatus {
 	return unpublishedStatus{u.Consumer, u.Events, u.Oldest.Seconds(), u.LastError, u.AtLeast}
 }
 
-// printUnpublished prints a section of the status, or nothing if no messages wait.
-func (a *app) printUnpublished(consumers []inbox.UnpublishedStats) error {
+// writeUnpublished adds a section to the status, or nothing if no messages wait.
+func (a *app) writeUnpublished(b *strings.Builder, consumers []inbox.UnpublishedStats) {
 	if len(consumers) == 0 {
-		return nil
+		return
 	}
 
 	rows := convertAll(consumers, func(u inbox.UnpublishedStats) []string {
 		return []string{u.Consumer, formatCount(u.Events, u.AtLeast), short(u.Oldest), whyUnpublished(u.LastError)}
 	})
 
-	fmt.Fprintln(a.out, "\nHandled events have messages that wait to be published: inbox unpublished")
-
-	return a.printTable("CONSUMER UNPUBLISHED OLDEST", rows)
+	b.WriteString("\nHandled events have messages that wait to be published: inbox unpublished\n")
+	b.WriteString(a.formatTable("CONSUMER UNPUBLISHED OLDEST", rows))
 }
 
 // warnOfUnpublished reports the old events that a purge has kept.
