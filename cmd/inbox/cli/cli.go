@@ -32,6 +32,9 @@ func Run(ctx context.Context, args []string, getenv func(name string) string, st
 	root.SetErr(stderr)
 
 	command, err := root.ExecuteContextC(ctx)
+	if code, err = a.classify(ctx, command.CommandPath(), err); err != nil {
+		a.printError(err)
+	}
 
-	return a.exitCode(ctx, command.CommandPath(), err)
+	return code
 }

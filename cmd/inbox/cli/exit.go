@@ -36,40 +36,31 @@ func answerNo(format string, args ...any) error { return no{fmt.Errorf(format, a
 // partlyDone is an error that says what is left to do, which people must see even if they have interrupted the command.
 type partlyDone struct{ error }
 
-// exitCode prints an error in one line, without secrets, and returns the exit code for it.
-func (a *app) exitCode(ctx context.Context, command string, err error) int {
+// classify returns the exit code for a command's result, and the error that the user sees.
+func (a *app) classify(ctx context.Context, command string, err error) (code int, shown error) {
 	var ofFile *fs.PathError // as opposed to an error of a connection
 
 	switch {
 	case err == nil:
-		return exitOK
+		return exitOK, nil
 	case errors.As(err, &ofFile) && errors.Is(ofFile, syscall.EPIPE):
-		a.printError(errors.New("the output pipe was closed"))
-
-		return exitNo
+		return exitNo, errors.New("the output pipe was closed")
 	case errors.As(err, new(no)):
-		a.printError(err)
-
-		return exitNo
+		return exitNo, err
 	case ctx.Err() != nil:
 		if !errors.As(err, new(partlyDone)) { // it may be any error of the database
 			err = errors.New("interrupted")
 		}
 
-		a.printError(err)
-
-		return exitInterrupted
+		return exitInterrupted, err
 	case errors.As(err, new(usageError)) || !a.started: // errors before a command starts are cobra's
-		a.printError(fmt.Errorf("%w; see %s --help", err, command))
-
-		return exitUsage
+		return exitUsage, fmt.Errorf("%w; see %s --help", err, command)
 	default:
-		a.printError(err)
-
-		return exitFailed
+		return exitFailed, err
 	}
 }
 
+// printError prints an error in one line, without secrets.
 func (a *app) printError(err error) {
 	text := strings.TrimPrefix(strings.Join(strings.Fields(err.Error()), " "), "inbox: ")
 	text = strings.ReplaceAll(text, ": inbox: ", ": ") // the prefix of a wrapped library error
