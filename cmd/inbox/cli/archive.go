@@ -150,19 +150,16 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 				return err
 			}
 
-			if unread != nil {
+			switch {
+			case unread != nil:
 				return fmt.Errorf("the result may be incomplete, because some objects could not be read: %w", unread)
-			}
-
-			if !found && *prefix == "" {
+			case found:
+				return nil
+			case *prefix == "":
 				return answerNo("nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
-			}
-
-			if !found {
+			default:
 				return answerNo("nothing in the archive matches")
 			}
-
-			return nil
 		},
 	}
 	c.Flags().StringVar(&q.ID, "id", "", "the event's id")

@@ -11,7 +11,6 @@ import (
 	"math"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -287,10 +286,8 @@ func scanID(rows *sql.Rows) (string, error) {
 		return value, nil
 	case []byte:
 		return string(value), nil
-	case int64:
-		return strconv.FormatInt(value, 10), nil
-	case uint64:
-		return strconv.FormatUint(value, 10), nil
+	case int64, uint64:
+		return fmt.Sprint(value), nil
 	default:
 		return "", fmt.Errorf("a %T has no exact spelling: cast the column to text", value)
 	}
