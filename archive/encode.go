@@ -190,11 +190,5 @@ func (w lineWriter) base64(b []byte) {
 // isText reports whether b can be a JSON string that is readable and not much longer: valid UTF-8, without control
 // characters except line breaks and tabs.
 func isText(b []byte) bool {
-	for _, c := range b {
-		if c < ' ' && c != '\n' && c != '\r' && c != '\t' {
-			return false
-		}
-	}
-
-	return utf8.Valid(b)
+	return !slices.ContainsFunc(b, func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }) && utf8.Valid(b)
 }

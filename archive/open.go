@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -121,16 +122,8 @@ func scrubbed(err error, u *url.URL) string {
 		text = strings.ReplaceAll(text, whole, bare(u))
 	}
 
-	var secrets []string
-	for _, values := range u.Query() {
-		secrets = append(secrets, values...)
-	}
-
-	if password, ok := u.User.Password(); ok {
-		secrets = append(secrets, password)
-	}
-
-	secrets = append(secrets, u.User.Username())
+	password, _ := u.User.Password()
+	secrets := append(slices.Concat(slices.Collect(maps.Values(u.Query()))...), password, u.User.Username())
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) }) // longer ones first: one may be part of another
 
 	for _, secret := range secrets {

@@ -36,7 +36,7 @@ type matcher struct {
 	times      []time.Time
 	timesKnown bool
 
-	keys map[inbox.Key]struct{}
+	keys map[inbox.Key]bool
 	// untimedHashes find the rows that the legacy format archived under a timed key, although their event is untimed today.
 	untimedHashes map[[10]byte]bool
 
@@ -54,17 +54,17 @@ func (q Query) matcher() (*matcher, error) {
 	m := &matcher{Query: q}
 
 	if q.Keys != nil {
-		m.keys = make(map[inbox.Key]struct{}, len(q.Keys))
+		m.keys = make(map[inbox.Key]bool, len(q.Keys))
 		m.untimedHashes = make(map[[10]byte]bool)
 		m.timesKnown = true
 	}
 
 	for _, key := range q.Keys {
-		m.keys[key] = struct{}{}
+		m.keys[key] = true
 		m.times = append(m.times, key.Time())
-		m.timesKnown = m.timesKnown && !key.Time().IsZero()
 
 		if key.Time().IsZero() {
+			m.timesKnown = false
 			m.untimedHashes[hashIn(key)] = true
 		}
 	}
@@ -104,10 +104,8 @@ func (m *matcher) mayBeIn(from, to time.Time) bool {
 
 // matchesKey reports whether a row with this key can match.
 func (m *matcher) matchesKey(key inbox.Key) bool {
-	if m.keys != nil {
-		if _, ok := m.keys[key]; !ok && !m.untimedHashes[hashIn(key)] {
-			return false
-		}
+	if m.keys != nil && !m.keys[key] && !m.untimedHashes[hashIn(key)] {
+		return false
 	}
 
 	t := key.Time()
@@ -122,7 +120,7 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 
 // matchesRow reports whether a row matches whose key does.
 func (m *matcher) matchesRow(e *inbox.Entry) bool {
-	if _, ok := m.keys[e.Key]; m.keys != nil && !ok && !hasLegacyKey(e) {
+	if m.keys != nil && !m.keys[e.Key] && !hasLegacyKey(e) {
 		return false
 	}
 

@@ -18,19 +18,14 @@ func hourOf(t time.Time) int64 { return t.Unix() / int64(time.Hour/time.Second) 
 func (s seen) add(e *inbox.Entry) bool {
 	hour, id := hourOf(timeOf(e)), identify(e)
 
-	rows := s[hour]
-	if _, known := rows[id]; known {
-		return false
+	if s[hour] == nil {
+		s[hour] = make(map[[16]byte]struct{})
 	}
 
-	if rows == nil {
-		rows = make(map[[16]byte]struct{})
-		s[hour] = rows
-	}
+	_, known := s[hour][id]
+	s[hour][id] = struct{}{}
 
-	rows[id] = struct{}{}
-
-	return true
+	return !known
 }
 
 // forget forgets the rows of the hours before a time.
