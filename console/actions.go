@@ -233,12 +233,11 @@ func doneText(r *http.Request) string {
 			done = "edited and requeued"
 		}
 
-		text := events(n) + " " + done + "."
 		if n == 0 {
-			text = fmt.Sprintf("Nothing was %s: the state has changed since you opened the page.", done)
+			return fmt.Sprintf("Nothing was %s: the state has changed since you opened the page.", done)
 		}
 
-		return text
+		return events(n) + " " + done + "."
 	}
 
 	return ""
