@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -123,7 +122,12 @@ func scrubbed(err error, u *url.URL) string {
 	}
 
 	password, _ := u.User.Password()
-	secrets := append(slices.Concat(slices.Collect(maps.Values(u.Query()))...), password, u.User.Username())
+
+	secrets := []string{u.User.Username(), password}
+	for _, values := range u.Query() {
+		secrets = append(secrets, values...)
+	}
+
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) }) // longer ones first: one may be part of another
 
 	for _, secret := range secrets {
