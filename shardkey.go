@@ -23,7 +23,7 @@ import (
 // must be the shard key, or begin with the shard key and a slash. [Inbox.Import] and copying are refused. The page
 // [Scale] has the set-up.
 //
-// [Scale]: https://github.com/watermill-inbox/inbox/blob/main/docs/scale.md
+// [Scale]: https://github.com/watermill-inbox/inbox/blob/main/docs/scale.md#vitess
 func WithShardKey[K int64 | string](fn func(*message.Message) (K, error)) Option {
 	return optionFunc(func(c *config) error {
 		switch {

@@ -160,10 +160,10 @@ func (ib *Inbox) Rates(ctx context.Context) (rates []Rate, err error) {
 	return rates, nil
 }
 
-// Finding is a setting or state that endangers the inbox's guarantees. The page [Command line] lists the findings by
-// name.
+// Finding is a setting or state that endangers the inbox's guarantees. The page [Command line] explains how
+// `inbox doctor` reports the findings.
 //
-// [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/command-line.md
+// [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/command-line.md#doctor
 type Finding struct {
 	// Name identifies the check, for example "fsync" or "retention". Names never change.
 	Name string
