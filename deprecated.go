@@ -251,11 +251,7 @@ func WithMaxTxRetries(n int) Option {
 //
 // Deprecated: Use [Inbox.Subscriber], which counts crashes without an option.
 func WithCrashGuard() Option {
-	return optionFunc(func(c *config) error {
-		c.deprecated.crashGuard = true
-
-		return nil
-	})
+	return optionFunc(always(func(c *config) { c.deprecated.crashGuard = true }))
 }
 
 // maxAttemptsOption makes [WithMaxAttempts] usable as an option of [New].

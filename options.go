@@ -39,6 +39,9 @@ func checked[C any](ok bool, set func(c *C), otherwise string, args ...any) func
 	}
 }
 
+// always returns the body of an option that cannot be invalid.
+func always[C any](set func(c *C)) func(c *C) error { return checked(true, set, "") }
+
 // WithTable sets the name of the inbox's main table, as "name" or "schema.name". This table, called the ledger, has one
 // row per event. The default is "inbox", in the schema "public" on PostgreSQL (regardless of search_path), the
 // connection's database on MySQL, and "main" on SQLite.
@@ -65,7 +68,7 @@ func WithTable(name string) Option {
 func WithEventID(fns ...func(*message.Message) string) Option {
 	return optionFunc(func(c *config) error {
 		if len(fns) == 0 {
-			return fmt.Errorf("WithEventID needs at least one function")
+			return errors.New("WithEventID needs at least one function")
 		}
 
 		for i, fn := range fns {
@@ -74,7 +77,7 @@ func WithEventID(fns ...func(*message.Message) string) Option {
 			}
 		}
 
-		c.eventID = append([]func(*message.Message) string(nil), fns...)
+		c.eventID = slices.Clone(fns)
 		c.customID = true
 
 		return nil
@@ -254,21 +257,13 @@ func WithBatching(maxMessages int) Option {
 // keeps no idle connections: database/sql would prepare the statements again for each event, whereas pgx caches its
 // own.
 func WithoutPreparedStatements() Option {
-	return optionFunc(func(c *config) error {
-		c.unprepared = true
-
-		return nil
-	})
+	return optionFunc(always(func(c *config) { c.unprepared = true }))
 }
 
 // WithHooks registers [Hooks], which report outcomes such as a duplicate or a dead letter. By default, there are no
 // hooks. If the option is given several times, all hooks are called in the order of registration.
 func WithHooks(h Hooks) Option {
-	return optionFunc(func(c *config) error {
-		c.hooks = c.hooks.followedBy(h)
-
-		return nil
-	})
+	return optionFunc(always(func(c *config) { c.hooks = c.hooks.followedBy(h) }))
 }
 
 // WithLogger sets the logger. By default, warnings and errors go to [log/slog.Default], and nothing else is logged. Log
