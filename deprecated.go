@@ -204,12 +204,19 @@ type deprecatedConfig struct {
 	crashGuard   bool
 }
 
-func (d deprecatedConfig) check(txTimeout time.Duration) error {
-	switch {
-	case txTimeout > 0 && d.lockTimeout >= txTimeout:
-		return fmt.Errorf("WithLockTimeout(%s) must be shorter than WithTxTimeout(%s)", d.lockTimeout, txTimeout)
+// checkDeprecated returns an error if a deprecated option contradicts another option.
+func (c *config) checkDeprecated() error {
+	switch d := c.deprecated; {
+	case c.txTimeout > 0 && d.lockTimeout >= c.txTimeout:
+		return fmt.Errorf("WithLockTimeout(%s) must be shorter than WithTxTimeout(%s)", d.lockTimeout, c.txTimeout)
 	case d.crashGuard && d.maxAttempts == 0:
 		return errors.New("WithCrashGuard requires WithMaxAttempts")
+	case c.formerIdentity != nil && d.maxAttempts > 0: // its dead letters would not claim their former identities
+		return errors.New("WithFormerIdentity: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
+	case c.shardKey != nil && d.maxAttempts > 0:
+		return errors.New("WithShardKey: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
+	case c.shardKey != nil && d.lockTimeout > 0:
+		return errors.New("WithShardKey: use WithTxTimeout instead of WithLockTimeout")
 	default:
 		return nil
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/engines/mysql"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -39,27 +38,6 @@ func WithShardKey[K int64 | string](fn func(*message.Message) (K, error)) Option
 
 		return nil
 	})
-}
-
-// configureSharding resolves the conflicts of WithShardKey with other options.
-func (c *config) configureSharding() error {
-	switch {
-	case c.shardKey == nil:
-		return nil
-	case c.deprecated.maxAttempts > 0:
-		return errors.New("WithShardKey: pass WithMaxAttempts to AddHandler or Subscriber instead of New")
-	case c.deprecated.lockTimeout > 0:
-		return errors.New("WithShardKey: use WithTxTimeout instead of WithLockTimeout")
-	}
-
-	if c.batching > 1 {
-		c.advice.WarnAlways(advice.BatchingWithShards,
-			fmt.Errorf("WithBatching(%d) with WithShardKey", c.batching), nil)
-	}
-
-	c.batching = 1 // a routed transaction has one shard key
-
-	return nil
 }
 
 // withShardKey makes identify add the event's shard key.
