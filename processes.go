@@ -105,7 +105,15 @@ func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot
 
 	found := snapshot.Processes()
 
-	recorded, err := ib.findRecorded(ctx, found)
+	var failing []identity.Key
+
+	for _, p := range found {
+		for _, e := range p.Failing {
+			failing = append(failing, e.Key)
+		}
+	}
+
+	recorded, err := ib.findProcessedAt(ctx, failing)
 	if err != nil {
 		return snapshot, nil, fmt.Errorf("inbox: looking up failing events: %w", err)
 	}
@@ -117,19 +125,12 @@ func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot
 	return snapshot, processes, nil
 }
 
-// findRecorded returns the keys of the failing events that any process has since handled or stored.
-func (ib *Inbox) findRecorded(ctx context.Context, processes []heartbeat.Process) (map[identity.Key]bool, error) {
+// findProcessedAt returns when the events with these keys were processed. An unprocessed event has the zero time, and an event
+// that is not on record is missing.
+func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) (map[identity.Key]time.Time, error) {
 	const perLookup = 500
 
-	var keys []identity.Key
-
-	for _, p := range processes {
-		for _, e := range p.Failing {
-			keys = append(keys, e.Key)
-		}
-	}
-
-	recorded := make(map[identity.Key]bool)
+	processedAt := make(map[identity.Key]time.Time)
 
 	for chunk := range slices.Chunk(keys, perLookup) {
 		entries, err := operator.For(ib.db).Find(ctx, chunk, true)
@@ -138,14 +139,15 @@ func (ib *Inbox) findRecorded(ctx context.Context, processes []heartbeat.Process
 		}
 
 		for _, e := range entries {
-			recorded[e.Key] = true
+			processedAt[e.Key] = e.ProcessedAt
 		}
 	}
 
-	return recorded, nil
+	return processedAt, nil
 }
 
-func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
+// processOf converts a heartbeat, without the failing events that any process has since handled or stored.
+func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process {
 	process := Process{
 		ID: p.ID, Host: p.Host, PID: p.PID, Program: p.Program, Version: p.Version, LibraryVersion: p.Library,
 		State: ProcessAlive, Replaced: p.Replaced, StartedAt: p.Started.Time(), LastHeartbeat: p.At.Time(), Silence: p.Silence,
@@ -169,7 +171,7 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]bool) Process {
 	}
 
 	for _, e := range p.Failing {
-		if !recorded[e.Key] {
+		if _, isRecorded := recorded[e.Key]; !isRecorded {
 			process.Failing = append(process.Failing, FailingEvent{
 				Consumer: e.Consumer, Source: e.Source, EventID: e.EventID, Failures: e.Failures, FailingFor: e.FailingFor,
 				LastFailure: p.At.Time().Add(-e.Quiet), LastError: e.LastError, Expected: e.Expected && p.IsAlive(),

@@ -299,24 +299,6 @@ func historyOf(records []wire.Record) (history []HistoryRecord) {
 	return history
 }
 
-// findProcessedAt implements [advice.Broadcasts].ProcessedAt.
-func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) map[identity.Key]time.Time {
-	filter := Filter{Brief: true}
-	for _, key := range keys {
-		filter.Keys = append(filter.Keys, Key(key))
-	}
-
-	found := make(map[identity.Key]time.Time, len(keys))
-
-	for entry, err := range ib.Entries(ctx, filter) {
-		if err == nil { // otherwise the detector asks again later
-			found[identity.Key(entry.Key)] = entry.ProcessedAt
-		}
-	}
-
-	return found
-}
-
 // MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.
 type MessageQuery struct {
 	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep, and with
