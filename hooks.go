@@ -156,10 +156,11 @@ func both3[A, B, C any](first, second func(A, B, C)) func(A, B, C) {
 	}
 }
 
-func (ib *Inbox) rowsHook(hook func(context.Context, int64)) func(context.Context, int64) {
-	return func(ctx context.Context, rows int64) {
+// protected returns a function that calls the hook unless it is nil, and logs the hook's panic.
+func protected[A, B any](r *report.Reporter, hook func(A, B)) func(A, B) {
+	return func(a A, b B) {
 		if hook != nil {
-			ib.reporter.CallHook(func() { hook(ctx, rows) })
+			r.CallHook(func() { hook(a, b) })
 		}
 	}
 }
