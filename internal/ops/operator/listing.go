@@ -210,7 +210,7 @@ func (p *pager) fill(ctx context.Context) error {
 
 		err := p.shard.Read(ctx, func(tx *store.Tx) (err error) {
 			if page, err = p.readPage(ctx, tx, size); err == nil {
-				entries, err = For(p.shard).entriesOf(ctx, tx, keysOf(page), !p.brief)
+				entries, err = For(p.shard).entriesOf(ctx, tx, KeysOf(page), !p.brief)
 			}
 
 			return err

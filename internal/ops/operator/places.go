@@ -175,7 +175,7 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 			return nil, nil
 		}
 
-		scanned, err := o.ScanMessages(ctx, tx, keysOf(positions), text)
+		scanned, err := o.ScanMessages(ctx, tx, KeysOf(positions), text)
 
 		byKey := make(map[identity.Key]Candidate, len(scanned))
 		for _, c := range scanned {

@@ -92,7 +92,8 @@ func (e *Entry) noteUnreadable(err error) {
 	e.LastError = errors.Join(errors.New(e.LastError), err).Error()
 }
 
-func keysOf(positions []store.Position) []identity.Key {
+// KeysOf returns the keys of positions, in the same order.
+func KeysOf(positions []store.Position) []identity.Key {
 	keys := make([]identity.Key, len(positions))
 	for i, p := range positions {
 		keys[i] = p.Key
@@ -135,7 +136,8 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 	return entries, err
 }
 
-func keysOfEntries(entries []Entry) []identity.Key {
+// KeysOfEntries returns the keys of entries, in the same order.
+func KeysOfEntries(entries []Entry) []identity.Key {
 	keys := make([]identity.Key, len(entries))
 	for i, e := range entries {
 		keys[i] = e.Key
@@ -313,7 +315,7 @@ func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers
 		return err
 	}
 
-	blocking, err := o.entriesOf(ctx, tx, keysOf(page), false)
+	blocking, err := o.entriesOf(ctx, tx, KeysOf(page), false)
 
 	counts := make(map[string]int64)
 	for _, e := range blocking {

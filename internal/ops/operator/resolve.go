@@ -26,7 +26,7 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 		}
 
 		waiting := slices.DeleteFunc(entries, func(e Entry) bool { return !locked[e.Key] || !e.DeadAt.IsZero() || !e.ProcessedAt.IsZero() })
-		if err := c.Abandon(ctx, keysOfEntries(waiting)); err != nil {
+		if err := c.Abandon(ctx, KeysOfEntries(waiting)); err != nil {
 			return 0, err
 		}
 
@@ -218,7 +218,7 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			}
 		}
 
-		if err := c.Abandon(ctx, keysOfEntries(erased)); err != nil {
+		if err := c.Abandon(ctx, KeysOfEntries(erased)); err != nil {
 			return 0, err
 		}
 
@@ -235,7 +235,7 @@ func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visite
 			return 0, err
 		}
 
-		return len(erased), restorePlaceholders(ctx, c.Tx, keysOfEntries(erased), links)
+		return len(erased), restorePlaceholders(ctx, c.Tx, KeysOfEntries(erased), links)
 	})
 
 	return n, left, err

@@ -210,11 +210,8 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 
 		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
 			found, err = p.upkeep.DB.Upkeep.ScanExpiredByTime(ctx, tx, table, p.cutoff, from, maxPurged)
-			for _, position := range found {
-				keys = append(keys, position.Key)
-			}
 
-			return keys, err
+			return operator.KeysOf(found), err
 		})
 		if err != nil {
 			return err
@@ -286,13 +283,8 @@ func (u *Upkeep) archiveAndDelete(
 		return 0, err
 	}
 
-	keys := make([]identity.Key, len(entries))
-	for i, e := range entries {
-		keys[i] = e.Key
-	}
-
 	err = shard.Within(ctx, purgeLimits, func(tx *store.Tx) (err error) {
-		n, err = remove(tx, keys)
+		n, err = remove(tx, operator.KeysOfEntries(entries))
 
 		return err
 	})
@@ -332,7 +324,7 @@ func (u *Upkeep) discardDead(ctx context.Context) error {
 }
 
 func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
-	var from store.Position // it goes on from there, since an archive may leave some
+	var from store.Position // each batch continues there, because some dead letters may stay
 
 	for {
 		var (
@@ -341,7 +333,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			dead   []store.Position
 		)
 
-		_, err := u.archiveAndDelete(ctx, shard, func(tx *store.Tx) (keys []identity.Key, err error) {
+		_, err := u.archiveAndDelete(ctx, shard, func(tx *store.Tx) ([]identity.Key, error) {
 			now, err := u.DB.Upkeep.Clock(ctx, tx)
 			if err != nil {
 				return nil, err
@@ -351,15 +343,13 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			dead, err = operator.For(u.DB).Page(ctx, tx, operator.DeadLetters, from, maxDead)
 			dead = slices.DeleteFunc(dead, func(d store.Position) bool { return d.At >= before })
 
-			for _, d := range dead {
-				keys = append(keys, d.Key)
-			}
-
-			if err != nil || len(keys) == 0 {
+			if err != nil || len(dead) == 0 {
 				return nil, err
 			}
 
-			return u.withoutBlocking(ctx, tx, keys)
+			entries, err := operator.For(u.DB).Entries(ctx, tx, operator.KeysOf(dead), false)
+
+			return operator.KeysOfEntries(slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })), err
 		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
 			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", u.DeadLetterRetention)}
 			n, err := operator.For(u.DB).DiscardOlder(ctx, tx, keys, before, wire.Expired, why)
@@ -374,17 +364,6 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 		store.Sleep(ctx, rest(time.Since(start), minPurgingShare))
 	}
-}
-
-func (u *Upkeep) withoutBlocking(ctx context.Context, tx *store.Tx, dead []identity.Key) (keys []identity.Key, err error) {
-	entries, err := operator.For(u.DB).Entries(ctx, tx, dead, false)
-	for _, e := range entries {
-		if !e.Blocking {
-			keys = append(keys, e.Key)
-		}
-	}
-
-	return keys, err
 }
 
 const (
