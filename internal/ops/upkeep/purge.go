@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,20 +79,15 @@ func cutoff(now store.Time, age time.Duration) store.Time {
 // purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips partitions
 // that will be dropped as a whole.
 func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
-	var deleted atomic.Int64
-
-	defer func() {
-		if rows = deleted.Load(); rows > 0 {
-			u.Purged(context.WithoutCancel(ctx), rows)
-		}
-	}()
-
 	shards, err := u.DB.Shards(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	var group errgroup.Group // in parallel, so that purging scales with the shards
+	var (
+		group   errgroup.Group // in parallel, so that purging scales with the shards
+		deleted atomic.Int64
+	)
 
 	for _, shard := range shards {
 		p := &purging{upkeep: u, shard: shard, began: time.Now(), interval: interval, rows: &deleted}
@@ -102,7 +98,11 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 
 	err = group.Wait()
 
-	return deleted.Load(), err
+	if rows = deleted.Load(); rows > 0 {
+		u.Purged(context.WithoutCancel(ctx), rows)
+	}
+
+	return rows, err
 }
 
 func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (err error) {
@@ -168,7 +168,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 			return err
 		}
 
-		if read > 0 { // otherwise there is no last one
+		if read > 0 { // otherwise there is no last key
 			p.reportProgress(last)
 		}
 
@@ -236,11 +236,7 @@ func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identit
 	})
 	p.rows.Add(rows)
 
-	share := p.upkeep.PurgingShare
-	if share == 0 {
-		share = defaultShare(time.Since(p.began), p.interval)
-	}
-
+	share := cmp.Or(p.upkeep.PurgingShare, defaultShare(time.Since(p.began), p.interval))
 	store.Sleep(ctx, rest(time.Since(start), share))
 
 	return err

@@ -39,7 +39,7 @@ type Upkeep struct {
 	archiving sync.Mutex // held while Archive runs, since purging and dead letters have goroutines of their own
 	reporting sync.Mutex // held while Purging runs, since shards are purged in parallel
 
-	// Beside runs in every process while Run does, and Leading while the process has the lease. Both may be nil.
+	// Beside runs in every process while Run does, and Leading while the process has the lease. Run needs both.
 	Beside, Leading func(ctx context.Context)
 
 	// The functions below are told what happened. None is nil.
@@ -93,9 +93,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	var beside sync.WaitGroup
 	defer beside.Wait()
 
-	if u.Beside != nil {
-		beside.Go(func() { u.Beside(ctx) })
-	}
+	beside.Go(func() { u.Beside(ctx) })
 
 	owner := identity.Key(uuid.New()) // of the lease
 	failing := false                  // to reach the database, which is logged once
@@ -156,9 +154,7 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 		duties.Go(func() { u.do(leading, d) })
 	}
 
-	if u.Leading != nil {
-		duties.Go(func() { u.Leading(leading) })
-	}
+	duties.Go(func() { u.Leading(leading) })
 
 	err := u.renewUntilLost(ctx, owner)
 	stop()
