@@ -146,11 +146,7 @@ func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused
 		return nil, nil, err
 	}
 
-	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		paused, err = operator.For(d.DB).Paused(ctx, tx)
-
-		return err
-	})
+	paused, err = store.Query(ctx, d.DB, func(tx *store.Tx) ([]string, error) { return operator.For(d.DB).Paused(ctx, tx) })
 
 	return overdue, paused, err
 }
@@ -210,22 +206,20 @@ func (d Doctor) probeLease(ctx context.Context) error {
 	})
 }
 
-func (d Doctor) checkUpkeep(ctx context.Context) (findings []Finding, err error) {
-	err = d.DB.Read(ctx, func(tx *store.Tx) error {
+func (d Doctor) checkUpkeep(ctx context.Context) ([]Finding, error) {
+	return store.Query(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) {
 		now, err := d.DB.Upkeep.Clock(ctx, tx)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		duties, err := d.DB.Upkeep.Duties(ctx, tx)
-		if err == nil {
-			findings = judgeUpkeep(duties, now.Time(), d.Retention > 0)
+		if err != nil {
+			return nil, err
 		}
 
-		return err
+		return judgeUpkeep(duties, now.Time(), d.Retention > 0), nil
 	})
-
-	return findings, err
 }
 
 // judgeUpkeep goes by the recorded passes, because the upkeep may run in another process with other options.
@@ -265,19 +259,13 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 }
 
 // CheckOutbox reports outbox tables whose messages are no longer forwarded.
-func (d Doctor) CheckOutbox(ctx context.Context) (findings []Finding, err error) {
+func (d Doctor) CheckOutbox(ctx context.Context) ([]Finding, error) {
 	diagnostics, ok := d.Diagnostics.(store.OutboxDiagnostics)
 	if !ok {
 		return nil, nil
 	}
 
-	err = d.DB.Read(ctx, func(tx *store.Tx) (err error) {
-		findings, err = diagnostics.OutboxRisks(ctx, tx)
-
-		return err
-	})
-
-	return findings, err
+	return store.Query(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) { return diagnostics.OutboxRisks(ctx, tx) })
 }
 
 func (d Doctor) checkShardKeys(ctx context.Context) ([]Finding, error) {

@@ -240,15 +240,12 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 		}
 	}
 
-	var unfinished []store.Position
-
-	err := to.Read(ctx, func(tx *store.Tx) (err error) {
-		unfinished, err = For(to).Page(ctx, tx, Unprocessed, store.Position{}, 1)
-		if err == nil && len(unfinished) == 0 {
-			unfinished, err = For(to).Page(ctx, tx, DeadLetters, store.Position{}, 1)
+	unfinished, err := store.Query(ctx, to, func(tx *store.Tx) ([]store.Position, error) {
+		if page, err := For(to).Page(ctx, tx, Unprocessed, store.Position{}, 1); err != nil || len(page) > 0 {
+			return page, err
 		}
 
-		return err
+		return For(to).Page(ctx, tx, DeadLetters, store.Position{}, 1)
 	})
 	if err != nil {
 		return err

@@ -133,13 +133,9 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 
 // forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its outputs.
 func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
-	var placeholders []identity.Key
-
-	err := shard.Read(ctx, func(tx *store.Tx) error {
-		placeholders = nil
-
+	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) (found []identity.Key, err error) {
 		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {
-			return err
+			return nil, err
 		}
 
 		links, err := tx.ReadLinks(ctx, key)
@@ -151,15 +147,15 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 			// The placeholder may have been deleted, and an old process may have recorded the event since.
 			writer, _, err := tx.PlaceholderOf(ctx, l.To)
 			if err != nil {
-				return err
+				return nil, err
 			}
 
 			if writer == key {
-				placeholders = append(placeholders, l.To)
+				found = append(found, l.To)
 			}
 		}
 
-		return err
+		return found, err
 	})
 
 	for i := 0; i < len(placeholders) && err == nil; i++ {
