@@ -71,13 +71,10 @@ func (f Filter) matchesID(id string) bool {
 	return slices.Contains(spellings[:], identity.Printable(id))
 }
 
-// List calls yield for each event that matches, until yield returns false.
+// List calls yield for each event that matches, until yield returns false. It reads the shortest listing that contains all of them.
 func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) error {
-	return o.listCandidates(ctx, f, func(e Entry) bool { return !f.matches(e) || yield(e) })
-}
+	each := func(e Entry) bool { return !f.matches(e) || yield(e) }
 
-// listCandidates reads the shortest listing that contains all matching events.
-func (o *Operator) listCandidates(ctx context.Context, f Filter, each func(Entry) bool) error {
 	var (
 		entries []Entry
 		err     error

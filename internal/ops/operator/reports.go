@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"maps"
 	"slices"
 	"time"
 
@@ -165,23 +164,21 @@ func (o *Operator) plainEntriesOf(ctx context.Context, tx *store.Tx, keys []iden
 		return nil, nil
 	}
 
-	place := placesOf(keys)
-	entries, err := o.Entries(ctx, tx, slices.Collect(maps.Keys(place)), messages) // each once
-	sortByPlace(entries, place)
+	distinct := slices.Compact(slices.SortedFunc(slices.Values(keys), identity.Key.Compare))
+
+	entries, err := o.Entries(ctx, tx, distinct, messages)
+	sortLike(keys, entries)
 
 	return entries, err
 }
 
-func placesOf(keys []identity.Key) map[identity.Key]int {
+// sortLike puts entries into the order of their keys.
+func sortLike(keys []identity.Key, entries []Entry) {
 	place := make(map[identity.Key]int, len(keys))
 	for i, key := range keys {
 		place[key] = i
 	}
 
-	return place
-}
-
-func sortByPlace(entries []Entry, place map[identity.Key]int) {
 	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(place[a.Key], place[b.Key]) })
 }
 

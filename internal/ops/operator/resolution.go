@@ -131,19 +131,15 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	return []wire.Resolution{earlier, r}
 }
 
-// encodeResolution escapes as little as possible, so that a search finds the last error's text.
-func encodeResolution(r wire.Resolution) []byte {
+// stepOf returns the step that stores a resolution. It escapes as little as possible, so that a search finds the last error's text.
+func stepOf(r wire.Resolution) store.Step {
 	var encoded bytes.Buffer
 
 	encoder := json.NewEncoder(&encoded)
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(r) // cannot fail before the year 10000
 
-	return encoded.Bytes()
-}
-
-func stepOf(r wire.Resolution) store.Step {
-	return store.Step{Name: fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)), Result: encodeResolution(r)}
+	return store.Step{Name: fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)), Result: encoded.Bytes()}
 }
 
 // recordEdit records an edit of an event's payload, and returns its time.

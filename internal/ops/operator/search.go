@@ -242,7 +242,7 @@ func (o *Operator) find(ctx context.Context, keys []identity.Key, read func(tx *
 
 		return entries, o.addBlockages(ctx, tx, entries)
 	})
-	sortByPlace(entries, placesOf(keys))
+	sortLike(keys, entries)
 
 	return entries, err
 }
