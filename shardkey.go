@@ -40,18 +40,6 @@ func WithShardKey[K int64 | string](fn func(*message.Message) (K, error)) Option
 	})
 }
 
-// withShardKey makes identify add the event's shard key.
-func (c *config) withShardKey(identify identifyFunc) identifyFunc {
-	return func(msg *message.Message) (store.Event, error) {
-		event, err := identify(msg)
-		if err == nil {
-			err = c.setShardKey(&event, msg)
-		}
-
-		return event, err
-	}
-}
-
 // setShardKey does nothing without WithShardKey.
 func (c *config) setShardKey(event *store.Event, msg *message.Message) error {
 	if c.shardKey == nil {
