@@ -172,7 +172,7 @@ func (o *Operator) plainEntriesOf(ctx context.Context, tx *store.Tx, keys []iden
 	return entries, err
 }
 
-// sortLike puts entries into the order of their keys.
+// sortLike sorts entries by the place of their key in keys.
 func sortLike(keys []identity.Key, entries []Entry) {
 	place := make(map[identity.Key]int, len(keys))
 	for i, key := range keys {
@@ -267,36 +267,34 @@ func (r *Report) add(part Report) {
 	}
 }
 
-func (o *Operator) reportShard(ctx context.Context) (r Report, err error) {
-	err = o.db.Read(ctx, func(tx *store.Tx) (err error) {
+func (o *Operator) reportShard(ctx context.Context) (Report, error) {
+	return store.Query(ctx, o.db, func(tx *store.Tx) (r Report, err error) {
 		if r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
-			return err
+			return r, err
 		}
 
 		if err = o.countBlockedKeys(ctx, tx, r.Consumers); err != nil {
-			return err
+			return r, err
 		}
 
 		if r.Duties, err = o.db.Upkeep.Duties(ctx, tx); err != nil {
-			return err
+			return r, err
 		}
 
 		if r.Paused, err = o.Paused(ctx, tx); err != nil {
-			return err
+			return r, err
 		}
 
 		if len(r.Paused) > 0 {
 			if r.Pauses, err = o.readPauses(ctx, tx); err != nil {
-				return err
+				return r, err
 			}
 		}
 
 		r.Size, err = o.Size(ctx, tx)
 
-		return err
+		return r, err
 	})
-
-	return r, err
 }
 
 // maxCountedBlocked limits the blocked keys that a report counts.
