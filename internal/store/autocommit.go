@@ -8,49 +8,39 @@ import (
 	"time"
 )
 
-// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. It first runs
-// fn without a transaction, which saves the statements that begin, set up and commit. After any failure it repeats fn in a
-// transaction, and only that transaction's error counts.
+// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. If the driver
+// allows it, Autocommit first runs fn without a transaction, which saves the statements that begin, set up and commit. After any
+// failure it repeats fn in a transaction, and only that transaction's error counts. Later calls keep to transactions until a
+// transaction succeeds within lockWait, because each slow run without a transaction costs a connection.
 //
-// fn must use the context that it gets, and on a server no query with arguments.
+// fn must use the context that it gets, and no query with arguments.
 func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
-	if db.canAutocommit() && db.withoutTx(ctx, lockWait, fn) == nil {
+	if db.mayAutocommit.Load() && db.withoutTx(ctx, lockWait, fn) == nil {
 		return nil
 	}
 
-	return db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
-}
+	start := time.Now()
 
-// canAutocommit reports whether a bare connection will do. A [Proxied] engine has to prepare its session, and MySQL's autocommit
-// may be off. Without prepared statements, only a transaction may keep a pooler from changing the server's connection.
-func (db *DB) canAutocommit() bool {
-	_, proxied := db.Engine.(Proxied)
+	err := db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
+	wentWell := err == nil && time.Since(start) < lockWait
 
-	return !proxied && !db.Settings.Unprepared && db.driver.Load() != nil
+	// Without prepared statements, only a transaction may keep a pooler from changing the server's connection.
+	db.mayAutocommit.Store(wentWell && db.driver.Load().Autocommits && !db.Settings.Unprepared)
+
+	return err
 }
 
 // withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have written an outdated
 // time, or its wait for a standby may have been cancelled.
 func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
-	if db.Engine.OneWriter() {
-		db.writing.Lock()
-		defer db.writing.Unlock()
-	}
-
 	return db.withConnection(ctx, func(conn Connection) error {
-		tx := &Tx{Connection: conn, db: db}
-
 		limited, cancel := context.WithTimeout(ctx, lockWait) // replaces the transaction's lock timeout
 		defer cancel()
-
-		if db.Engine.OneWriter() { // an interrupt does not end its wait, and closing a connection could lose an in-memory database
-			return cmp.Or(fn(ctx, tx), limited.Err())
-		}
 
 		stop := db.interruptIfLate(limited, conn.Conn)
 		defer stop()
 
-		err := fn(limited, tx)
+		err := fn(limited, &Tx{Connection: conn, db: db})
 		if limited.Err() != nil { // the driver's request to cancel could hit the next user's statement
 			db.discard(conn.Conn)
 		}

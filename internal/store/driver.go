@@ -19,6 +19,9 @@ type Driver struct {
 	WaitsForServer bool
 	// ReportsResults means that the driver tells whether a result is open; see [Tx.IfIdle].
 	ReportsResults bool
+	// Autocommits means that [DB.Autocommit] may do without a transaction: each statement is then committed, and the end of
+	// its context ends a wait for a lock. MySQL's autocommit may be off, and nothing ends SQLite's wait.
+	Autocommits bool
 	// SuitsPoolers means that a statement with arguments is safe outside a transaction. lib/pq sends an unnamed statement and
 	// its arguments in two requests, which a pooler may pass to different connections of the server.
 	SuitsPoolers bool

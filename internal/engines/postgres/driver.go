@@ -52,9 +52,9 @@ func (Engine) ClassifyError(err error) store.Meaning {
 func (Engine) DescribeDriver(driverConn any) store.Driver {
 	switch store.PackageOf(driverConn) {
 	case libPQ:
-		return store.Driver{Known: true, WaitsForServer: true}
+		return store.Driver{Known: true, WaitsForServer: true, Autocommits: true}
 	case pgxStdlib:
-		return store.Driver{Known: true, ReportsResults: true, SuitsPoolers: true}
+		return store.Driver{Known: true, ReportsResults: true, Autocommits: true, SuitsPoolers: true}
 	default:
 		return store.Driver{Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
 			"a failover, and each event costs an extra statement; supported drivers are lib/pq and jackc/pgx/v5"}
