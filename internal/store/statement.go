@@ -304,7 +304,7 @@ func (db *DB) prepare(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), prepareTimeout)
 		defer cancel()
 
-		return nil, db.prepareAll(ctx)
+		return nil, db.addPrepared(ctx, nil, db.Engine.Prepared()...)
 	})
 
 	waiting, cancel := context.WithTimeout(ctx, prepareTimeout+lateness)
@@ -317,32 +317,6 @@ func (db *DB) prepare(ctx context.Context) {
 	}
 }
 
-func (db *DB) prepareAll(ctx context.Context) error {
-	if db.prepared.Load() != nil { // by an attempt that has just ended
-		return nil
-	}
-
-	stmts := make(map[string]*sql.Stmt)
-
-	for _, statement := range db.Engine.Prepared() {
-		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
-		if err != nil {
-			closeStatements(stmts)
-
-			return err
-		}
-
-		stmts[statement] = stmt
-	}
-
-	db.prepared.Store(&stmts)
-
-	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must not.
-	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, stmts)
-
-	return nil
-}
-
 // prepareAlso adds a statement that only some servers accept. Until that has succeeded, the statement runs unprepared.
 func (db *DB) prepareAlso(ctx context.Context, statement string) {
 	before := db.prepared.Load()
@@ -353,19 +327,43 @@ func (db *DB) prepareAlso(ctx context.Context, statement string) {
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 
-	stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
-	if err != nil {
-		return
+	_ = db.addPrepared(ctx, before, statement)
+}
+
+// addPrepared prepares statements, and adds them to before, which may be nil. It does nothing if another call has replaced before.
+func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, statements ...string) error {
+	if db.prepared.Load() != before {
+		return nil
 	}
 
-	added, all := map[string]*sql.Stmt{statement: stmt}, maps.Clone(*before)
-	if all[statement] = stmt; !db.prepared.CompareAndSwap(before, &all) {
+	added := make(map[string]*sql.Stmt)
+
+	for _, statement := range statements {
+		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
+		if err != nil {
+			closeStatements(added)
+
+			return err
+		}
+
+		added[statement] = stmt
+	}
+
+	all := maps.Clone(added)
+	if before != nil {
+		maps.Copy(all, *before)
+	}
+
+	if !db.prepared.CompareAndSwap(before, &all) {
 		closeStatements(added)
 
-		return
+		return nil
 	}
 
+	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must not.
 	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, added)
+
+	return nil
 }
 
 func closeStatements(stmts map[string]*sql.Stmt) {
