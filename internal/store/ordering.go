@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"crypto/sha256"
-	"database/sql"
 	"encoding/binary"
 	"fmt"
 
@@ -75,31 +74,19 @@ func (db *DB) PrepareClaim(ctx context.Context, order []OrderingKey, shardKey Sh
 }
 
 // FindHeld returns the held keys among order. It runs outside a transaction, which saves round trips.
-func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardKey) (held HeldKeys, err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("%w: %w", errNoTransaction, db.explain(err))
-		}
-	}()
+func (db *DB) FindHeld(ctx context.Context, order []OrderingKey, shardKey ShardKey) (HeldKeys, error) {
+	var held []OrderingKey
 
 	query, err := db.Ledger.HeldQuery(order, shardKey)
+	if err == nil {
+		err = db.Pool.SelectContext(ctx, &held, db.fill(query))
+	}
+
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", errNoTransaction, db.explain(err))
 	}
 
-	rows, err := db.Pool.QueryContext(ctx, db.fill(query))
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-
-	for held = make(HeldKeys); rows.Next(); {
-		if err := held.scan(rows); err != nil {
-			return nil, err
-		}
-	}
-
-	return held, rows.Err()
+	return setOf(held), nil
 }
 
 // FindHeld returns the held keys among order, as the transaction sees them.
@@ -109,18 +96,18 @@ func (tx *Tx) FindHeld(ctx context.Context, order []OrderingKey) (HeldKeys, erro
 		return nil, err
 	}
 
-	held := make(HeldKeys)
+	held, err := Rows(ctx, tx, ScanValue[OrderingKey], query)
 
-	return held, tx.Each(ctx, held.scan, query)
+	return setOf(held), err
 }
 
-func (h HeldKeys) scan(rows *sql.Rows) error {
-	var key OrderingKey
+func setOf(keys []OrderingKey) HeldKeys {
+	held := make(HeldKeys)
+	for _, key := range keys {
+		held[key] = true
+	}
 
-	err := rows.Scan(&key)
-	h[key] = true
-
-	return err
+	return held
 }
 
 // JoinOrderingKeys returns the keys as comma-separated SQL literals.

@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -312,10 +313,10 @@ func (db *DB) FindOnSeveralShards(ctx context.Context) (doubled []identity.Key, 
 		return nil, err
 	}
 
-	byShard, err := Gather(ctx, db, func(tx *Tx) ([]Sightings, error) {
+	recorded, err := Gather(ctx, db, func(tx *Tx) ([]identity.Key, error) {
 		found, err := db.Ledger.Processed(ctx, tx, sample)
 
-		return []Sightings{found}, err
+		return slices.Collect(maps.Keys(found)), err
 	})
 	if err != nil {
 		return nil, err
@@ -323,11 +324,9 @@ func (db *DB) FindOnSeveralShards(ctx context.Context) (doubled []identity.Key, 
 
 	records := make(map[identity.Key]int)
 
-	for _, found := range byShard {
-		for key := range found {
-			if records[key]++; records[key] == 2 {
-				doubled = append(doubled, key)
-			}
+	for _, key := range recorded {
+		if records[key]++; records[key] == 2 {
+			doubled = append(doubled, key)
 		}
 	}
 

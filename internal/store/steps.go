@@ -142,14 +142,8 @@ func (k *StepKeeper) Close() {
 }
 
 // ReadSteps returns the kept results of an event, in a transaction of its own. It waits for the end of an outage.
-func (db *DB) ReadSteps(ctx context.Context, event Event) (kept []Step, err error) {
-	err = db.readEvent(ctx, event, func(tx *Tx) (err error) {
-		kept, err = db.Ledger.Steps(ctx, tx, event.Key)
-
-		return err
-	})
-
-	return kept, err
+func (db *DB) ReadSteps(ctx context.Context, event Event) ([]Step, error) {
+	return queryEvent(ctx, db, event, func(tx *Tx) ([]Step, error) { return db.Ledger.Steps(ctx, tx, event.Key) })
 }
 
 // ReadStepsBeside is ReadSteps for a caller that is in a transaction, and needs a second connection as a [StepKeeper] does. In the
