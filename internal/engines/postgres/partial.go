@@ -19,15 +19,10 @@ func (Engine) EnsureStamp(ctx context.Context, tx *store.Tx) (err error) {
 }
 
 // MayHaveEnded reads the status that the server has sent with its last answer.
-func (Engine) MayHaveEnded(tx *store.Tx) (ended bool) {
-	_ = tx.OnConn(func(driverConn any) error { // a closed connection tells nothing
-		status := statusOf(driverConn)
-		ended = status != nil && status() == idle
+func (Engine) MayHaveEnded(tx *store.Tx) bool {
+	status, _ := readStatus(tx) // a closed connection tells nothing
 
-		return nil
-	})
-
-	return ended
+	return status == idle
 }
 
 // IsClaimedBy recognises the row by its xmin.

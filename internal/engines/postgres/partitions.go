@@ -67,23 +67,18 @@ func is(ctx context.Context, tx *store.Tx, r store.Range, question string, args 
 }
 
 // Partitions asks the catalog, and keeps others from dropping partitions until the transaction ends.
-func (Engine) Partitions(ctx context.Context, tx *store.Tx) (partitions []store.Partition, err error) {
+func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, error) {
 	if err := do(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
 		return nil, err
 	}
 
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		var (
-			p        store.Partition
-			from, to sql.NullString
-		)
+	return store.Rows(ctx, tx, func(rows *sql.Rows, p *store.Partition) error {
+		var from, to sql.NullString
 
 		err := rows.Scan(&p.Name, &from, &to, &p.Rows, &p.Bytes)
 		if p.Bounded = from.Valid && to.Valid; p.Bounded && err == nil {
 			err = errors.Join(p.From.Scan(from.String), p.To.Scan(to.String))
 		}
-
-		partitions = append(partitions, p)
 
 		return err
 	}, `SELECT c.relname, substring(b.bound FROM 'FROM [(]''([^'']*)''[)]'), substring(b.bound FROM 'TO [(]''([^'']*)''[)]'),
@@ -92,8 +87,6 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) (partitions []store.
 			LATERAL (SELECT pg_catalog.pg_get_expr(c.relpartbound, c.oid) AS bound) AS b
 		WHERE i.inhparent = '{ledger}'::regclass AND b.bound IS NOT NULL -- or it was dropped just now
 		ORDER BY b.bound = 'DEFAULT', b.bound`)
-
-	return partitions, err
 }
 
 // Describe reads a partition through the ledger, since only the owner may read it directly. For a period, it uses the small index.
@@ -360,7 +353,7 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	}
 }
 
-// missingOf returns the ranges without a partition. Those of which the default one has an event, which came from the future, get none.
+// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it, which came from the future.
 func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
 	args := lists(ranges, 3, func(r store.Range) []string {
 		return []string{tx.Tables.Partition(r.Name).String(), r.From.String(), r.To.String()}
@@ -372,20 +365,18 @@ func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing
 		return nil, err
 	}
 
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		var n int
-
-		err := rows.Scan(&n)
-		if err == nil {
-			missing = append(missing, ranges[n-1])
-		}
-
-		return err
-	}, fillRange(tx.Tables, store.Range{}, `SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
+	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillRange(tx.Tables, store.Range{}, `SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
 		WHERE to_regclass(r.name) IS NULL AND (SELECT true FROM ONLY {default} AS d WHERE d.key >= r.first AND d.key < r.next LIMIT 1) IS NULL
 		ORDER BY r.n`), args...)
+	if err != nil {
+		return nil, err
+	}
 
-	return missing, err
+	for _, n := range numbers {
+		missing = append(missing, ranges[n-1])
+	}
+
+	return missing, nil
 }
 
 // outside is the condition that a key is in none of these ranges, which are in order. Adjacent ones are joined.
