@@ -3,9 +3,9 @@ package sqlite
 import (
 	"context"
 	"embed"
-	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -60,20 +60,13 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 
 // ProbeWrites does not wait for another writer, which proves that writing works.
 func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
-	before, err := busyTimeout(ctx, tx)
-	if err != nil {
-		return err
-	}
+	return e.LimitLockWait(ctx, tx, time.Millisecond, func() error {
+		if err := tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`); e.ClassifyError(err) != store.Conflict {
+			return err
+		}
 
-	if err = setBusyTimeout(ctx, tx, 1); err == nil {
-		err = tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
-	}
-
-	if e.ClassifyError(err) == store.Conflict {
-		err = nil
-	}
-
-	return errors.Join(err, setBusyTimeout(context.WithoutCancel(ctx), tx, before))
+		return nil
+	})
 }
 
 // Inboxes looks for tables with a side table for the upkeep, in the main database.

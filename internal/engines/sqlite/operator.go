@@ -135,15 +135,11 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 // Counts reads the ledger, which is stored in the order of its keys, and the index of events without a time.
 func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
 	for i, s := range spans {
-		err := tx.Each(ctx, func(rows *sql.Rows) error {
-			var (
-				c    = operator.Count{Span: i, Timed: true}
-				last identity.Key
-			)
+		timed, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
+			var last identity.Key
 
 			err := rows.Scan(&c.Consumer, &c.Events, &last)
-			c.Last = store.Time(last.Time().UnixMicro())
-			counts = append(counts, c)
+			c.Span, c.Timed, c.Last = i, true, store.Time(last.Time().UnixMicro())
 
 			return err
 		}, `SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
@@ -152,18 +148,18 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 			return nil, err
 		}
 
-		err = tx.Each(ctx, func(rows *sql.Rows) error {
-			c := operator.Count{Span: i}
-			err := rows.Scan(&c.Consumer, &c.Events, &c.Last)
-			counts = append(counts, c)
+		untimed, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
+			c.Span = i
 
-			return err
+			return rows.Scan(&c.Consumer, &c.Events, &c.Last)
 		}, `SELECT l.consumer, count(*), max({ms:processed_at}) * 1000 FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
 				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch') AND processed_at < `+moment+`
 				ORDER BY processed_at, key LIMIT ?3) AS l GROUP BY l.consumer`, int64(s.From), int64(s.To), limit)
 		if err != nil {
 			return nil, err
 		}
+
+		counts = append(append(counts, timed...), untimed...)
 	}
 
 	return counts, nil
