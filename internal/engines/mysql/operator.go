@@ -74,16 +74,20 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
+	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
+}
+
+// insertStep runs a statement that inserts a result. It is no error if the step already has a result.
+func (e Engine) insertStep(ctx context.Context, tx *store.Tx, result []byte, insert string, args ...any) error {
 	if err := e.fits(ctx, tx, result); err != nil {
 		return err
 	}
 
-	err := tx.Run(ctx, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
-	if number(err) == duplicate {
-		err = nil
+	if err := tx.Run(ctx, insert, args...); number(err) != duplicate {
+		return err
 	}
 
-	return err
+	return nil
 }
 
 // Forget deletes everything about an event, its steps only if wanted.

@@ -158,21 +158,12 @@ func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]s
 
 // KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
 func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	if err := e.fits(ctx, tx, result); err != nil {
-		return err
-	}
-
 	values := `VALUES (?, ?, ?, ?)`
 	if tx.ShardKey == nil {
 		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
 	}
 
-	err := tx.Run(ctx, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
-	if number(err) == duplicate {
-		return nil
-	}
-
-	return err
+	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
 }
 
 // Fetch also reads the shard keys of the messages.
