@@ -56,8 +56,9 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	case pgxStdlib:
 		return store.Driver{Known: true, ReportsResults: true, Autocommits: true, SuitsPoolers: true}
 	default:
-		return store.Driver{Autocommits: true, Weakness: "timeouts may not interrupt a statement on a silent server, read-only connections may survive " +
-			"a failover, and each event costs an extra statement; supported drivers are lib/pq and jackc/pgx/v5"}
+		return store.Driver{Autocommits: true, Weakness: "timeouts may not interrupt a statement on a silent server, " +
+			"read-only connections may survive a failover, and each event costs an extra statement; " +
+			"supported drivers are lib/pq and jackc/pgx/v5"}
 	}
 }
 

@@ -353,7 +353,8 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	}
 }
 
-// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it, which came from the future.
+// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it, which came
+// from the future.
 func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
 	args := lists(ranges, 3, func(r store.Range) []string {
 		return []string{tx.Tables.Partition(r.Name).String(), r.From.String(), r.To.String()}
@@ -365,7 +366,8 @@ func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing
 		return nil, err
 	}
 
-	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillRange(tx.Tables, store.Range{}, `SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
+	numbers, err := store.Rows(ctx, tx, store.ScanValue[int], fillRange(tx.Tables, store.Range{},
+		`SELECT r.n FROM unnest($1::text[], $2::uuid[], $3::uuid[]) WITH ORDINALITY AS r (name, first, next, n)
 		WHERE to_regclass(r.name) IS NULL AND (SELECT true FROM ONLY {default} AS d WHERE d.key >= r.first AND d.key < r.next LIMIT 1) IS NULL
 		ORDER BY r.n`), args...)
 	if err != nil {
