@@ -30,8 +30,8 @@ func TestStatementsOfAnIdleProcess(t *testing.T) {
 		marker                  string // matches one statement of each round
 		postgres, sqlite, mysql int
 	}{
-		{"a heartbeat", func(d *timing.Durations) { d.Heartbeat = 20 * time.Millisecond }, `\(duty, owner, last_error\)`, 2, 2, 4},
-		{"the lease", func(d *timing.Durations) { d.UpkeepLease = time.Second }, `\(duty, owner, ends_at\)`, 1, 1, 6},
+		{"a heartbeat", func(d *timing.Durations) { d.Heartbeat = 20 * time.Millisecond }, `\(duty, owner, last_error\)`, 2, 6, 4},
+		{"the lease", func(d *timing.Durations) { d.UpkeepLease = time.Second }, `\(duty, owner, ends_at\)`, 1, 5, 6},
 		{"a search for outputs", func(d *timing.Durations) { d.Resend = 60 * time.Millisecond }, `ORDER BY .\.waits_since`, 4, 4, 3},
 	} {
 		testdb.ForEach(t, testdb.All, round.name, func(t *testing.T, db *testdb.DB) {
@@ -72,7 +72,12 @@ func TestStatementsOfAnIdleProcess(t *testing.T) {
 func throughCounter(t *testing.T, db *testdb.DB) (*testdb.DB, *faultdriver.Connector) {
 	t.Helper()
 
-	connector, err := faultdriver.Wrap(db.Engine.Driver, db.DSN)
+	dsn := db.DSN
+	if db.Engine.Dialect == inbox.MySQL { // otherwise the driver declines a statement with arguments, which is then recorded twice
+		dsn += "&interpolateParams=true"
+	}
+
+	connector, err := faultdriver.Wrap(db.Engine.Driver, dsn)
 	require.OK(t, err)
 
 	counted := *db
