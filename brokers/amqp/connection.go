@@ -43,11 +43,7 @@ type dialing struct {
 // newConnection does not connect yet.
 func newConnection(config wmamqp.ConnectionConfig, set settings, logger watermill.LoggerAdapter) (*connection, error) {
 	config.AmqpConfig = reusable(config) // a copy, for the options to change
-
-	if err := set.ConfigureClient(config.AmqpConfig); err != nil {
-		return nil, err
-	}
-
+	set.ConfigureClient(config.AmqpConfig)
 	config.AmqpConfig = reusable(config) // the options may have added credentials
 
 	nodes, err := parseNodes(config.AmqpURI, config.AmqpConfig.TLSClientConfig != nil)

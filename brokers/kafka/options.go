@@ -86,10 +86,7 @@ func WithClientConfig(fn func(*sarama.Config)) ClientOption {
 
 func configureClient(config *sarama.Config, set settings) error {
 	tlsBefore := config.Net.TLS.Config
-
-	if err := set.ConfigureClient(config); err != nil {
-		return err
-	}
+	set.ConfigureClient(config)
 
 	if config.Net.TLS.Config != tlsBefore && config.Net.TLS.Config != nil && !config.Net.TLS.Enable {
 		return errors.New("WithClientConfig: Net.TLS.Config is set without Net.TLS.Enable, which would leave the connection unencrypted")

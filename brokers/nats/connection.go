@@ -36,7 +36,7 @@ var errDisconnected = errors.New("not connected to a server")
 
 // connect returns a connection that reconnects without limit, unless an option sets MaxReconnects. It also keeps trying
 // while the server refuses its credentials, as during a rotation. The client options are applied in order, after opts.
-func connect(servers string, opts []nats.Option, client []func(*nats.Options)) (*nats.Conn, error) {
+func connect(servers string, opts []nats.Option, client ...func(*nats.Options)) (*nats.Conn, error) {
 	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
 	for _, configure := range client {
 		opts = append(opts, func(o *nats.Options) error { configure(o); return nil })

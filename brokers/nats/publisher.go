@@ -42,7 +42,7 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, fmt.Errorf("nats: %w", err)
 	}
 
-	conn, err := connect(url, presetOptions(), set.Client)
+	conn, err := connect(url, presetOptions(), set.ConfigureClient)
 	if err != nil {
 		return nil, fmt.Errorf("nats: %w", err)
 	}

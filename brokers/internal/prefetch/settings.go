@@ -68,7 +68,7 @@ func (s *Settings) SetOrderingKey(fn OrderingKey) error {
 type Config[C any] struct {
 	Settings
 	Logger watermill.LoggerAdapter // nil: not set
-	Client []func(*C)
+	client []func(*C)
 }
 
 // SetLogger implements WithLogger.
@@ -82,22 +82,20 @@ func (c *Config[C]) SetLogger(logger watermill.LoggerAdapter) error {
 	return nil
 }
 
-// AddClientConfig implements WithClientConfig. [Config.ConfigureClient] refuses a nil fn.
+// AddClientConfig implements WithClientConfig.
 func (c *Config[C]) AddClientConfig(fn func(*C)) error {
-	c.Client = append(c.Client, fn)
+	if fn == nil {
+		return errors.New("WithClientConfig: the function is nil")
+	}
+
+	c.client = append(c.client, fn)
 
 	return nil
 }
 
 // ConfigureClient calls the functions from WithClientConfig, in order.
-func (c *Config[C]) ConfigureClient(client *C) error {
-	for _, configure := range c.Client {
-		if configure == nil {
-			return errors.New("WithClientConfig: the function is nil")
-		}
-
+func (c *Config[C]) ConfigureClient(client *C) {
+	for _, configure := range c.client {
 		configure(client)
 	}
-
-	return nil
 }
