@@ -58,9 +58,8 @@ type Entry struct {
 	delivery Delivery
 
 	// guarded by Subscription.mu once the entry is in the window
-	key     string
-	arrival uint64 // order in the source
-	number  uint64 // in source.progress
+	key    string
+	number uint64 // in the order of arrival at the source, from 0
 
 	message     *message.Message // this and the next two are owned by the dispatcher while running
 	err         error            // of Unmarshal

@@ -154,7 +154,7 @@ func (src *Source) removeEntries(which func(*Entry) bool) (taken []*Entry) {
 
 // returnAll returns messages in the order of their delivery, for brokers that preserve it.
 func returnAll(entries []*Entry) {
-	slices.SortFunc(entries, func(a, b *Entry) int { return cmp.Compare(a.arrival, b.arrival) })
+	slices.SortFunc(entries, func(a, b *Entry) int { return cmp.Compare(a.number, b.number) })
 
 	for _, e := range entries {
 		if e.failed {

@@ -13,12 +13,8 @@ type offset struct {
 	finished bool
 }
 
-// add adds a delivery and returns its number.
-func (p *progress) add(next int64) uint64 {
-	p.offsets = append(p.offsets, offset{next: next})
-
-	return p.first + uint64(len(p.offsets)) - 1
-}
+// add adds the delivery with the next number. The first delivery has the number 0.
+func (p *progress) add(next int64) { p.offsets = append(p.offsets, offset{next: next}) }
 
 // finish records that a delivery is finished. If more deliveries from the beginning are now finished without a gap, it
 // returns true and the offset after the last of them.

@@ -27,9 +27,8 @@ type Source struct {
 	// guarded by Subscription.mu
 	progress progress
 	arrivals uint64
-	used     int // entries in the window
-	running  int // entries that are running or settling
-	entries  map[*Entry]struct{}
+	running  int                 // entries that are running or settling
+	entries  map[*Entry]struct{} // in the window
 	stopping bool
 }
 
@@ -62,7 +61,7 @@ func (s *Subscription) Open(opts ...SourceOptions) []*Source {
 func (s *Subscription) resize() {
 	used := make([]int, 0, len(s.sources))
 	for src := range s.sources {
-		used = append(used, src.used)
+		used = append(used, len(src.entries))
 	}
 
 	s.window.resize(len(s.sources), used)
@@ -96,20 +95,20 @@ func (src *Source) Offer(e *Entry) bool {
 	}
 
 	tooFar := src.opts.Mark != nil && src.progress.distance() >= s.opts.Distance
-	if (tooFar || !s.window.room(src.used)) && !s.keys.isAwaited(e) {
+	if (tooFar || !s.window.room(len(src.entries))) && !s.keys.isAwaited(e) {
 		s.blocked[src] = struct{}{}
 
 		return false
 	}
 
 	if src.opts.Mark != nil {
-		e.number = src.progress.add(e.delivery.Next)
+		src.progress.add(e.delivery.Next)
 	}
 
+	e.number = src.arrivals
 	src.arrivals++
-	e.arrival = src.arrivals
+	s.window.take(len(src.entries))
 	src.entries[e] = struct{}{}
-	s.window.take(&src.used)
 
 	if s.keys.add(e) {
 		s.schedule(e)

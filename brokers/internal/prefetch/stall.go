@@ -14,7 +14,7 @@ func (s *Subscription) noteFailure(e *Entry) error {
 		return nil
 	}
 
-	if q.failures++; s.warnedOfStall || len(q.entries) == 1 || s.window.room(e.source.used) {
+	if q.failures++; s.warnedOfStall || len(q.entries) == 1 || s.window.room(len(e.source.entries)) {
 		return nil
 	}
 
@@ -26,5 +26,5 @@ func (s *Subscription) noteFailure(e *Entry) error {
 
 	s.warnedOfStall = true
 
-	return fmt.Errorf("all %d messages in flight have failed or wait for a failed message", e.source.used)
+	return fmt.Errorf("all %d messages in flight have failed or wait for a failed message", len(e.source.entries))
 }

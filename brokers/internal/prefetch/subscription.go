@@ -208,7 +208,7 @@ func (s *Subscription) dispatchNext(key string, p *ordering.Ticket) {
 func (s *Subscription) remove(e *Entry) {
 	e.state = finished
 	delete(e.source.entries, e)
-	s.window.free(&e.source.used)
+	s.window.free(len(e.source.entries))
 	s.unblock()
 }
 

@@ -17,18 +17,16 @@ func (w *window) room(used int) bool {
 	return used < w.own() || w.shared < w.limit-w.sources*w.own()
 }
 
-func (w *window) take(used *int) {
-	if *used >= w.own() {
+// take counts a new entry of a source that has so many other entries.
+func (w *window) take(others int) {
+	if others >= w.own() {
 		w.shared++
 	}
-
-	*used++
 }
 
-func (w *window) free(used *int) {
-	*used--
-
-	if *used >= w.own() {
+// free undoes take.
+func (w *window) free(others int) {
+	if others >= w.own() {
 		w.shared--
 	}
 }

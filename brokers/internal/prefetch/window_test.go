@@ -9,7 +9,8 @@ import (
 func take(w *window, used []int) {
 	for i := range used {
 		for w.room(used[i]) {
-			w.take(&used[i])
+			w.take(used[i])
+			used[i]++
 		}
 	}
 }
@@ -60,9 +61,11 @@ func TestWindowHoldsUnderRandomUse(t *testing.T) {
 		for range 200 {
 			i := rand.IntN(sources)
 			if used[i] > 0 && rand.IntN(2) == 0 {
-				w.free(&used[i])
+				used[i]--
+				w.free(used[i])
 			} else if w.room(used[i]) {
-				w.take(&used[i])
+				w.take(used[i])
+				used[i]++
 			} else if used[i] == 0 {
 				t.Fatalf("limit %d, used %v: source %d has none", limit, used, i)
 			}
@@ -90,6 +93,7 @@ func TestProgressEndsBeforeTheFirstUnfinished(t *testing.T) {
 		var (
 			r       progress
 			offset  int64
+			added   uint64
 			pending []uint64
 			starts  = map[uint64]int64{}
 			marked  = int64(-1)
@@ -98,9 +102,10 @@ func TestProgressEndsBeforeTheFirstUnfinished(t *testing.T) {
 		for range 100 {
 			if len(pending) == 0 || rand.IntN(2) == 0 {
 				offset += 1 + rand.Int64N(5) // gaps, as compaction leaves them
-				number := r.add(offset + 1)
-				starts[number] = offset
-				pending = append(pending, number)
+				r.add(offset + 1)
+				starts[added] = offset
+				pending = append(pending, added)
+				added++
 			} else {
 				i := rand.IntN(len(pending))
 				number := pending[i]
