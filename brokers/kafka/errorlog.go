@@ -2,25 +2,19 @@ package kafka
 
 import (
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
 	"github.com/ThreeDotsLabs/watermill"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
-
-// repeatInterval is how often errors of one kind are logged.
-const repeatInterval = time.Minute
 
 // errorKinds limits the log during an outage, in which sarama reports every retry of every partition. A kind is one of
 // Kafka's error codes; errors without a code, such as network errors, are one kind together. The zero value is ready to
 // use, and safe for concurrent use.
-type errorKinds struct {
-	mu     sync.Mutex
-	logged map[sarama.KError]time.Time
-}
+type errorKinds struct{ limit preset.LogLimit }
 
 // due reports whether err should be logged, and if so records that it was.
 func (k *errorKinds) due(err error, now time.Time) bool {
@@ -28,20 +22,7 @@ func (k *errorKinds) due(err error, now time.Time) bool {
 
 	errors.As(err, &code)
 
-	k.mu.Lock()
-	defer k.mu.Unlock()
-
-	if last, ok := k.logged[code]; ok && now.Sub(last) < repeatInterval {
-		return false
-	}
-
-	if k.logged == nil {
-		k.logged = make(map[sarama.KError]time.Time)
-	}
-
-	k.logged[code] = now
-
-	return true
+	return k.limit.Due(code, now)
 }
 
 // logClientError logs an error after which the subscription continues. Repetitions get the debug level, and so do commits

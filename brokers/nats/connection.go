@@ -15,6 +15,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/nats-io/nats.go"
 
+	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
@@ -28,8 +29,6 @@ const (
 
 	// requestTimeout is the client's default for JetStream requests.
 	requestTimeout = 5 * time.Second
-	// clientErrorInterval limits the logging of asynchronous errors, which can occur for every message.
-	clientErrorInterval = time.Minute
 )
 
 var errDisconnected = errors.New("not connected to a server")
@@ -66,7 +65,7 @@ func presetOptions() []nats.Option {
 type clientEvents struct {
 	logger watermill.LoggerAdapter
 	next   atomic.Pointer[disconnect]
-	logged time.Time // of the last asynchronous error; the client runs all callbacks in one goroutine
+	errors preset.LogLimit // asynchronous errors can occur for every message
 }
 
 // disconnect is the next loss of the connection.
@@ -104,8 +103,7 @@ func (e *clientEvents) install(o *nats.Options) {
 		denied := errors.Is(err, nats.ErrPermissionViolation) && (isOptional(err) ||
 			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // its caller reports it
 
-		if !broken && !denied && time.Since(e.logged) >= clientErrorInterval {
-			e.logged = time.Now()
+		if !broken && !denied && e.errors.Due(nil, time.Now()) {
 			bridge.LogError(e.logger, "nats-client-error", err, nil)
 		}
 

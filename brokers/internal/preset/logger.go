@@ -2,6 +2,8 @@ package preset
 
 import (
 	"log/slog"
+	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 )
@@ -31,4 +33,28 @@ type quietLogger struct {
 
 func (l quietLogger) With(fields watermill.LogFields) watermill.LoggerAdapter {
 	return quietLogger{LoggerAdapter: l.LoggerAdapter.With(fields), notices: l.notices.With(fields)}
+}
+
+// LogLimit allows one line a minute for each kind of error. The zero value is ready to use, and safe for concurrent use.
+type LogLimit struct {
+	mu     sync.Mutex
+	logged map[any]time.Time // by kind
+}
+
+// Due reports whether an error of this kind should be logged, and if so records that it was.
+func (l *LogLimit) Due(kind any, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if last, ok := l.logged[kind]; ok && now.Sub(last) < time.Minute {
+		return false
+	}
+
+	if l.logged == nil {
+		l.logged = make(map[any]time.Time)
+	}
+
+	l.logged[kind] = now
+
+	return true
 }
