@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/ThreeDotsLabs/watermill"
 	"github.com/nats-io/nats.go"
 )
 
@@ -39,8 +38,6 @@ func holderOf(info *nats.ConsumerInfo) holder {
 
 	return holder{subject: info.Config.DeliverSubject, signature: signature}
 }
-
-func newSignature() string { return watermill.NewShortUUID() }
 
 // sign returns the description with the holder's signature instead of a former signature.
 func (h holder) sign(description string) string {
@@ -114,16 +111,13 @@ func (s *Subscriber) updateSubject(info *nats.ConsumerInfo) string {
 }
 
 func classifyUpdateError(err error) error {
-	refusal := new(nats.APIError)
+	refusal := new(nats.APIError) // stays zero unless the server has answered
+	errors.As(err, &refusal)
 
 	switch {
-	case errors.Is(err, nats.ErrPermissionViolation):
-		return fmt.Errorf("%w: %w", errUpdateRefused, err)
-	case !errors.As(err, &refusal):
-		return err
 	case refusal.ErrorCode == nats.JSErrCodeConsumerNameExists, refusal.ErrorCode == codeConsumerDoesNotExist:
 		return errContested
-	case refusal.Code == http.StatusBadRequest:
+	case refusal.Code == http.StatusBadRequest, errors.Is(err, nats.ErrPermissionViolation):
 		return fmt.Errorf("%w: %w", errUpdateRefused, err)
 	default:
 		return err

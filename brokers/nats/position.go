@@ -77,6 +77,14 @@ func (p *position) advance() {
 	}
 }
 
+// knownFloor returns the floor of the consumer's [position].
+func (c *consumer) knownFloor() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	return c.position.floor
+}
+
 // resumeConfig returns the configuration of a consumer that continues where a deleted consumer stopped. Without proof that
 // the stream's sequences still mean the same messages, the consumer starts at the oldest message: the inbox skips
 // duplicates, but cannot recover a skipped event. stream is nil if the old stream is gone or cannot be looked up.
@@ -87,9 +95,8 @@ func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamI
 	}
 
 	switch {
-	case stream == nil || stream.Created.After(deleted.Created) || stream.State.LastSeq < floor:
-		start(nats.DeliverAllPolicy, 0, nil)
-	case stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
+	case stream == nil || stream.Created.After(deleted.Created) || stream.State.LastSeq < floor,
+		stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
 		start(nats.DeliverAllPolicy, 0, nil)
 	case floor > 0:
 		start(nats.DeliverByStartSequencePolicy, floor+1, nil)
