@@ -65,7 +65,9 @@ func (in *instruments) ofConsumer(consumer string, more ...attribute.KeyValue) m
 	return metric.WithAttributes(append(more, in.name, attribute.String("messaging.consumer.group.name", validUTF8(consumer)))...)
 }
 
-func (in *instruments) hooks() inbox.Hooks {
+// Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
+func (t *Telemetry) Hooks() inbox.Hooks {
+	in := t.instruments
 	count := func(counter metric.Int64Counter) func(context.Context, inbox.Event) {
 		return func(ctx context.Context, ev inbox.Event) { counter.Add(ctx, 1, in.ofConsumer(ev.Consumer)) }
 	}
@@ -90,6 +92,12 @@ func (in *instruments) hooks() inbox.Hooks {
 		Retried:   countErrors(in.retries),
 		Dead:      countErrors(in.dead),
 		LeaseLost: count(in.leasesLost),
+		Timed: func(s inbox.Step) {
+			if len(s.Events) > 0 {
+				in.timed(s)
+				t.traceStep(s)
+			}
+		},
 		Upkept: func(ctx context.Context, duty string, err error) {
 			in.passes.Add(ctx, 1, metric.WithAttributes(in.name, attribute.String("inbox.duty", duty), attribute.Bool("inbox.success", err == nil)))
 		},

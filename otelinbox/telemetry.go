@@ -4,8 +4,6 @@ import (
 	"fmt"
 
 	"go.opentelemetry.io/otel/trace"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 const scope = "github.com/watermill-inbox/inbox/otelinbox"
@@ -32,17 +30,4 @@ func New(opts ...Option) (*Telemetry, error) {
 	}
 
 	return t, nil
-}
-
-// Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
-func (t *Telemetry) Hooks() inbox.Hooks {
-	h := t.instruments.hooks()
-	h.Timed = func(s inbox.Step) {
-		if len(s.Events) > 0 {
-			t.instruments.timed(s)
-			t.traceStep(s)
-		}
-	}
-
-	return h
 }
