@@ -65,7 +65,7 @@ func presetOptions() []nats.Option {
 type clientEvents struct {
 	logger watermill.LoggerAdapter
 	next   atomic.Pointer[disconnect]
-	errors preset.LogLimit // asynchronous errors can occur for every message
+	logged preset.LogLimit // of asynchronous errors, which can occur for every message
 }
 
 // disconnect is the next loss of the connection.
@@ -103,7 +103,7 @@ func (e *clientEvents) install(o *nats.Options) {
 		denied := errors.Is(err, nats.ErrPermissionViolation) && (isOptional(err) ||
 			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // its caller reports it
 
-		if !broken && !denied && e.errors.Due(nil, time.Now()) {
+		if !broken && !denied && e.logged.Due(nil, time.Now()) {
 			bridge.LogError(e.logger, "nats-client-error", err, nil)
 		}
 

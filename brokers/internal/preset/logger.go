@@ -41,7 +41,8 @@ type LogLimit struct {
 	logged map[any]time.Time // by kind
 }
 
-// Due reports whether an error of this kind should be logged, and if so records that it was.
+// Due reports whether an error of this kind should be logged, and if so records that it was. kind is nil if all errors
+// count as one kind.
 func (l *LogLimit) Due(kind any, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
