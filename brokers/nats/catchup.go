@@ -44,24 +44,15 @@ type catchUp struct {
 	began      time.Time // zero while no catch-up is running
 	reported   uint64    // the number of deliveries in the first report of this catch-up
 	awaitsLoss bool      // the next gap may be the messages that the previous connection lost
-	withheld   []withheldEntry
-}
-
-type withheldEntry struct {
-	sequence uint64
-	entry    *prefetch.Entry
+	withheld   []*prefetch.Entry
 }
 
 func (u *catchUp) isRunning() bool { return !u.began.IsZero() }
 
 // release ends the catch-up, and returns the withheld entries in the order of the stream.
 func (u *catchUp) release() []*prefetch.Entry {
-	slices.SortStableFunc(u.withheld, func(a, b withheldEntry) int { return cmp.Compare(a.sequence, b.sequence) })
-
-	entries := make([]*prefetch.Entry, len(u.withheld))
-	for i, w := range u.withheld {
-		entries[i] = w.entry
-	}
+	entries := u.withheld
+	slices.SortStableFunc(entries, func(a, b *prefetch.Entry) int { return cmp.Compare(a.ID(), b.ID()) })
 
 	u.began, u.awaitsLoss, u.withheld = time.Time{}, false, nil
 

@@ -58,11 +58,20 @@ func TestCatchUpReleasesTheMessagesOfAllItsLinksInTheOrderOfTheStream(t *testing
 
 	var u catchUp
 
-	inOrder := []*prefetch.Entry{{}, {}, {}}
+	c := &consumer{Subscriber: &Subscriber{}, values: t.Context(), subscription: prefetch.New(prefetch.Options{Prefetch: 1})}
+	defer c.subscription.Close()
+
+	c.config.Unmarshaler = Unmarshaler{}
+	source := c.subscription.Open(prefetch.SourceOptions{})[0]
+
+	defer source.Drop(errClosing)
+
+	inOrder := make([]*prefetch.Entry, 3)
 
 	for reconnects, sequence := range []uint64{2, 0, 1} {
 		u.noteDelivery(link{reconnects: uint64(reconnects) + 1}, new(nats.MsgMetadata))
-		u.withheld = append(u.withheld, withheldEntry{sequence, inOrder[sequence]})
+		inOrder[sequence] = source.Prepare(c.delivery(new(nats.Msg), &nats.MsgMetadata{Sequence: nats.SequencePair{Stream: sequence}}))
+		u.withheld = append(u.withheld, inOrder[sequence])
 	}
 
 	if !slices.Equal(u.release(), inOrder) {

@@ -77,6 +77,9 @@ type Entry struct {
 // Key returns the ordering key of an entry that is not yet in the window, or "".
 func (e *Entry) Key() string { return e.key }
 
+// ID returns the ID of the entry's [Delivery].
+func (e *Entry) ID() uint64 { return e.delivery.ID }
+
 // Return gives an entry that was never in the window back to the broker.
 func (e *Entry) Return() { e.delivery.Return() }
 
