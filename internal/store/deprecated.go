@@ -18,7 +18,7 @@ type DeprecatedStatements interface {
 	MarkExhausted(ctx context.Context, tx *Tx, key identity.Key, attempts int) error
 }
 
-// LimitClaimWait returns a ledger whose Claim fails with [ErrInFlight] after it has waited d for a lock.
+// LimitClaimWait returns a ledger whose Claim and ClaimBatch fail with [ErrInFlight] after they have waited d for a lock.
 func LimitClaimWait(ledger Ledger, d time.Duration) Ledger { return limitedLedger{ledger, d} }
 
 type limitedLedger struct {
@@ -27,9 +27,17 @@ type limitedLedger struct {
 	timeout time.Duration
 }
 
-func (l limitedLedger) Claim(ctx context.Context, tx *Tx, events []Event) (claimed Keys, err error) {
+func (l limitedLedger) Claim(ctx context.Context, tx *Tx, event Event) (bool, error) {
+	return limitClaim(ctx, tx, l, func() (bool, error) { return l.Ledger.Claim(ctx, tx, event) })
+}
+
+func (l limitedLedger) ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
+	return limitClaim(ctx, tx, l, func() (Keys, error) { return l.Ledger.ClaimBatch(ctx, tx, events) })
+}
+
+func limitClaim[T any](ctx context.Context, tx *Tx, l limitedLedger, claim func() (T, error)) (claimed T, err error) {
 	err = l.LimitLockWait(ctx, tx, l.timeout, func() (err error) {
-		claimed, err = l.Ledger.Claim(ctx, tx, events)
+		claimed, err = claim()
 
 		return err
 	})

@@ -19,10 +19,12 @@ type Ledger interface {
 	OutputStatements
 	DeprecatedStatements
 
-	// Claim records new events as processed, and returns their keys. It leaves out the events that are already on
-	// record. If another open transaction has claimed an event, Claim waits for that transaction. A batch waits only
-	// briefly, because its other events wait too.
-	Claim(ctx context.Context, tx *Tx, events []Event) (Keys, error)
+	// Claim records the only event of a transaction as processed, and returns false if the event is already on record. If
+	// another open transaction has claimed the event, Claim waits for that transaction.
+	Claim(ctx context.Context, tx *Tx, event Event) (bool, error)
+	// ClaimBatch is Claim for a transaction with [Tx].Batch, and returns the keys of the new events. It waits only briefly,
+	// because the batch's other events wait too.
+	ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error)
 	// ClaimLeased claims events whose messages are stored, and locks the messages. It returns the keys of the events
 	// that were unprocessed and whose tokens are still valid.
 	ClaimLeased(ctx context.Context, tx *Tx, tokens []Token) (Keys, error)

@@ -48,12 +48,20 @@ func withFormerKeys(e Engine) Engine {
 	return e
 }
 
-func (e *formerKeyEngine) Claim(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
+func (e *formerKeyEngine) Claim(ctx context.Context, tx *Tx, event Event) (bool, error) {
+	if err := e.copyFormerRecords(ctx, tx, []Event{event}); err != nil {
+		return false, err
+	}
+
+	return e.Engine.Claim(ctx, tx, event)
+}
+
+func (e *formerKeyEngine) ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error) {
 	if err := e.copyFormerRecords(ctx, tx, events); err != nil {
 		return nil, err
 	}
 
-	return e.Engine.Claim(ctx, tx, events)
+	return e.Engine.ClaimBatch(ctx, tx, events)
 }
 
 func (e *formerKeyEngine) StoreEvents(ctx context.Context, tx *Tx, events []Event) (Keys, error) {

@@ -269,7 +269,7 @@ func (tx *Tx) MarkProcessed(ctx context.Context, events []Event) (Keys, error) {
 	events = slices.CompactFunc(events, func(a, b Event) bool { return a.Key == b.Key })
 	tx.Batch = true
 
-	return tx.db.Ledger.Claim(ctx, tx, events)
+	return tx.db.Ledger.ClaimBatch(ctx, tx, events)
 }
 
 // CompareKeys orders events by key.

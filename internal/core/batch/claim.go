@@ -106,7 +106,7 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 		return fresh, err
 	}
 
-	inserted, err := ledger.Claim(ctx, r.Store, events)
+	inserted, err := ledger.ClaimBatch(ctx, r.Store, events)
 	if err == nil {
 		maps.Copy(inserted, fresh)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Claimer is a way to claim an event.
+// Claimer is a way to claim the only event of a transaction. A batch claims its events by itself.
 type Claimer interface {
 	// Prepare is called before each transaction begins.
 	Prepare(ctx context.Context) error
@@ -30,9 +30,7 @@ var ErrClaimAgain = errors.New("the claim needs a new transaction")
 
 // InsertRecord records an event as processed, and returns false if the event already has a record.
 func (m *Member) InsertRecord(ctx context.Context, ev store.Event) (inserted bool, err error) {
-	fresh, err := m.DB().Ledger.Claim(ctx, m.StoreTx(), []store.Event{ev})
-
-	return fresh[ev.Key], err
+	return m.DB().Ledger.Claim(ctx, m.StoreTx(), ev)
 }
 
 // LookUp reads a record into m.Record. It returns Duplicate if the event is processed, Stored if it is not, and Unclaimed if it

@@ -23,35 +23,36 @@ const (
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
 
-// Claim records events as processed, unless they are on record.
-func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (claimed store.Keys, err error) {
-	if tx.Batch {
-		err = briefly(ctx, tx, func() (err error) {
-			claimed, err = insertEvents(ctx, tx, events, recorded, claimMany, stamp(tx))
-
-			return err
-		})
-		if err != nil || len(claimed) == 0 {
-			return claimed, err
-		}
-
-		return claimed, addGuard(ctx, tx)
-	}
-
-	c := columns(events[0])
-	c[0] = events[0].Key[:]
+// Claim records an event as processed, unless it is on record.
+func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
+	c := columns(e)
+	c[0] = e.Key[:]
 
 	statement, args := claimOne, routed(tx, append(c, stamp(tx))...)
-	if key := int64(events[0].UnlessHeld); key != 0 {
+	if key := int64(e.UnlessHeld); key != 0 {
 		statement, args = claimOneUnlessHeld, append([]any{key, key}, args...)
 	}
 
-	ok, err := runClaim(ctx, tx, statement, args...)
+	claimed, err := runClaim(ctx, tx, statement, args...)
 	if number(err) == duplicate {
 		err = nil
 	}
 
-	return store.Keys{events[0].Key: ok}, err
+	return claimed, err
+}
+
+// ClaimBatch records events as processed, unless they are on record.
+func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (claimed store.Keys, err error) {
+	err = briefly(ctx, tx, func() (err error) {
+		claimed, err = insertEvents(ctx, tx, events, recorded, claimMany, stamp(tx))
+
+		return err
+	})
+	if err != nil || len(claimed) == 0 {
+		return claimed, err
+	}
+
+	return claimed, addGuard(ctx, tx)
 }
 
 // runClaim runs a statement that claims events, and guards the transaction if the statement has written a row.

@@ -42,30 +42,29 @@ const (
 	stamp = `CASE WHEN count(*) > 0 THEN txid_current()::text ELSE '' END`
 )
 
-// Claim records events as processed, unless they are on record.
-func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	ordered := slices.ContainsFunc(events, store.Event.HasOrderingKey)
-
-	switch {
-	case tx.Batch && ordered:
-		return claimBatch(ctx, tx, claimManyUnlessHeld, lists(events, 7, columnsWithOrderingKey))
-	case tx.Batch:
-		return claimBatch(ctx, tx, claimMany, lists(events, 6, columns))
-	}
-
-	e := &events[0]
+// Claim records an event as processed, unless it is on record.
+func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	statement, args := claimOne, []any{
 		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID),
 		identity.Printable(e.Type), int64(e.Fingerprint),
 	}
 
-	if ordered {
+	if e.HasOrderingKey() {
 		statement, args = claimOneUnlessHeld, append(args, int64(e.UnlessHeld))
 	}
 
 	n, err := execClaim(ctx, tx, statement, args...)
 
-	return store.Keys{e.Key: n == 1}, err
+	return n == 1, err
+}
+
+// ClaimBatch records events as processed, unless they are on record.
+func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
+	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
+		return runBatchClaim(ctx, tx, claimManyUnlessHeld, lists(events, 7, columnsWithOrderingKey))
+	}
+
+	return runBatchClaim(ctx, tx, claimMany, lists(events, 6, columns))
 }
 
 func columns(e store.Event) []string {
@@ -75,8 +74,8 @@ func columns(e store.Event) []string {
 	}
 }
 
-// claimBatch runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is the requested timeout.
-func claimBatch(ctx context.Context, tx *store.Tx, statement string, args []any) (claimed store.Keys, err error) {
+// runBatchClaim runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is the requested timeout.
+func runBatchClaim(ctx context.Context, tx *store.Tx, statement string, args []any) (claimed store.Keys, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
 		var (
 			keys           []byte
@@ -138,7 +137,7 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 		return nil, err
 	}
 
-	return claimBatch(ctx, tx, claimManyLeased, tokenList(tokens))
+	return runBatchClaim(ctx, tx, claimManyLeased, tokenList(tokens))
 }
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.

@@ -17,36 +17,35 @@ const (
 		ON CONFLICT (key) DO NOTHING RETURNING key, processed_at || ''`
 )
 
-// Claim records events as processed, unless they are on record.
-func (Engine) Claim(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	fresh, err := insertClaims(ctx, tx, events)
+// Claim records an event as processed, unless it is on record.
+func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
+	c := columns(e)
+	statement, args := claimOne, []any{e.Key[:], c[1], c[2], c[3], c[4]}
+
+	if e.HasOrderingKey() {
+		statement, args = claimOneUnlessHeld, append(args, int64(e.UnlessHeld))
+	}
+
+	if n, err := tx.Exec(ctx, statement, args...); err != nil || n != 1 {
+		return false, err
+	}
+
+	return true, storeFingerprints(ctx, tx, []store.Event{e}, store.Keys{e.Key: true})
+}
+
+// ClaimBatch records events as processed, unless they are on record.
+func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
+	statement, row := claimMany, columns
+	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
+		statement, row = claimManyUnlessHeld, columnsWithOrderingKey
+	}
+
+	fresh, err := claim(ctx, tx, statement, list(events, row), tx.Stamp) // an earlier ClaimLeased may have set the stamp
 	if err != nil {
 		return nil, err
 	}
 
 	return fresh, storeFingerprints(ctx, tx, events, fresh)
-}
-
-func insertClaims(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	ordered := slices.ContainsFunc(events, store.Event.HasOrderingKey)
-
-	switch {
-	case tx.Batch && ordered:
-		return claim(ctx, tx, claimManyUnlessHeld, list(events, columnsWithOrderingKey), tx.Stamp)
-	case tx.Batch:
-		return claim(ctx, tx, claimMany, list(events, columns), tx.Stamp) // that of ClaimLeased, if that was before
-	}
-
-	c := columns(events[0])
-	statement, args := claimOne, []any{events[0].Key[:], c[1], c[2], c[3], c[4]}
-
-	if ordered {
-		statement, args = claimOneUnlessHeld, append(args, int64(events[0].UnlessHeld))
-	}
-
-	n, err := tx.Exec(ctx, statement, args...)
-
-	return store.Keys{events[0].Key: n == 1}, err
 }
 
 func columns(e store.Event) []string {

@@ -59,7 +59,7 @@ func TestStatementsAboutAnEvent(t *testing.T) {
 		}
 
 		for name, operate := range map[string]func(ctx context.Context, tx *store.Tx) error{
-			"claim":        func(ctx context.Context, tx *store.Tx) error { _, err := e.Claim(ctx, tx, events); return err },
+			"claim":        func(ctx context.Context, tx *store.Tx) error { _, err := e.Claim(ctx, tx, events[0]); return err },
 			"claim leased": func(ctx context.Context, tx *store.Tx) error { _, err := e.ClaimLeased(ctx, tx, tokens); return err },
 			"claim leased together": func(ctx context.Context, tx *store.Tx) error {
 				tx.Batch = true
