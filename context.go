@@ -33,8 +33,8 @@ import (
 // handler must not replace the transaction with SQL statements either (ROLLBACK and BEGIN, COMMIT AND CHAIN): no
 // guarantee covers that.
 func TxFromContext(ctx context.Context) (*sql.Tx, bool) {
-	if tx := openTx(ctx); tx != nil {
-		return tx.SQL(), true
+	if member := openTx(ctx); member != nil {
+		return member.SQL(), true
 	}
 
 	return nil, false
@@ -43,8 +43,8 @@ func TxFromContext(ctx context.Context) (*sql.Tx, bool) {
 // SqlxTxFromContext returns the transaction of [TxFromContext] as an sqlx transaction. Named queries work with every
 // dialect.
 func SqlxTxFromContext(ctx context.Context) (*sqlx.Tx, bool) {
-	if tx := openTx(ctx); tx != nil {
-		return tx.SQLX(), true
+	if member := openTx(ctx); member != nil {
+		return member.SQLX(), true
 	}
 
 	return nil, false
@@ -58,16 +58,16 @@ func SqlxTxFromContext(ctx context.Context) (*sqlx.Tx, bool) {
 // an error. The transaction may end before fn is called, for example after [WithTxTimeout], so fn must check the
 // driver's transaction status before it writes. Raw returns fn's error, or the reason why fn was not called.
 func Raw(ctx context.Context, fn func(driverConn any) error) error {
-	tx := openTx(ctx)
+	member := openTx(ctx)
 
 	switch {
 	case fn == nil:
 		return errors.New("inbox: Raw: function is nil")
-	case tx == nil:
+	case member == nil:
 		return fmt.Errorf("inbox: %w", errNoTx)
 	}
 
-	return tx.Raw(fn)
+	return member.Raw(fn)
 }
 
 // EventFromContext returns the event that is being handled. When you call other services, pass its key as the
@@ -91,9 +91,9 @@ func EventFromContext(ctx context.Context) (Event, bool) {
 //
 // AfterCommit returns false, and registers nothing, if fn is nil or ctx is not the context of a running handler.
 func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
-	tx := openTx(ctx)
+	member := openTx(ctx)
 
-	return tx != nil && fn != nil && tx.AfterCommit(fn)
+	return member != nil && fn != nil && member.AfterCommit(fn)
 }
 
 // InTx runs fn in a transaction that is committed together with the record of the event. A handler that calls it once, as its
@@ -119,15 +119,15 @@ func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 		return errors.New("inbox: InTx: function is nil")
 	}
 
-	if tx := openTx(ctx); tx != nil {
-		return tx.InSavepoint(fn)
+	if member := openTx(ctx); member != nil {
+		return member.InSavepoint(fn)
 	}
 
-	return completeInTx(ctx, func(tx *process.Member) error { return fn(tx.SQL()) })
+	return completeInTx(ctx, func(member *process.Member) error { return fn(member.SQL()) })
 }
 
 // completeInTx runs fn in a transaction that completes the stored message which the context belongs to.
-func completeInTx(ctx context.Context, fn func(tx *process.Member) error) error {
+func completeInTx(ctx context.Context, fn func(member *process.Member) error) error {
 	if p := attempt.From(ctx); p.Attempt != nil && p.Call == nil {
 		return p.Attempt.Source.RunInTx(ctx, func(m attempt.Member) error { return fn(m.(*process.Member)) })
 	}
@@ -157,10 +157,10 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 		}
 
 		ctx := msg.Context()
-		collect := func(tx *process.Member) error { return tx.CallBatchFunc(ctx, &batchFunc, msg) }
+		collect := func(member *process.Member) error { return member.CallBatchFunc(ctx, &batchFunc, msg) }
 
-		if tx := openTx(ctx); tx != nil {
-			return collect(tx)
+		if member := openTx(ctx); member != nil {
+			return collect(member)
 		}
 
 		return completeInTx(ctx, collect)
@@ -169,12 +169,12 @@ func Batch(fn func(ctx context.Context, tx *sql.Tx, msgs []*message.Message) err
 
 // openTx returns the open transaction of the handler, or of the [InTx], that runs with this context, or nil.
 func openTx(ctx context.Context) *process.Member {
-	tx := process.MemberAt(attempt.From(ctx))
-	if tx == nil || !tx.Open() {
+	member := process.MemberAt(attempt.From(ctx))
+	if member == nil || !member.Open() {
 		return nil
 	}
 
-	return tx
+	return member
 }
 
 // Once calls fn and saves its result, so that later attempts at the same event get the result without calling fn again.
@@ -220,11 +220,11 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		err       error
 	)
 
-	tx := openTx(ctx)
+	member := openTx(ctx)
 
 	a, dispatched := attempt.From(ctx).Dispatched()
-	if !dispatched && tx != nil {
-		a = tx.Call.Attempt
+	if !dispatched && member != nil {
+		a = member.Call.Attempt
 	} else if !dispatched {
 		return failed(errNoTx)
 	}
@@ -236,11 +236,11 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		fn = withRunningWatchdog(a.Watchdog, fn)
 	}
 
-	if tx != nil {
-		db, event, isNew = tx.DB(), tx.Call.Event, tx.AddOnceName(step)
+	if member != nil {
+		db, event, isNew = member.DB(), member.Call.Event, member.AddOnceName(step)
 		ctx = attempt.EnterOnce(ctx)
 
-		if err = tx.Scope().Use(ctx, func() error { return nil }); err == nil { // a failed transaction makes no call
+		if err = member.Scope().Use(ctx, func() error { return nil }); err == nil { // a failed transaction makes no call
 			kept, err = db.ReadStepsBeside(ctx, event)
 		}
 	} else {
@@ -268,7 +268,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		return failed(fmt.Errorf("the event is finished, or another delivery is handling it: %w", ErrSkip))
 	}
 
-	keeper, err := db.StepKeeper(ctx, tx != nil)
+	keeper, err := db.StepKeeper(ctx, member != nil)
 	if err != nil {
 		return failed(err)
 	}
@@ -284,7 +284,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 
 	if err := keeper.Keep(ctx, event, done, dispatched && a.Source.HasOutlivedLease()); errors.Is(err, store.ErrStepTimeout) {
 		advice.SlowStep.Log(db.Settings.Logger, err, stepFields(event, step))
-		tx.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
+		member.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
 	} else {
 		logUnsaved(db, event, step, err)
 	}
