@@ -166,29 +166,6 @@ func (tx *Tx) Record(ctx context.Context, statement string, args ...any) (r Reco
 	return r, err
 }
 
-// OldKeys runs a statement that returns a page of keys, each with a flag for an old event. It returns the keys of old
-// events, the page's last key and the page's length. For an empty page, last is after.
-func (tx *Tx) OldKeys(ctx context.Context, after identity.Key, statement string, args ...any) (old []identity.Key, last identity.Key, read int, err error) {
-	last = after
-
-	err = tx.Each(ctx, func(rows *sql.Rows) error {
-		var isOld bool
-		if err := rows.Scan(&last, &isOld); err != nil {
-			return err
-		}
-
-		read++
-
-		if isOld {
-			old = append(old, last)
-		}
-
-		return nil
-	}, statement, args...)
-
-	return old, last, read, err
-}
-
 // Add adds the concatenated keys of a row.
 func (k Keys) Add(row []byte) error {
 	if len(row)%len(identity.Key{}) != 0 {

@@ -23,9 +23,8 @@ type Upkeep interface {
 	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
 	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
 
-	// ScanExpiredByKey reads events with a time, in the order of their keys, from a table that has rows of the ledger. It returns the
-	// last key and the number of keys, and those that may be deleted: processed before the cutoff, without a message, and without outputs that wait.
-	ScanExpiredByKey(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) (old []identity.Key, last identity.Key, read int, err error)
+	// ScanExpiredByKey returns events with a time, in the order of their keys, from a table that has rows of the ledger.
+	ScanExpiredByKey(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) ([]Expiry, error)
 	// ScanExpiredByTime returns events without a time that were processed before the cutoff, in the order in which they were.
 	ScanExpiredByTime(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)
 	// Purge deletes those of the events that may be deleted, with all that belongs to them, and returns their number.
@@ -68,6 +67,15 @@ type Duty struct {
 func ScanDuty(rows *sql.Rows, p *Duty) error {
 	return rows.Scan(&p.Name, &p.Succeeded, &p.Failed, &p.Err)
 }
+
+// Expiry says whether an event may be deleted.
+type Expiry struct {
+	Key     identity.Key
+	Expired bool // processed before the cutoff, without a message, and without outputs that wait
+}
+
+// ScanExpiry reads the columns key and expired.
+func ScanExpiry(rows *sql.Rows, e *Expiry) error { return rows.Scan(&e.Key, &e.Expired) }
 
 // Position is a place in a list of events, which is ordered by these fields.
 type Position struct {

@@ -318,8 +318,9 @@ const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {paylo
 // ScanExpiredByKey reads the primary key, in whose order the table is stored.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
-) (old []identity.Key, last identity.Key, read int, err error) {
-	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
+) ([]store.Expiry, error) {
+	return store.Rows(ctx, tx, store.ScanExpiry,
+		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
 		int64(before), after[:], limit)
 }
 

@@ -50,8 +50,9 @@ func purgeable(before string) string {
 // ScanExpiredByKey reads the primary key, which begins with the time of the event.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after identity.Key, limit int,
-) (old []identity.Key, last identity.Key, read int, err error) {
-	return tx.OldKeys(ctx, after, fmt.Sprintf(`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`, purgeable("$1"), table),
+) ([]store.Expiry, error) {
+	return store.Rows(ctx, tx, store.ScanExpiry,
+		fmt.Sprintf(`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`, purgeable("$1"), table),
 		int64(before), after.String(), identity.FirstUntimed.String(), limit)
 }
 

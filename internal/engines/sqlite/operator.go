@@ -226,8 +226,9 @@ const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM
 // ScanExpiredByKey reads the ledger, which is stored in the order of its keys.
 func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
-) (old []identity.Key, last identity.Key, read int, err error) {
-	return tx.OldKeys(ctx, after, `SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80' ORDER BY l.key LIMIT ?3`,
+) ([]store.Expiry, error) {
+	return store.Rows(ctx, tx, store.ScanExpiry,
+		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ?1 AND l.key < x'80' ORDER BY l.key LIMIT ?3`,
 		after[:], int64(before), limit)
 }
 

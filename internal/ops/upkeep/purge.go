@@ -154,29 +154,32 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
 	for {
 		var (
-			last      identity.Key
-			read, old int
+			page    []store.Expiry
+			expired int
 		)
 
 		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
-			keys, last, read, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
-			old = len(keys)
+			page, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
+			for _, e := range page {
+				if e.Expired {
+					keys = append(keys, e.Key)
+				}
+			}
+
+			expired = len(keys)
 
 			return keys, err
 		})
-		if err != nil {
+		if err != nil || len(page) == 0 {
 			return err
 		}
 
-		if read > 0 { // otherwise there is no last key
-			p.reportProgress(last)
-		}
+		from = page[len(page)-1].Key
+		p.reportProgress(from)
 
-		if read < maxPurged || old == 0 && last.Compare(p.until) >= 0 {
+		if len(page) < maxPurged || expired == 0 && from.Compare(p.until) >= 0 {
 			return nil
 		}
-
-		from = last
 	}
 }
 
