@@ -193,9 +193,9 @@ type CommitDetector interface {
 
 // Diagnostics are the read-only queries of package doctor.
 type Diagnostics interface {
-	// DurabilityRisks returns the settings under which a crash or a rollback breaks a guarantee. Each risk is named
+	// DurabilityQueries find the settings under which a crash or a rollback breaks a guarantee. Each query is named
 	// after its setting.
-	DurabilityRisks(ctx context.Context, tx *Tx) ([]SchemaRisk, error)
+	DurabilityQueries() []RiskQuery
 	// OverdueMessages returns the first message of each queue without a running lease, if that message has been due for
 	// longer than age.
 	OverdueMessages(ctx context.Context, tx *Tx, age time.Duration) ([]identity.Key, error)
@@ -213,22 +213,6 @@ type RiskQuery struct {
 	Query   string // returns a text for each offending value or table
 	Problem string // a format whose %s is replaced by the query's results
 	Fix     string
-}
-
-// FindRisks returns a risk for each query that returns rows.
-func FindRisks(ctx context.Context, tx *Tx, queries []RiskQuery) (risks []SchemaRisk, err error) {
-	for _, q := range queries {
-		found, err := Rows(ctx, tx, ScanValue[string], q.Query)
-		if err != nil {
-			return nil, fmt.Errorf("checking %s: %w", q.Name, err)
-		}
-
-		if len(found) > 0 {
-			risks = append(risks, SchemaRisk{Name: q.Name, Problem: fmt.Sprintf(q.Problem, identity.Printable(strings.Join(found, ", "))), Fix: q.Fix})
-		}
-	}
-
-	return risks, nil
 }
 
 // SchemaRisk is a dangerous setting of the tables.

@@ -42,10 +42,8 @@ var durabilityQueries = []store.RiskQuery{
 	},
 }
 
-// DurabilityRisks reads the settings that apply to this connection.
-func (Engine) DurabilityRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
-	return store.FindRisks(ctx, tx, durabilityQueries)
-}
+// DurabilityQueries read the settings that apply to their connection.
+func (Engine) DurabilityQueries() []store.RiskQuery { return durabilityQueries }
 
 // OverdueMessages reads all messages that are due or leased.
 func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Duration) ([]identity.Key, error) {

@@ -85,7 +85,7 @@ func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 }
 
 func (d Doctor) checkDurability(ctx context.Context) (findings []Finding, err error) {
-	all, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) { return d.Diagnostics.DurabilityRisks(ctx, tx) })
+	all, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) { return findRisks(ctx, tx, d.Diagnostics.DurabilityQueries()) })
 	for _, finding := range all {
 		if !slices.Contains(findings, finding) { // shards tend to have the same settings
 			findings = append(findings, finding)
@@ -93,6 +93,22 @@ func (d Doctor) checkDurability(ctx context.Context) (findings []Finding, err er
 	}
 
 	return findings, err
+}
+
+// findRisks returns a finding for each query that returns rows.
+func findRisks(ctx context.Context, tx *store.Tx, queries []store.RiskQuery) (risks []Finding, err error) {
+	for _, q := range queries {
+		found, err := store.Rows(ctx, tx, store.ScanValue[string], q.Query)
+		if err != nil {
+			return nil, fmt.Errorf("checking %s: %w", q.Name, err)
+		}
+
+		if len(found) > 0 {
+			risks = append(risks, Finding{Name: q.Name, Problem: fmt.Sprintf(q.Problem, identity.Printable(strings.Join(found, ", "))), Fix: q.Fix})
+		}
+	}
+
+	return risks, nil
 }
 
 func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
