@@ -51,11 +51,7 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 // REPLACE needs the privilege to delete, without which a user could not resume the consumer.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	if !paused {
-		return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = CONCAT('pause ', ?)`, consumer)
-	}
-
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
 	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`, consumer, record)
 }
 

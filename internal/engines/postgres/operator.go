@@ -61,14 +61,13 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 // Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would also need
 // the privilege to update, which a service may lack.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer)
-	if err == nil && paused {
-		err = tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
-			VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`, consumer, record)
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
+	if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer); err != nil {
+		return err
 	}
 
-	return err
+	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
+		VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`, consumer, record)
 }
 
 // Paused reads the table of the upkeep, which is small.

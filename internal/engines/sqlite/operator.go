@@ -47,11 +47,7 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
-func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error {
-	if !paused {
-		return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || ?1`, consumer)
-	}
-
+func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
 	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`, consumer, record)
 }
 

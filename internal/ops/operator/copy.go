@@ -216,7 +216,7 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 				record = p.encode()
 			}
 
-			if err := For(to).Pause(ctx, tx, consumer, true, record); err != nil {
+			if err := For(to).Pause(ctx, tx, consumer, record); err != nil {
 				return err
 			}
 		}

@@ -31,9 +31,9 @@ type Statements interface {
 	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
 	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
 	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
-	// Pause has workers take no more messages of a consumer, or ends that. Paused returns the consumers for which this holds,
-	// ordered by name. A pause is a note in the table of the upkeep, with the text record.
-	Pause(ctx context.Context, tx *store.Tx, consumer string, paused bool, record string) error
+	// Pause has workers take no more messages of a consumer, until its note is deleted. A pause is a note in the table of the
+	// upkeep, with the text record. Paused returns the paused consumers, ordered by name.
+	Pause(ctx context.Context, tx *store.Tx, consumer, record string) error
 	Paused(ctx context.Context, tx *store.Tx) ([]string, error)
 
 	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.

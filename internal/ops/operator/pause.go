@@ -41,12 +41,16 @@ func (o *Operator) SetPaused(ctx context.Context, consumer string, paused bool, 
 			return err
 		}
 
+		if !paused {
+			return o.db.Upkeep.DeleteNotes(ctx, tx, []string{pausePrefix + consumer})
+		}
+
 		now, err := o.db.Upkeep.Clock(ctx, tx)
 		if err != nil {
 			return err
 		}
 
-		return o.Pause(ctx, tx, consumer, paused, PauseRecord{now.Time(), d.By, d.Reason}.encode())
+		return o.Pause(ctx, tx, consumer, PauseRecord{now.Time(), d.By, d.Reason}.encode())
 	})
 }
 
