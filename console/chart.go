@@ -108,21 +108,25 @@ func newLineChart(s series, measured []bool) *chart {
 
 	var path strings.Builder
 
+	afterGap := true
+
 	for i, n := range s.Values {
 		if !measured[i] {
 			c.Columns[i].Text += "not measured"
+			afterGap = true
 
 			continue
 		}
 
 		x, y := i*columnWidth+columnWidth/2, chartHeight-c.heightOf(n)
-		if i == 0 || !measured[i-1] {
+		if afterGap {
 			fmt.Fprintf(&path, "M%d %.1f", x, y) // the empty line that follows shows a single measurement as a dot
 		}
 
 		fmt.Fprintf(&path, "L%d %.1f", x, y)
 
 		c.Columns[i].Text += number(n) + " " + s.Name
+		afterGap = false
 	}
 
 	c.Layers = []layer{{s, path.String()}}

@@ -1,6 +1,7 @@
 package otelinbox
 
 import (
+	"errors"
 	"fmt"
 
 	"go.opentelemetry.io/otel"
@@ -18,11 +19,11 @@ type optionFunc func(c *config) error
 
 func (f optionFunc) apply(c *config) error { return f(c) }
 
-// checked returns an option that calls set if ok is true, and otherwise fails with the formatted error.
-func checked(ok bool, set func(c *config), otherwise string, args ...any) Option {
+// checked returns an option that calls set if ok is true, and otherwise fails with this text.
+func checked(ok bool, set func(c *config), otherwise string) Option {
 	return optionFunc(func(c *config) error {
 		if !ok {
-			return fmt.Errorf(otherwise, args...)
+			return errors.New(otherwise)
 		}
 
 		set(c)
