@@ -46,15 +46,18 @@ var shorthands = strings.NewReplacer(
 	"{numbers}", listTable(`n BIGINT PATH '$[0]'`),
 	"{rows}", listTable(`n BIGINT PATH '$[0]'[[, k CHAR(32) PATH '$[1]']]`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (PRIMARY) ON p.seq = r.n[[ AND p.key = UNHEX(r.k)]]`,
-	"{events}", listTable(`k CHAR(32) PATH '$[0]', consumer VARCHAR(255) PATH '$[1]', source VARCHAR(255) PATH '$[2]',
-		id VARCHAR(255) PATH '$[3]', type VARCHAR(255) PATH '$[4]', fingerprint INT PATH '$[5]'[[, shard_key VARCHAR(510) PATH '$[6]']]`),
+	"{events}", listTable(`k CHAR(32) PATH '$[0]',
+		consumer VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[1]', source VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[2]',
+		id VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[3]', type VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[4]',
+		fingerprint INT PATH '$[5]'[[, shard_key VARCHAR(510) PATH '$[6]']]`),
 	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
-		delay BIGINT PATH '$[4]', error VARCHAR(2000) PATH '$[5]'`)+`
+		delay BIGINT PATH '$[4]', error VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
 )
 
 // listTable returns the table r of a list argument. MySQL refuses a locking read that names JSON_TABLE directly (error 3569), but
-// accepts a derived table, which the optimizer then merges.
+// accepts a derived table, which the optimizer then merges. A column of free text needs a character set: on MariaDB its default
+// is the database's, which may be latin1.
 func listTable(columns string) string {
 	return `(SELECT * FROM JSON_TABLE(?, '$[*]' COLUMNS (` + columns + `)) AS j) AS r`
 }

@@ -59,7 +59,7 @@ const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_a
 		CASE WHEN r.delay > 0 THEN {now} + INTERVAL r.delay MICROSECOND END, SUBSTR(CONVERT(? USING binary), r.start + 1, r.size)
 		[[, (SELECT l.shard_key FROM {ledger} AS l WHERE l.key = UNHEX(r.k))]]
 	FROM JSON_TABLE(?, '$[*]' COLUMNS (k CHAR(32) PATH '$[0]', ordering_key BIGINT PATH '$[1]', leased INT PATH '$[2]', delay BIGINT PATH '$[3]',
-		refused VARCHAR(2000) PATH '$[4]', start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
+		refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]', start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
 	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
 
 // maxStatementBytes is how much one statement stores, except for a single message that is larger: the server refuses statements above

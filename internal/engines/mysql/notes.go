@@ -9,7 +9,8 @@ import (
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
-		SELECT r.name, REPEAT(X'00', 16), r.note FROM `+listTable(`name VARCHAR(300) PATH '$[0]', note VARCHAR(2000) PATH '$[1]'`)+`
+		SELECT r.name, REPEAT(X'00', 16), r.note FROM `+listTable(`name VARCHAR(300) CHARACTER SET utf8mb4 PATH '$[0]',
+			note VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[1]'`)+`
 		ON DUPLICATE KEY UPDATE last_error = VALUES(last_error)`,
 		list(notes, func(n store.Note) []any { return []any{n.Name, n.Text} }))
 }

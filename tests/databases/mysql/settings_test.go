@@ -2,6 +2,7 @@ package mysql_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -52,6 +53,24 @@ func TestSettingsOfTheConnection(t *testing.T) {
 			require.Equal(t, "different effects", db.Int(t, "SELECT count(DISTINCT event) FROM effects"), len(everything))
 		})
 	}
+}
+
+// The inbox's tables have their own character set. A column of JSON_TABLE would otherwise get the database's.
+func TestTextIsKeptInALatin1Database(t *testing.T) {
+	t.Parallel()
+
+	db := open(t)
+	db.Exec(t, "ALTER DATABASE "+db.Schema+" CHARACTER SET latin1")
+	db = testdb.Reopen(t, db.Engine, db.DSN, db.Schema)
+
+	testEverything(t, db)
+
+	var ids []string
+	for _, e := range testdb.Entries(t, db.New(t), inbox.Filter{}) {
+		ids = append(ids, e.Event.ID)
+	}
+
+	require.Equal(t, "ids", slices.Sorted(slices.Values(ids)), slices.Sorted(slices.Values(everything)))
 }
 
 // everything has the ids of the events of testEverything. The last ones are stored.
