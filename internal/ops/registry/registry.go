@@ -25,6 +25,7 @@ import (
 const (
 	maxPending   = 256 // consumers that wait for their registration
 	writeTimeout = 30 * time.Second
+	lockedPause  = 100 * time.Millisecond
 	retryDelay   = time.Minute
 	reportedFor  = 24 * time.Hour
 )
@@ -109,7 +110,14 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 
 	fields := watermill.LogFields{"consumer": s.consumer}
 
-	switch c, err := r.register(ctx, s); {
+	c, err := r.register(ctx, s)
+	for err != nil && ctx.Err() == nil && r.db.Engine.ClassifyError(err) == store.Locked { // by another replica's registration
+		store.Sleep(ctx, lockedPause)
+
+		c, err = r.register(ctx, s)
+	}
+
+	switch {
 	case err != nil: // Check and the upkeep use the same table, and report the cause
 		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
 		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })

@@ -59,6 +59,29 @@ func TestConflicts(t *testing.T) {
 		require.ErrorNames(t, errors.New(conflicts(t, db)[0].Fix), "docs/warnings.md#renamed-consumer")
 	})
 
+	mysql := []testdb.Engine{testdb.MySQL}
+
+	testdb.ForEach(t, mysql, "the database's character set changes no name", func(t *testing.T, db *testdb.DB) {
+		db.Exec(t, "ALTER DATABASE "+db.Schema+" CHARACTER SET latin1")
+
+		deploy(t, db, "счета📦", "płatności")
+		deploy(t, db, "счета📦", "płatności")
+		require.Equal(t, "conflicts", len(conflicts(t, db)), 0)
+		deploy(t, db, "счета📦", "заказы").awaitWarning(t, "płatności", "заказы")
+	})
+
+	testdb.ForEach(t, mysql, "a registration waits for another replica's", func(t *testing.T, db *testdb.DB) {
+		deploy(t, db, "billing", "orders")
+
+		other, err := db.BeginTx(t.Context(), nil)
+		require.OK(t, err)
+		_, err = other.ExecContext(t.Context(), "UPDATE "+db.Table("inbox_upkeep")+" SET ends_at = NULL WHERE duty = 'consumer billing'")
+		require.OK(t, err)
+		time.AfterFunc(3*time.Second, func() { _ = other.Rollback() }) // longer than a heartbeat waits for its lock
+
+		deploy(t, db, "billing", "sales").awaitWarning(t, "topic", "sales")
+	})
+
 	postgres := []testdb.Engine{testdb.PQ}
 
 	testdb.ForEach(t, postgres, "changed settings are reported", func(t *testing.T, db *testdb.DB) {
