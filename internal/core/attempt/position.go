@@ -3,6 +3,7 @@ package attempt
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -83,6 +84,9 @@ func (c *positioned) Value(key any) any {
 
 	return c.Context.Value(key)
 }
+
+// String keeps fmt from reading the attempt's fields, which other goroutines change.
+func (c *positioned) String() string { return fmt.Sprint(c.Context) + ".WithValue(inbox)" }
 
 // DispatchContext returns the context with which a subscriber dispatches the attempt's message.
 func (a *Attempt) DispatchContext(ctx context.Context, topic, consumer string) context.Context {

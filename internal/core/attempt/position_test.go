@@ -3,6 +3,7 @@ package attempt
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -108,5 +109,14 @@ func TestKeepValues_takes_no_cancellation_from_the_handler(t *testing.T) {
 		if cause := context.Cause(kept); !errors.Is(cause, errHandler) {
 			t.Errorf("%s: the cause is %v", name, cause)
 		}
+	}
+}
+
+// Mocks and loggers print contexts.
+func TestAPrintedContextShowsNoFields(t *testing.T) {
+	t.Parallel()
+
+	if got := fmt.Sprint(Position{}.into(context.Background())); got != "context.Background.WithValue(inbox)" {
+		t.Errorf("got %s", got)
 	}
 }
