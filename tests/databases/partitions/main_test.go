@@ -117,7 +117,11 @@ func duty(t *testing.T, pool *sql.DB, db *testdb.DB, retention time.Duration) *u
 func upkeepOf(db *store.DB, retention time.Duration) *upkeep.Upkeep {
 	ignore := func(context.Context, int64) {}
 
-	return &upkeep.Upkeep{DB: db, Logger: watermill.NopLogger{}, Retention: retention, Purged: ignore, Archived: ignore}
+	idle := func(context.Context) {}
+
+	return &upkeep.Upkeep{
+		DB: db, Logger: watermill.NopLogger{}, Retention: retention, Purged: ignore, Archived: ignore, Beside: idle, Leading: idle,
+	}
 }
 
 // makePartition makes the partition of a day in the past, as the upkeep did back then.
