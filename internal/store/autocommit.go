@@ -10,24 +10,27 @@ import (
 
 // Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. If the driver
 // allows it, Autocommit first runs fn without a transaction, which saves the statements that begin, set up and commit. After any
-// failure it repeats fn in a transaction, and only that transaction's error counts. Later calls keep to transactions until a
-// transaction succeeds within lockWait, because each slow run without a transaction costs a connection.
+// failure it repeats fn in a transaction, and only that transaction's error counts.
 //
 // fn must use the context that it gets, and no query with arguments.
 func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
-	if db.mayAutocommit.Load() && db.withoutTx(ctx, lockWait, fn) == nil {
-		return nil
+	if db.mayAutocommit() {
+		switch err := db.withoutTx(ctx, lockWait, fn); {
+		case err == nil:
+			return nil
+		case !errors.Is(err, errNeedsTx):
+			db.autocommitFailed.Store(time.Now().UnixNano())
+		}
 	}
 
-	start := time.Now()
+	return db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
+}
 
-	err := db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
-	wentWell := err == nil && time.Since(start) < lockWait
+// mayAutocommit is false without prepared statements, where only a transaction keeps a pooler from changing the server's connection.
+func (db *DB) mayAutocommit() bool {
+	driver, failed := db.driver.Load(), time.Unix(0, db.autocommitFailed.Load())
 
-	// Without prepared statements, only a transaction may keep a pooler from changing the server's connection.
-	db.mayAutocommit.Store(wentWell && db.driver.Load().Autocommits && !db.Settings.Unprepared)
-
-	return err
+	return driver != nil && driver.Autocommits && !db.Settings.Unprepared && time.Since(failed) >= db.Timing.AutocommitPause
 }
 
 // withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have written an outdated
@@ -62,14 +65,13 @@ func (tx *Tx) RequireAtomic() error {
 
 // execText sends a statement that is not prepared for the pool.
 func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.Result, error) {
-	switch {
-	case tx.SQL != nil:
+	if tx.SQL != nil {
 		return tx.SQL.ExecContext(ctx, statement, args...)
-	case tx.db.driver.Load().SuitsPoolers:
-		return tx.Conn.ExecContext(ctx, statement, args...)
 	}
 
-	stmt, err := tx.Conn.PrepareContext(ctx, statement) // gives the statement a name, which a pooler follows
+	// A driver may send an unnamed statement and its arguments in two requests, which a pooler may pass to different connections
+	// of the server. A pooler follows a named statement.
+	stmt, err := tx.Conn.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err
 	}

@@ -8,9 +8,12 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/jmoiron/sqlx"
+
+	"github.com/watermill-inbox/inbox/internal/base/timing"
 )
 
 // plainDialect needs no set-up for a transaction.
@@ -46,7 +49,7 @@ func autocommitRuns(t *testing.T, d Driver) func(lockWait time.Duration, work fu
 	pool := sqlx.NewDb(sql.OpenDB(txConnector{}), "")
 	t.Cleanup(func() { _ = pool.Close() })
 
-	db := &DB{Engine: plainDialect{driver: d}, Pool: pool, gate: new(gate)}
+	db := &DB{Engine: plainDialect{driver: d}, Pool: pool, gate: new(gate), Timing: timing.Durations{AutocommitPause: time.Hour}}
 
 	return func(lockWait time.Duration, work func() error) (inTx []bool) {
 		_ = db.Autocommit(t.Context(), lockWait, func(_ context.Context, tx *Tx) error {
@@ -62,37 +65,43 @@ func autocommitRuns(t *testing.T, d Driver) func(lockWait time.Duration, work fu
 func succeed() error { return nil }
 
 // A slow run without a transaction costs a connection, and a failed run costs an error in the server's log.
-func TestAutocommit_keeps_to_transactions_while_the_work_fails_or_is_slow(t *testing.T) {
+func TestAutocommit_keeps_to_transactions_for_an_hour_after_a_failure(t *testing.T) {
 	t.Parallel()
 
-	const short, long = time.Millisecond, time.Hour
+	const lockWait = time.Second
 
-	fail := func() error { return errors.New("refused") }
-	dawdle := func() error {
-		time.Sleep(20 * short)
+	for name, trouble := range map[string]func() error{
+		"an error": func() error { return errors.New("refused") },
+		"slow work": func() error {
+			time.Sleep(2 * lockWait)
 
-		return nil
-	}
-
-	run := autocommitRuns(t, Driver{Known: true, Autocommits: true})
-
-	for _, step := range []struct {
-		name     string
-		lockWait time.Duration
-		work     func() error
-		want     []bool
-	}{
-		{"the first call", long, succeed, []bool{true}},
-		{"after a success", long, succeed, []bool{false}},
-		{"a failure", long, fail, []bool{false, true}},
-		{"a further failure", long, fail, []bool{true}},
-		{"the recovery", long, succeed, []bool{true}},
-		{"slow work", short, dawdle, []bool{false, true}},
-		{"further slow work", short, dawdle, []bool{true}},
+			return nil
+		},
 	} {
-		if got := run(step.lockWait, step.work); !slices.Equal(got, step.want) {
-			t.Errorf("%s: runs in a transaction: got %v, want %v", step.name, got, step.want)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			run := autocommitRuns(t, Driver{Known: true, Autocommits: true})
+
+			for _, step := range []struct {
+				name  string
+				after time.Duration
+				work  func() error
+				want  []bool
+			}{
+				{"the first call", 0, succeed, []bool{true}},
+				{"work that asks for a transaction", 0, func() error { return errNeedsTx }, []bool{false, true}},
+				{"plain work", 0, succeed, []bool{false}},
+				{name, 0, trouble, []bool{false, true}},
+				{"the next call", 0, succeed, []bool{true}},
+				{"after a success", time.Minute, succeed, []bool{true}},
+				{"after an hour", time.Hour, succeed, []bool{false}},
+			} {
+				time.Sleep(step.after)
+
+				if got := run(lockWait, step.work); !slices.Equal(got, step.want) {
+					t.Errorf("%s, %s: runs in a transaction: got %v, want %v", name, step.name, got, step.want)
+				}
+			}
+		})
 	}
 }
 

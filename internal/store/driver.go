@@ -22,9 +22,6 @@ type Driver struct {
 	// Autocommits means that [DB.Autocommit] may do without a transaction: each statement is then committed, and the end of
 	// its context ends a wait for a lock. MySQL's autocommit may be off, and nothing ends SQLite's wait.
 	Autocommits bool
-	// SuitsPoolers means that a statement with arguments is safe outside a transaction. lib/pq sends an unnamed statement and
-	// its arguments in two requests, which a pooler may pass to different connections of the server.
-	SuitsPoolers bool
 	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has a
 	// weakness if the linked version lacks something that the engine finds by reflection.
 	Weakness string

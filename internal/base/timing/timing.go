@@ -79,6 +79,9 @@ type Durations struct {
 	UpkeepRetry time.Duration
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. It is also the plugin's Grace.
 	Resign time.Duration
+	// AutocommitPause is how long heartbeats and the lease keep to transactions after a run without a transaction has failed. A slow
+	// run costs a connection, and a pool that sets a role in each transaction fails every run.
+	AutocommitPause time.Duration
 	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.
 	UpkeepWarning time.Duration
 	// LockPause is the longest pause between two attempts to lock the ledger for a change of its partitions.
@@ -119,6 +122,7 @@ func Default() Durations {
 		Silence:         12 * time.Second,
 		UpkeepRetry:     time.Second,
 		Resign:          time.Second,
+		AutocommitPause: time.Hour,
 		UpkeepWarning:   time.Minute,
 		LockPause:       300 * time.Millisecond,
 		Settle:          2 * time.Second,

@@ -54,7 +54,7 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 	case libPQ:
 		return store.Driver{Known: true, WaitsForServer: true, Autocommits: true}
 	case pgxStdlib:
-		return store.Driver{Known: true, ReportsResults: true, Autocommits: true, SuitsPoolers: true}
+		return store.Driver{Known: true, ReportsResults: true, Autocommits: true}
 	default:
 		return store.Driver{Autocommits: true, Weakness: "timeouts may not interrupt a statement on a silent server, " +
 			"read-only connections may survive a failover, and each event costs an extra statement; " +

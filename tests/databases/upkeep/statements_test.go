@@ -3,6 +3,7 @@ package upkeep_test
 import (
 	"database/sql"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,6 +43,7 @@ func TestStatementsOfAnIdleProcess(t *testing.T) {
 			counted, connector := throughCounter(t, db)
 			counted.SetTiming(t, func(d *timing.Durations) {
 				d.Heartbeat, d.UpkeepLease, d.Resend = time.Hour, time.Hour, time.Hour
+				d.AutocommitPause = 0 // on a busy machine, a round may be slow
 				round.hasten(d)
 			})
 
@@ -53,17 +55,14 @@ func TestStatementsOfAnIdleProcess(t *testing.T) {
 			require.OK(t, err)
 			fixture.StartUpkeep(t, ib)
 
-			var latest []int
+			// The first rounds also count the statements of the upkeep's first duties.
+			want := map[inbox.Dialect]int{inbox.Postgres: round.postgres, inbox.SQLite: round.sqlite, inbox.MySQL: round.mysql}[db.Engine.Dialect]
 
-			require.Eventually(t, "three rounds in a row are alike", func() bool {
+			require.Eventually(t, fmt.Sprintf("three rounds in a row have %d statements", want), func() bool {
 				rounds := countRounds(connector.Passed(), regexp.MustCompile(round.marker))
-				latest = rounds[max(len(rounds)-3, 0):]
 
-				return len(latest) == 3 && slices.Min(latest) == slices.Max(latest)
+				return slices.Equal(rounds[max(len(rounds)-3, 0):], []int{want, want, want})
 			})
-
-			want := map[inbox.Dialect]int{inbox.Postgres: round.postgres, inbox.SQLite: round.sqlite, inbox.MySQL: round.mysql}
-			require.Equal(t, "statements", latest[0], want[db.Engine.Dialect])
 		})
 	}
 }
