@@ -128,8 +128,13 @@ func TestAnEventThatKillsEachProcess(t *testing.T) {
 	db := testdb.Open(t, testdb.SQLite)
 	s := newStation(t, db)
 
-	for range 3 {
+	for kills, named := 0, false; kills < 3; kills++ {
 		require.Equal(t, "end", startAs(t, db, getsAKiller).AwaitEnd(t), "signal: killed")
+
+		// A heartbeat between the event and the kill names the consumer, whose restarts count from that process on.
+		if !named && db.Int(t, "SELECT count(*) FROM "+db.Table("inbox_upkeep")+" WHERE last_error LIKE '%billing%' AND duty LIKE 'heartbeat of %'") > 0 {
+			kills, named = 0, true
+		}
 	}
 
 	s.awaitStatus(t, "1ms", negative, "is restarting", "3 processes in a row")
