@@ -15,7 +15,7 @@ import (
 // declarations find the names that scripts, links and dashboards depend on, which apidiff cannot see.
 var declarations = []struct{ kind, folder, pattern string }{
 	{"command", "cmd/inbox", `Use: +"([a-z-]+)`},
-	{"flag", "cmd/inbox", `VarP?\([^"\n]+, "([a-z-]+)"`},
+	{"flag", "cmd/inbox", `(?:VarP?\([^"\n]+, |\.Func\()"([a-z-]+)"`},
 	{"environment variable", "cmd/inbox", `(INBOX_[A-Z_]+)`},
 	{"route", "console", `(?m)^\t"([a-z-]+)":.*(?:\(\*(?:console|inbox\.Inbox)\)|\{may)`},
 	{"Prometheus metric", "metrics", `(?:\w\(|Name: )"([a-z_]+)",`},
