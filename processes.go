@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
@@ -241,10 +240,3 @@ func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 }
 
 func (p Process) name() string { return heartbeat.Name(p.PID, p.Host) }
-
-// noteHandler tells the heartbeat of a handler whose consumer has no name until the returned function is called for a message.
-func (ib *Inbox) noteHandler() (noteMessage func()) {
-	ib.activity.Unnamed.Add(1)
-
-	return sync.OnceFunc(func() { ib.activity.Unnamed.Add(-1) })
-}

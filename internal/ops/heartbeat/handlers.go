@@ -2,9 +2,27 @@ package heartbeat
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
+
+// AddHandler counts a handler under the middleware, whose consumer gets its name from a message. The middleware calls the functions
+// before and after each message.
+func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
+	t.Unnamed.Add(1)
+
+	noteMessage = sync.OnceFunc(func() {
+		t.arriving.Add(1)
+		t.Unnamed.Add(-1)
+	})
+
+	return noteMessage, sync.OnceFunc(func() { t.arriving.Add(-1) })
+}
+
+// awaitsFirstConsumer reports that a first message has arrived, but has not named a consumer yet. If that message hangs or kills
+// the process, the last heartbeat must not say that the process has no consumer.
+func (t *Tracker) awaitsFirstConsumer() bool { return t.arriving.Load() > 0 && len(t.all()) == 0 }
 
 // handlers returns the result of [Tracker].Handlers, or nil.
 func (t *Tracker) handlers() map[string]bool {

@@ -36,6 +36,8 @@ type Tracker struct {
 
 	// Unnamed counts the handlers under the middleware whose consumers may be missing, because they have had no message.
 	Unnamed atomic.Int64
+	// arriving counts the handlers that are busy with their first message.
+	arriving atomic.Int64
 	// OnDemand reports that any message may bring a new consumer, as with WithConsumer or Pick.
 	OnDemand atomic.Bool
 

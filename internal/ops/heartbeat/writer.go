@@ -174,7 +174,8 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	next.OnDemand, next.Topics = w.tracker.OnDemand.Load(), make(map[string]Readiness)
 
 	handlers := w.tracker.handlers()
-	next.ListsAll, next.Handlers = w.tracker.addQuietHandlers(handlers), w.tracker.HandlerNames()
+	next.ListsAll = w.tracker.addQuietHandlers(handlers) && !w.tracker.awaitsFirstConsumer()
+	next.Handlers = w.tracker.HandlerNames()
 
 	if w.tracker.Publishing != nil {
 		next.Publishing = w.tracker.Publishing()

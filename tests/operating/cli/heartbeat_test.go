@@ -171,7 +171,14 @@ func TestAHungFirstAttempt(t *testing.T) {
 		forEachDatabase(t, "fails the status check under "+mode, func(t *testing.T, db *testdb.DB) {
 			db.SetTiming(t, fallSilentSoon)
 
-			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}))
+			// Heartbeats fall between the first message's arrival and the moment at which its consumer is known.
+			slowID := inbox.WithEventID(func(msg *message.Message) string {
+				time.Sleep(200 * time.Millisecond)
+
+				return msg.UUID
+			})
+
+			s := newStation(t, db, inbox.WithLogger(watermill.NopLogger{}), slowID)
 			fixture.StartUpkeep(t, s.ib)
 
 			router := message.NewDefaultRouter(nil)
