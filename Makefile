@@ -36,7 +36,7 @@ TOGETHER  = $(filter-out tests/s3test,$(MODULES))
 RACE      = -race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=compress/flate=-race=false
 # Debug information costs time to compile and to link, and stack traces do not need it.
 NO_DEBUG  = -gcflags=all=-dwarf=false -ldflags=-s
-# The cloud SDKs are large, and the tests hardly run them. Without optimisation they compile in a third of the time.
+# The cloud SDKs are large, and the tests hardly run them. They compile faster without optimisation.
 CLOUD     = github.com/aws github.com/Azure cloud.google.com google.golang.org/api github.com/envoyproxy github.com/apache/arrow-go
 UNTUNED   = $(CLOUD:%='-gcflags=%/...=-dwarf=false -N -l')
 # Without the sleep of a second at the end of each process, in which other goroutines might still race. Collecting garbage less
