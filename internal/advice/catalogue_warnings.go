@@ -17,6 +17,9 @@ var (
 	Deduplicator = warning("deduplicator",
 		"Inbox found Deduplicator on a handler, which drops the retries of failed messages",
 		"remove Deduplicator")
+	TimeoutOutside = warning("timeout-outside",
+		"Inbox found Timeout in front of it, so a database outage fails messages instead of holding them",
+		"add Timeout after ib.Middleware; under ib.AddHandler, replace Timeout with WithHandlerTimeout")
 	Requeuer = warning("requeuer",
 		"Inbox deduplicates Watermill's requeuer, which then drops an event that fails twice",
 		"give the requeuer its own router, or use ib.AddHandler instead of ib.Middleware on the router")
@@ -67,6 +70,10 @@ var (
 	PoolWrite = guess("pool-write",
 		"Inbox saw a handler write to a sql.DB outside its transaction, so a retry repeats the write",
 		"use ib.DB() or TxFromContext, or pass inbox.WithoutTx(ctx) if that is intended")
+	OuterTx = guess("outer-transaction",
+		"Inbox saw a handler use a transaction that commits after the event is recorded, so a crash loses its writes",
+		"write through ib.DB() instead of watermill-sql's transaction; if a middleware begins the transaction, "+
+			"give the middleware ib.DB() and add it after ib.Middleware, or wrap the function of ib.AddHandler in it")
 	WriteWithoutContext = warning("write-without-context",
 		"Inbox saw a handler write without its context, so each attempt repeats the write",
 		"pass msg.Context() to the statement, or inbox.WithoutTx(msg.Context()) if that is intended")

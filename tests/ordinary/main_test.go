@@ -18,12 +18,16 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/process"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
 )
 
-func TestMain(m *testing.M) { leaks.Verify(m) }
+func TestMain(m *testing.M) {
+	process.Main(counterVariable, runCounter)
+	leaks.Verify(m)
+}
 
 // events is how many events a pattern handles at once.
 const events = 16

@@ -80,6 +80,9 @@ type service struct {
 	retry   middleware.Retry
 	timeout time.Duration
 
+	// Further middlewares of an instance, directly before and after the place of the inbox.
+	before, after func(in *instance) message.HandlerMiddleware
+
 	pool           *repository
 	broker, poison broker
 	log            fixture.Log // of the inbox
@@ -158,23 +161,45 @@ func (s *service) newInstance(t *testing.T) *instance {
 	poisonQueue, err := middleware.PoisonQueue(&s.poison, "poison")
 	require.OK(t, err)
 
-	if s.mode == plain {
-		in.router.AddMiddleware(poisonQueue, s.retry.Middleware, middleware.Timeout(s.timeout))
+	in.router.AddMiddleware(poisonQueue, s.retry.Middleware)
 
-		return in
+	if s.mode != plain {
+		s.adopt(t, in)
 	}
+
+	if s.before != nil {
+		in.router.AddMiddleware(s.before(in))
+	}
+
+	if s.mode != plain {
+		in.router.AddMiddleware(in.inbox.Middleware)
+	}
+
+	if s.after != nil {
+		in.router.AddMiddleware(s.after(in))
+	}
+
+	if s.timeout > 0 {
+		in.router.AddMiddleware(middleware.Timeout(s.timeout))
+	}
+
+	return in
+}
+
+// adopt applies the README's diff to an instance, except for the middleware.
+func (s *service) adopt(t *testing.T, in *instance) {
+	t.Helper()
 
 	ib := s.pool.tables.New(t, s.options...)
 	t.Cleanup(func() { require.OK(t, ib.DB().Close()) })
 
-	in.inbox, in.repo = ib, &repository{DB: ib.DB(), tables: s.pool.tables}
-	in.publisher, err = ib.Publisher("events", &s.broker)
+	publisher, err := ib.Publisher("events", &s.broker)
 	require.OK(t, err)
 
-	in.router.AddMiddleware(poisonQueue, s.retry.Middleware, ib.Middleware, middleware.Timeout(s.timeout))
+	in.inbox = ib
+	in.repo = &repository{DB: ib.DB(), tables: s.pool.tables}
+	in.publisher = publisher
 	in.router.AddPlugin(ib.Plugin)
-
-	return in
 }
 
 // start runs an instance with the handler "billing", which returns no messages.

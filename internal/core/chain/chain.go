@@ -14,6 +14,7 @@ package chain
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"sync"
@@ -41,8 +42,8 @@ const maxInspections = 64
 // observe calls h with a message whose context has a transaction. It undoes each attempt that a Retry in h repeats, and returns a
 // [PoisonedError] if a PoisonQueue in h hid a failure.
 //
-// found is the known code that ran in h. Without inspect, only Retry and PoisonQueue are found. PoolWrite is found only if h
-// never looked up the transaction.
+// found is the known code that ran in h. Without inspect, only Retry, PoisonQueue and OuterTx are found. PoolWrite is
+// found only if h never looked up a transaction, except to publish.
 func observe(member *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
 	o := &observer{Context: msg.Context(), member: member, msg: msg}
 	if inspect {
@@ -64,7 +65,10 @@ func observe(member *process.Member, h message.HandlerFunc, msg *message.Message
 	o.returned = true
 
 	// With a context that has ended, database/sql returns before Inbox.DB can look up the transaction.
-	if found = o.found; o.usedTx.Load() || o.Err() != nil {
+	mayHaveJoined := o.usedTx.Load() || o.Err() != nil
+
+	found = o.found
+	if mayHaveJoined || found.Has(OuterTx) {
 		found &^= PoolWrite
 	}
 
@@ -100,14 +104,35 @@ type observer struct {
 func (o *observer) Value(key any) any {
 	value := o.Context.Value(key)
 
-	if attempt.IsPosition(value) {
-		o.usedTx.Store(true)
-		o.inspect()
-	} else if key == subscriberNameKey && readStack().isPoisoning() {
+	switch {
+	case attempt.IsPosition(value):
+		callers := o.inspect()
+		if !callers.Has(publishing) { // a message in the transaction does not show where the statements go
+			o.usedTx.Store(true)
+		}
+	case isTransaction(value):
+		o.note(OuterTx)
+	case key == subscriberNameKey && readStack().isPoisoning():
 		o.notePoisoned()
 	}
 
 	return value
+}
+
+// isTransaction recognises the transactions of database/sql, pgx and the libraries that wrap them.
+func isTransaction(value any) bool {
+	switch value.(type) {
+	case driver.Tx, contextTx:
+		return true
+	default:
+		return false
+	}
+}
+
+// contextTx is a transaction of pgx or go-transaction-manager.
+type contextTx interface {
+	Commit(ctx context.Context) error
+	Rollback(ctx context.Context) error
 }
 
 func (o *observer) Done() <-chan struct{} {
@@ -132,19 +157,31 @@ func (o *observer) Done() <-chan struct{} {
 	return stop
 }
 
-func (o *observer) inspect() {
+// inspect records and returns the known code on the stack. It returns nothing once the inspections are used up.
+func (o *observer) inspect() Parts {
 	if o.inspections.Load() <= 0 {
-		return
+		return 0
 	}
 
 	o.inspections.Add(-1)
 
-	if s := readStack(); s.underRun {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-
-		o.found |= s.parts
+	s := readStack()
+	if s.parts.Has(publishing) {
+		s.parts &^= PoolWrite // the broker's publisher may use SQL, as watermill-sql does
 	}
+
+	if s.underRun {
+		o.note(s.parts)
+	}
+
+	return s.parts
+}
+
+func (o *observer) note(parts Parts) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.found |= parts
 }
 
 // onRetry runs step for the Retry that is calling, and reports whether that Retry may continue.

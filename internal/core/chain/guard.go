@@ -26,6 +26,7 @@ var insideWarnings = map[Parts]advice.Warning{
 	Unknown:      advice.UnknownInside,
 	Deduplicator: advice.Deduplicator,
 	PoolWrite:    advice.PoolWrite,
+	OuterTx:      advice.OuterTx,
 }
 
 // CallHandler calls the handler inside the transaction, and warns of the middlewares that should not run there.
@@ -60,8 +61,13 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 		return
 	}
 
-	if readStack().parts.Has(Deduplicator) {
+	outside := readStack()
+	if outside.parts.Has(Deduplicator) {
 		g.warn(msg, advice.Deduplicator)
+	}
+
+	if timesOutInOutage(msg, outside) {
+		g.warn(msg, advice.TimeoutOutside)
 	}
 
 	if !call.IdentifiesGoroutines() {
@@ -72,6 +78,18 @@ func (g *Guard) InspectOutside(msg *message.Message) {
 	if message.HandlerNameFromCtx(msg.Context()) == requeuer && msg.Metadata.Get(routed.PoisonReasonKey) != "" {
 		g.warn(msg, advice.Requeuer)
 	}
+}
+
+// timesOutInOutage reports whether a Timeout among the middlewares outside would fail msg during a database outage.
+func timesOutInOutage(msg *message.Message, outside stack) bool {
+	if !outside.parts.Has(Timeout) || outside.underRun { // under another handler, Timeout follows that handler's inbox
+		return false
+	}
+
+	// A subscriber of the inbox counts no attempt in an outage, but a PoisonQueue takes the message first.
+	_, dispatched := attempt.From(msg.Context()).Dispatched()
+
+	return !dispatched || outside.parts.Has(PoisonQueue)
 }
 
 func (g *Guard) warn(msg *message.Message, w advice.Warning) {

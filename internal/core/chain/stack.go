@@ -12,25 +12,29 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
+	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
-// Parts is a set of known code that was found on a call stack.
+// Parts is a set of known code that ran around or in a handler.
 type Parts uint16
 
-// The code that a stack is searched for.
+// All parts except OuterTx are found on the call stack.
 const (
 	Retry Parts = 1 << iota
 	PoisonQueue
 	IgnoreErrors
 	Deduplicator
 	CircuitBreaker
+	Timeout
 	RequestHandler // a command handler of Watermill's requestreply component
-	PoolWrite      // Exec or BeginTx of a sql.DB
+	PoolWrite      // Exec or BeginTx of database/sql
+	OuterTx        // a lookup of a transaction that was in the context before the inbox began its own
 	Unknown        // a middleware of Watermill that this package does not know
 
 	backoff    // the loop in which Retry waits between attempts
 	nameLookup // message.SubscriberNameFromCtx
 	poisoning  // PoisonQueue, while it publishes a failed message
+	publishing // Publish of inbox.Publisher
 	boundary   // observe: the frames beyond it are outside the transaction
 )
 
@@ -50,12 +54,14 @@ var middlewares = map[string]Parts{
 	"retry": Retry, "poisonqueue": PoisonQueue, "ignoreerrors": IgnoreErrors,
 	"deduplicator": Deduplicator, "deduplicatingpublisherdecorator": 0,
 	"circuitbreaker": CircuitBreaker, "correlationid": 0, "delayonerror": 0, "duplicator": 0, "instantack": 0,
-	"randomfail": 0, "randompanic": 0, "recoverer": 0, "throttle": 0, "timeout": 0,
+	"randomfail": 0, "randompanic": 0, "recoverer": 0, "throttle": 0, "timeout": Timeout,
 }
 
 var functions = map[string]Parts{
 	nameOf((*sql.DB).ExecContext):         PoolWrite,
 	nameOf((*sql.DB).BeginTx):             PoolWrite,
+	nameOf((*sql.Tx).ExecContext):         PoolWrite,
+	nameOf((*publish.Publisher).Publish):  publishing,
 	nameOf(message.SubscriberNameFromCtx): nameLookup,
 
 	reflect.TypeFor[Parts]().PkgPath() + ".observe": boundary, // nameOf(observe) would be an initialization cycle

@@ -21,11 +21,15 @@ type Statement struct {
 	*Handler
 
 	Deliberate bool // the handler has chosen the pool, for example with inbox.WithoutTx
+	InOuterTx  bool // the statement belongs to a transaction that was begun outside the handler
 }
 
 // Report logs a statement that has lost its context, if the statement may write or may miss the handler's writes.
 func (s *Statement) Report(query *sqltext.Statement) {
 	switch {
+	case s.InOuterTx && !query.PlainRead:
+		consumer, _ := s.Event.LogFields()["consumer"].(string)
+		s.Advice.Warn(advice.OuterTx, consumer)
 	case s.Deliberate:
 	case !query.PlainRead:
 		s.WarnOfCallSite(advice.WriteWithoutContext)

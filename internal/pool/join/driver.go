@@ -84,6 +84,10 @@ func (d *Driver) Driver() driver.Driver { return d }
 var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
 	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
 
+var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction that was begun outside the handler " +
+	"and would commit after the event is recorded; add the middleware that begins it after ib.Middleware, " +
+	"or wrap the function of ib.AddHandler in that middleware")
+
 // Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the route
 // of that transaction's BeginTx; otherwise outer is nil.
 func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
@@ -94,6 +98,10 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 	}
 
 	if outer != nil && outer.Scope == nil && route.Scope != nil {
+		if outer.Bypass == nil && bypass.Find(d.pool) != nil {
+			return Route{}, errOuterTx
+		}
+
 		return Route{}, errNotJoined
 	}
 
@@ -116,7 +124,10 @@ func (d *Driver) findBypass(route Route, outer *Route) *bypass.Statement {
 	}
 
 	begunOutsideHandler := outer != nil && outer.Bypass == nil
-	deliberate := route.Detached || route.OnWrite != nil || begunOutsideHandler
 
-	return &bypass.Statement{Handler: handler, Deliberate: deliberate}
+	return &bypass.Statement{
+		Handler:    handler,
+		Deliberate: route.Detached || route.OnWrite != nil || begunOutsideHandler,
+		InOuterTx:  begunOutsideHandler && !route.Detached,
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"go.uber.org/fx"
 
 	"github.com/watermill-inbox/inbox"
@@ -23,12 +24,20 @@ func withInbox(service ...fx.Option) fx.Option {
 			}),
 			fx.Module("migration", fx.Invoke(migrateInbox)), // runs before the service starts
 			fx.Module("service", service...),
-			fx.Invoke(func(ib *inbox.Inbox, router *message.Router) {
-				router.AddMiddleware(ib.Middleware) // after the service's middlewares
-				router.AddPlugin(ib.Plugin)
-			}),
+			fx.Invoke(setUpRouter),
 		),
 	)
+}
+
+// setUpRouter is the only place that adds middlewares to the router, because their order matters.
+func setUpRouter(router *message.Router, ib *inbox.Inbox) {
+	router.AddMiddleware(
+		middleware.Retry{MaxRetries: 3}.Middleware,
+		ib.Middleware,
+		middleware.Timeout(30*time.Second),
+		inTransaction(ib.DB()), // if the service has such a middleware
+	)
+	router.AddPlugin(ib.Plugin)
 }
 
 func migrateInbox(lc fx.Lifecycle, ib *inbox.Inbox) {

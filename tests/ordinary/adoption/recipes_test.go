@@ -10,7 +10,6 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
-	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -137,7 +136,13 @@ func (s fxService) module(t *testing.T) fx.Option {
 		),
 		fx.Invoke(func(lc fx.Lifecycle, router *message.Router, db *sql.DB, pub message.Publisher) {
 			router.AddConsumerHandler("billing", "orders", s.source, failingOnce(func(msg *message.Message) error {
-				_, err := db.ExecContext(msg.Context(), insertCharge, msg.UUID)
+				tx := msg.Context().Value(txKey{}).(*sql.Tx)
+				if _, err := tx.ExecContext(msg.Context(), insertCharge, msg.UUID); err != nil {
+					return err
+				}
+
+				// Only the inbox's database sees the new row.
+				err := db.QueryRowContext(msg.Context(), "SELECT reference FROM charges").Scan(new(string))
 
 				return errors.Join(err, pub.Publish("receipts", message.NewMessageWithContext(msg.Context(), watermill.NewULID(), nil)))
 			}))
@@ -170,7 +175,7 @@ func TestRecipe_for_fx_keeps_the_decorators_of_the_service(t *testing.T) {
 	app := fxtest.New(t, replacePool, withInbox(s.module(t), nameHandler), fx.NopLogger).RequireStart()
 	defer app.RequireStop()
 
-	deliverWithDuplicate(t, s.source)
+	s.source.DeliverIDs(t, "order-1", "order-1")
 	require.Equal(t, "charges", countCharges(t, s.db), 1)
 	require.Equal(t, "the inbox uses the decorated pool", replacement.Stats().OpenConnections > 0, true)
 
@@ -179,7 +184,30 @@ func TestRecipe_for_fx_keeps_the_decorators_of_the_service(t *testing.T) {
 	require.Equal(t, "metadata from the handler's context", receipts[0].Metadata["handler"], "billing")
 }
 
-func TestRecipe_for_fx_adds_the_inbox_after_the_middlewares_of_the_service(t *testing.T) {
+type txKey struct{}
+
+// inTransaction is the service's own middleware, which gives each message a transaction.
+func inTransaction(db *sql.DB) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			tx, err := db.BeginTx(msg.Context(), nil)
+			if err != nil {
+				return nil, err
+			}
+
+			msg.SetContext(context.WithValue(msg.Context(), txKey{}, tx))
+
+			outputs, err := h(msg)
+			if err != nil {
+				return nil, errors.Join(err, tx.Rollback())
+			}
+
+			return outputs, tx.Commit()
+		}
+	}
+}
+
+func TestRecipe_for_fx_adds_the_inbox_between_Retry_and_the_transaction_of_the_service(t *testing.T) {
 	t.Parallel()
 
 	if !servers.Included(t, "postgres") {
@@ -187,9 +215,8 @@ func TestRecipe_for_fx_adds_the_inbox_after_the_middlewares_of_the_service(t *te
 	}
 
 	s := newFxService(t)
-	retry := fx.Invoke(func(router *message.Router) { router.AddMiddleware(middleware.Retry{MaxRetries: 1}.Middleware) })
 
-	app := fxtest.New(t, withInbox(s.module(t), retry), fx.NopLogger).RequireStart()
+	app := fxtest.New(t, withInbox(s.module(t)), fx.NopLogger).RequireStart()
 	defer app.RequireStop()
 
 	s.source.DeliverIDs(t, "order-1")

@@ -13,6 +13,8 @@ var poisonQueue message.HandlerMiddleware
 
 var retry middleware.Retry
 
+var inTransaction func(*sql.DB) message.HandlerMiddleware
+
 type repository struct{}
 
 func NewRepository(*sql.DB) *repository { return nil }

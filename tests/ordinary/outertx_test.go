@@ -1,0 +1,175 @@
+package ordinary_test
+
+import (
+	"context"
+	"database/sql"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+const outerTxWarning = "commits after the event is recorded"
+
+// oneMovementEach is the outcome of a service that has booked every event once.
+var oneMovementEach = outcome{Rows: []string{strconv.Itoa(events)}}
+
+type txKey struct{}
+
+// carrier turns a transaction into the value that a transaction manager keeps in the context.
+type carrier func(ctx context.Context, tx *sql.Tx) querier
+
+func bareTx(_ context.Context, tx *sql.Tx) querier { return tx }
+
+// managedTx has the methods of pgx's and go-transaction-manager's transactions.
+type managedTx struct{ *sql.Tx }
+
+func newManagedTx(_ context.Context, tx *sql.Tx) querier { return managedTx{tx} }
+
+func (m managedTx) Commit(context.Context) error   { return m.Tx.Commit() }
+func (m managedTx) Rollback(context.Context) error { return m.Tx.Rollback() }
+
+// ormSession hides its transaction and keeps the context of its beginning, as GORM does.
+type ormSession struct {
+	querier
+
+	ctx context.Context
+}
+
+func newORMSession(ctx context.Context, tx *sql.Tx) querier { return ormSession{tx, ctx} }
+
+func (s ormSession) ExecContext(_ context.Context, query string, args ...any) (sql.Result, error) {
+	return s.querier.ExecContext(s.ctx, query, args...)
+}
+
+// inTransaction is a service's own middleware, which gives each message a transaction.
+func inTransaction(r *repository, carry carrier) message.HandlerMiddleware {
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) (outputs []*message.Message, err error) {
+			ctx := msg.Context()
+			err = r.transact(ctx, nil, func(tx *sql.Tx) error {
+				msg.SetContext(context.WithValue(ctx, txKey{}, carry(ctx, tx)))
+				outputs, err = h(msg)
+
+				return err
+			})
+
+			return outputs, err
+		}
+	}
+}
+
+// failingFirstCommits is inTransaction, except that the first commit of each event fails.
+func failingFirstCommits(r *repository, carry carrier) message.HandlerMiddleware {
+	var seen sync.Map
+
+	return func(h message.HandlerFunc) message.HandlerFunc {
+		return inTransaction(r, carry)(func(msg *message.Message) ([]*message.Message, error) {
+			outputs, err := h(msg)
+
+			_, again := seen.LoadOrStore(msg.UUID, true)
+			if !again {
+				return nil, errStorage
+			}
+
+			return outputs, err
+		})
+	}
+}
+
+func bookInContextTx(ctx context.Context, in *instance, _ int) error {
+	return in.repo.exec(ctx, ctx.Value(txKey{}).(querier), bookFive)
+}
+
+func TestTransactionBeforeTheInbox(t *testing.T) {
+	t.Parallel()
+
+	for name, carry := range map[string]carrier{"sql.Tx": bareTx, "a manager": newManagedTx} {
+		compare(t, comparison{
+			name: "is named at the first event, with " + name + " on the pool", engines: testdb.Servers,
+			run: func(t *testing.T, s *service) {
+				s.before = func(*instance) message.HandlerMiddleware { return inTransaction(s.pool, carry) }
+				s.start(t, bookInContextTx).deliver(t, 1, 1)
+			},
+			rows: movements, want: outcome{Rows: []string{"1"}}, warnings: []string{outerTxWarning},
+		})
+	}
+
+	compare(t, comparison{
+		name: "is named at the first event, with an ORM on ib.DB", engines: testdb.Servers,
+		run: func(t *testing.T, s *service) {
+			s.before = func(in *instance) message.HandlerMiddleware { return inTransaction(in.repo, newORMSession) }
+			s.start(t, bookInContextTx).deliver(t, 1, 1)
+		},
+		rows: movements, want: outcome{Rows: []string{"1"}}, warnings: []string{outerTxWarning},
+	})
+
+	compare(t, comparison{
+		name: "still serves reads", engines: testdb.All,
+		run: func(t *testing.T, s *service) {
+			s.before = func(*instance) message.HandlerMiddleware { return inTransaction(s.pool, bareTx) }
+			s.start(t, func(ctx context.Context, in *instance, _ int) error {
+				amount, err := in.repo.number(ctx, ctx.Value(txKey{}).(querier), balance)
+				if err != nil {
+					return err
+				}
+
+				return in.repo.exec(ctx, in.repo, book, amount)
+			}).deliver(t, events, 4)
+		},
+		rows: movements, want: oneMovementEach, warnings: []string{outerTxWarning},
+	})
+
+	testdb.ForEach(t, testdb.All, "fails on ib.DB with an error that names the order", func(t *testing.T, db *testdb.DB) {
+		r, ib, log := newJoinedRepository(t, db)
+		handler := inTransaction(r, bareTx)(ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
+			return nil, bookInContextTx(msg.Context(), &instance{repo: r}, 0)
+		}))
+
+		_, err := handler(message.NewMessage("1", nil))
+		require.ErrorNames(t, err, "add the middleware that begins it after ib.Middleware")
+		require.Equal(t, "records", db.Count(t, "inbox"), 0)
+		log.RequireWarnings(t, outerTxWarning)
+	})
+}
+
+func TestTransactionAfterTheInbox(t *testing.T) {
+	t.Parallel()
+
+	for name, carry := range map[string]carrier{"sql.Tx": bareTx, "an ORM": newORMSession} {
+		compare(t, comparison{
+			name: "loses no event to a failed commit, with " + name, engines: testdb.All,
+			run: func(t *testing.T, s *service) {
+				s.after = func(in *instance) message.HandlerMiddleware { return failingFirstCommits(in.repo, carry) }
+				s.start(t, bookInContextTx).deliver(t, events, 4)
+			},
+			rows: movements, want: oneMovementEach,
+		})
+	}
+
+	testdb.ForEach(t, testdb.All, "loses no event around the function of AddHandler", func(t *testing.T, db *testdb.DB) {
+		r, ib, log := newJoinedRepository(t, db)
+		in := &instance{repo: r, router: running.NewRouter(t), orders: running.NewBroker()}
+		handler := failingFirstCommits(r, bareTx)(func(msg *message.Message) ([]*message.Message, error) {
+			return nil, bookInContextTx(msg.Context(), in, 0)
+		})
+
+		_, err := ib.AddConsumerHandler(in.router, "billing", "orders", in.orders, fixture.WithoutOutputs(handler),
+			inbox.WithoutOrder(), inbox.WithBackoff(time.Millisecond, time.Millisecond))
+		require.OK(t, err)
+		running.Run(t, in.router)
+
+		in.deliver(t, events, 4)
+		db.AwaitEmptyQueue(t)
+		require.Equal(t, "movements", db.Int(t, r.sql(movements)), events)
+		require.Equal(t, "warnings", log.Count(outerTxWarning), 0)
+	})
+}
