@@ -55,6 +55,8 @@ func inTransaction(r *repository, carry carrier) message.HandlerMiddleware {
 	return func(h message.HandlerFunc) message.HandlerFunc {
 		return func(msg *message.Message) (outputs []*message.Message, err error) {
 			ctx := msg.Context()
+			defer msg.SetContext(ctx)
+
 			err = r.transact(ctx, nil, func(tx *sql.Tx) error {
 				msg.SetContext(context.WithValue(ctx, txKey{}, carry(ctx, tx)))
 				outputs, err = h(msg)

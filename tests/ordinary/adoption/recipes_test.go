@@ -195,6 +195,7 @@ func inTransaction(db *sql.DB) message.HandlerMiddleware {
 				return nil, err
 			}
 
+			defer msg.SetContext(msg.Context())
 			msg.SetContext(context.WithValue(msg.Context(), txKey{}, tx))
 
 			outputs, err := h(msg)
