@@ -87,9 +87,11 @@ func (db *DB) beginOn(
 ) (tx *Tx, err error) {
 	tx = &Tx{Connection: db.connectionOf(conn), Shard: shard, db: db}
 	tx.stopInterrupter = db.interruptIfLate(ctx, conn)
+	tx.inMemory = db.isInMemory(ctx, conn.Conn)
 
 	if limits != nil {
 		tx.ShardKey = limits.ShardKey
+		tx.hasGrace = tx.inMemory
 	}
 
 	err = db.detectDriver(conn)
@@ -98,7 +100,7 @@ func (db *DB) beginOn(
 	}
 
 	if err == nil {
-		tx.SQL, err = conn.BeginTxx(ctx, opts)
+		err = tx.beginSQL(ctx, opts)
 	}
 
 	if err == nil {
@@ -115,6 +117,7 @@ func (db *DB) beginOn(
 // abandon gives up the connection of a transaction that could not be begun or set up, and explains the error.
 func (tx *Tx) abandon(ctx context.Context, err error) error {
 	db, conn := tx.db, tx.Conn
+	cancelledInMemory := tx.inMemory && ctx.Err() != nil
 
 	switch meaning := db.Engine.ClassifyError(err); {
 	case errors.Is(err, ErrUnsafeSetup) && tx.SQL == nil:
@@ -127,7 +130,7 @@ func (tx *Tx) abandon(ctx context.Context, err error) error {
 		tx.End(err)
 
 		return err
-	case tx.SQL != nil && (meaning == Conflict || meaning == Locked):
+	case tx.SQL != nil && (meaning == Conflict || meaning == Locked || cancelledInMemory):
 		tx.End(err)
 
 		return fmt.Errorf("%w: %w", errNoTransaction, err)

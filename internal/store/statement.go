@@ -18,6 +18,16 @@ import (
 
 // Exec runs a statement, and returns the number of rows affected.
 func (tx *Tx) Exec(ctx context.Context, statement string, args ...any) (affected int64, err error) {
+	err = tx.withGrace(ctx, func(ctx context.Context) (err error) {
+		affected, err = tx.exec(ctx, statement, args)
+
+		return err
+	})
+
+	return affected, err
+}
+
+func (tx *Tx) exec(ctx context.Context, statement string, args []any) (affected int64, err error) {
 	var result sql.Result
 
 	if err := tx.sendPreceding(ctx); err != nil {
@@ -65,7 +75,11 @@ func mayTakeSnapshot(query string) bool {
 }
 
 // Each calls row for each row that a statement returns.
-func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) (err error) {
+func (tx *Tx) Each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args ...any) error {
+	return tx.withGrace(ctx, func(ctx context.Context) error { return tx.each(ctx, row, statement, args) })
+}
+
+func (tx *Tx) each(ctx context.Context, row func(rows *sql.Rows) error, statement string, args []any) (err error) {
 	var rows *sql.Rows
 
 	if mayTakeSnapshot(statement) {

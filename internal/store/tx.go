@@ -56,7 +56,9 @@ type Tx struct {
 	db              *DB
 	admitted        bool   // by the gate
 	poolWaits       int64  // the serviceWaits that are no demand for the transaction's connection
-	stopInterrupter func() // see interruptIfLate
+	stopInterrupter func() // see interruptIfLate and beginSQL
+	inMemory        bool   // see MemoryEngine
+	hasGrace        bool   // see withGrace
 
 	sent        atomic.Int64 // counts statements
 	openResults atomic.Int32 // of Each; see IfIdle
@@ -102,6 +104,10 @@ const stuckCommit = time.Second
 func (tx *Tx) Commit(ctx context.Context) error {
 	tx.committing.Lock()
 	defer tx.committing.Unlock()
+
+	if tx.inMemory && ctx.Err() != nil { // beginSQL's rollback may not have begun yet
+		return statementError{ctx.Err()}
+	}
 
 	if tx.MayCommit != nil {
 		tx.MayCommit.Store(true)
