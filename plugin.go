@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox/internal/advice"
 	"github.com/watermill-inbox/inbox/internal/core/plugin"
 	"github.com/watermill-inbox/inbox/internal/ops/schema"
 	"github.com/watermill-inbox/inbox/internal/store"
@@ -16,19 +18,26 @@ import (
 //	router.AddPlugin(ib.Plugin)
 //
 // When the router stops, the plugin records which outputs have been published before the router's Run returns, so a clean shutdown
-// repeats no message. That delays the router by at most 4 s. Close the database afterwards.
+// repeats no message. Close the database afterwards.
+//
+// A database that does not answer delays the router's start by about 10 s, and its end by up to 4 s. The delays of
+// several inboxes' plugins add up, so with [Pick], call Run for each inbox instead.
 //
 // The plugin also tells the inbox the names of the router's handlers, including handlers that are added later. The process then
 // reports these consumers before their first message, and publishes waiting messages only for its own consumers. A consumer that
 // [WithConsumer] names is known from its first message.
 //
-// If the inbox's tables do not exist, Plugin returns [ErrNotMigrated], and the router does not start. An unavailable database and a
-// pending migration are no errors. A program may also call Run.
+// If the inbox's tables do not exist, Plugin logs and returns [ErrNotMigrated], and the router does not start. An
+// unavailable database and a pending migration are no errors. A program may also call Run.
 func (ib *Inbox) Plugin(r *message.Router) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ib.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	if err := schema.For(ib.db).CheckMigrated(ctx); store.LacksTables(err) {
+	err := schema.For(ib.db).CheckMigrated(ctx)
+	if store.LacksTables(err) {
+		// The error is also logged, because `go router.Run(ctx)` drops it, and `<-router.Running()` then hangs.
+		advice.UnmigratedUpkeep.Log(ib.logger, err, watermill.LogFields{"table": ib.tables.Ledger.String()})
+
 		return fmt.Errorf("inbox: Plugin: %s: %w", ib.tables.Ledger, err)
 	}
 

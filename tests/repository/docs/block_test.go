@@ -35,6 +35,7 @@ var packages = map[string]string{
 	"prometheus": "github.com/prometheus/client_golang/prometheus",
 	"sql":        "database/sql",
 	"strings":    "strings",
+	"sync":       "sync",
 	"testing":    "testing",
 	"time":       "time",
 

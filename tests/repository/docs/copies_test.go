@@ -13,6 +13,7 @@ import (
 var copies = map[string]string{
 	"tests/brokers/foreign/googleid_test.go":  "docs/brokers.md",
 	"tests/once/identities/signature_test.go": "docs/recipes.md",
+	"tests/ordinary/recipe_tenants_test.go":   "docs/recipes.md",
 
 	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
 	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",
