@@ -267,3 +267,30 @@ func newImpatientRepository(t *testing.T, db *testdb.DB) *repository {
 
 	return &repository{DB: web.DB, tables: db}
 }
+
+func TestBeginTxThatLeadsToSerializableIsNamed(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, mysql, "after READ COMMITTED", func(t *testing.T, db *testdb.DB) {
+		repeatableRead := &sql.TxOptions{Isolation: sql.LevelRepeatableRead}
+		serializable := inbox.WithConsumerTxOptions("advised", &sql.TxOptions{Isolation: sql.LevelSerializable})
+		r, ib, log := newJoinedRepository(t, db, inbox.WithBatching(1), serializable)
+
+		handle := func(ctx context.Context) error {
+			if err := readTwice(ctx, r); err != nil {
+				return err
+			}
+
+			return r.transact(ctx, repeatableRead, func(tx *sql.Tx) error { return r.exec(ctx, tx, bookFive) })
+		}
+
+		require.OK(t, handle(t.Context()))
+		require.OK(t, deliver(t, ib, "advised", handle))
+		log.RequireWarnings(t)
+
+		require.OK(t, deliver(t, ib, "billing", handle))
+		log.RequireOneWarning(t, serializing)
+		require.ErrorNames(t, fmt.Errorf("%v", log.Errors()[0].Fields), "call_site:", "_test.go:")
+		require.Equal(t, "movements", db.Int(t, r.sql(movements)), 3)
+	})
+}
