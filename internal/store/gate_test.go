@@ -20,7 +20,7 @@ func fullGate(t *testing.T) (*gate, *sql.DB) {
 	t.Cleanup(func() { _ = pool.Close() })
 
 	for range 2 {
-		if admitted, err := gateOf(pool).enter(t.Context(), pool, notNested); !admitted || err != nil {
+		if admitted, err := gateOf(pool).enter(t.Context(), pool, terms{}, notNested); !admitted || err != nil {
 			t.Fatalf("enter = %t, %v", admitted, err)
 		}
 
@@ -41,7 +41,7 @@ func TestGate_admits_waiting_handlers_in_order_of_arrival(t *testing.T) {
 
 		for i := range 2 {
 			go func() {
-				_, _ = g.enter(t.Context(), pool, notNested)
+				_, _ = g.enter(t.Context(), pool, terms{}, notNested)
 				g.connected(pool)
 				entered <- i
 			}()
@@ -66,22 +66,41 @@ func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
 
 	g, pool := fullGate(t)
 
-	if admitted, err := g.enter(t.Context(), pool, func() bool { return true }); admitted || err != nil {
+	if admitted, err := g.enter(t.Context(), pool, terms{}, func() bool { return true }); admitted || err != nil {
 		t.Errorf("nested: enter = %t, %v", admitted, err)
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
-	if admitted, err := g.enter(ctx, pool, notNested); admitted || !errors.Is(err, ErrPoolInUse) {
+	if admitted, err := g.enter(ctx, pool, terms{}, notNested); admitted || !errors.Is(err, ErrPoolInUse) {
 		t.Errorf("cancelled: enter = %t, %v", admitted, err)
 	}
 
 	g.leave(pool)
 
-	if admitted, err := g.enter(ctx, pool, notNested); !admitted || err != nil {
+	if admitted, err := g.enter(ctx, pool, terms{}, notNested); !admitted || err != nil {
 		t.Errorf("after a handler has left: enter = %t, %v", admitted, err)
 	}
+}
+
+func TestGate_ends_a_wait_only_when_the_queue_stands_still(t *testing.T) {
+	t.Parallel()
+
+	synctest.Test(t, func(t *testing.T) {
+		g, pool := fullGate(t)
+		start := time.Now()
+
+		go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
+
+		synctest.Wait()
+		time.AfterFunc(time.Second, func() { g.leave(pool) })
+
+		_, err := g.enter(t.Context(), pool, terms{patience: time.Minute}, notNested)
+		if !errors.Is(err, ErrStalled) || time.Since(start) != time.Second+time.Minute {
+			t.Errorf("enter = %v after %s", err, time.Since(start))
+		}
+	})
 }
 
 func TestGate_has_room(t *testing.T) {

@@ -29,6 +29,7 @@ type Outages struct {
 
 	needsProbe     atomic.Bool  // a probe must succeed before the next transaction begins
 	needsSpace     atomic.Bool  // the disk may be full, so the next probe is a spaceProbe
+	timedOut       atomic.Bool  // a handler's transaction has timed out since the last successful probe
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 
@@ -167,6 +168,7 @@ func (o *Outages) markAvailable(probed time.Time) {
 	}
 
 	o.lastSuccess, o.outageStart, o.backoff = probed, time.Time{}, firstProbeBackoff
+	o.timedOut.Store(false)
 	o.needsProbe.Store(false)
 	o.unavailable.Store(false)
 }
@@ -229,7 +231,7 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 
 	for tries := o.db.Pool.Stats().Idle; ; tries-- {
 		err := o.probeOnce(ctx, kind)
-		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil
+		poolBusy := errors.Is(err, ErrPoolInUse) && ctx.Err() != nil && !o.mayBeReconnecting()
 
 		if poolBusy || errors.Is(err, errPoolClosed) || errors.Is(err, ErrUnsafeSetup) { // the server was never asked
 			return nil
@@ -242,6 +244,11 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 		}
 	}
 }
+
+// mayBeReconnecting reports whether a full pool counts as an outage. database/sql replaces the connections that a
+// timeout has closed, and counts them as in use while it waits for a silent server. If the pool's other users have the
+// connections instead, no transaction can begin either.
+func (o *Outages) mayBeReconnecting() bool { return o.timedOut.Load() && !o.db.gate.hasHolders() }
 
 // probeOnce runs one probe. A sharded inbox as a whole is available if it can list its shards. A shard that resharding
 // has replaced counts as available, so that its outage ends.

@@ -8,6 +8,7 @@
 // A message that is handled straight from the broker passes these files:
 //
 //	retry.go     repeat the work after an outage or a conflict
+//	admission.go let a handler begin
 //	gate.go      wait for a connection
 //	tx.go        begin and commit the transaction
 //	ledger.go    claim the event

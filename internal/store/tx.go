@@ -54,11 +54,11 @@ type Tx struct {
 	MayCommit *atomic.Bool
 
 	db              *DB
-	admitted        bool   // by the gate
-	poolWaits       int64  // the serviceWaits that are no demand for the transaction's connection
-	stopInterrupter func() // see interruptIfLate and beginSQL
-	inMemory        bool   // see MemoryEngine
-	hasGrace        bool   // see withGrace
+	admission       Admission // zero for the inbox's own transactions
+	poolWaits       int64     // the serviceWaits that are no demand for the transaction's connection
+	stopInterrupter func()    // see interruptIfLate and beginSQL
+	inMemory        bool      // see MemoryEngine
+	hasGrace        bool      // see withGrace
 
 	sent        atomic.Int64 // counts statements
 	openResults atomic.Int32 // of Each; see IfIdle
@@ -200,9 +200,7 @@ func (tx *Tx) end(err error) (lost bool) {
 
 	tx.stopInterrupter() // only now, because lib/pq also waits for the server while it closes a connection's statements
 
-	if tx.admitted {
-		db.gate.leave(db.Pool.DB)
-	}
+	tx.admission.end()
 
 	return lost
 }

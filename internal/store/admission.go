@@ -1,0 +1,122 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Applicant describes a transaction in which user code is to run.
+type Applicant struct {
+	Context  context.Context // of the message; its end stops the wait for a probe
+	ShardKey ShardKey
+	Timeout  time.Duration // of the transaction, from its admission; 0: no limit
+}
+
+// Admission allows a handler to take a connection. Its owner must call [Admission.Begin] once.
+type Admission struct {
+	db       *DB
+	counted  bool      // by the gate
+	deadline time.Time // when the applicant's timeout expires, or zero
+}
+
+var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", errNoTransaction)
+
+// Admit waits until other handlers leave room for a transaction. In a pool of [SmallestSharedPool] or more, that
+// includes a free connection. It does not wait if isNested reports that the caller runs inside another handler.
+func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Admission, error) {
+	counted, err := db.gate.enter(ctx, db.Pool.DB, db.termsFor(a), isNested)
+	if err != nil {
+		return Admission{}, err
+	}
+
+	admission := Admission{db: db, counted: counted}
+	if a.Timeout == 0 {
+		return admission, nil
+	}
+
+	if db.mayBeSilent(a) {
+		admission.connected()
+		admission.end()
+
+		return Admission{}, errAwaitsProbe
+	}
+
+	admission.deadline = time.Now().Add(a.Timeout)
+
+	return admission, nil
+}
+
+// termsFor makes a transaction with a timeout do all of its waiting for other handlers at the gate. A wait inside
+// database/sql, or for SQLite's write lock, would use up its time.
+func (db *DB) termsFor(a Applicant) terms {
+	if a.Timeout == 0 {
+		return terms{}
+	}
+
+	longestHealthCheck := 3 * db.Timing.ProbeTimeout
+	t := terms{patience: a.Timeout + longestHealthCheck}
+
+	size := db.Pool.Stats().MaxOpenConnections
+
+	switch {
+	case db.Engine.OneWriter():
+		t.handlers = 1
+	case size < SmallestSharedPool:
+		t.handlers = size
+	}
+
+	return t
+}
+
+// mayBeSilent probes the database if an earlier transaction has timed out. Otherwise each waiting message would spend
+// its own timeout on a silent server, and fail. The applicant keeps its place meanwhile, so that the redeliveries of a
+// slow event cannot overtake it.
+func (db *DB) mayBeSilent(a Applicant) bool {
+	outages := db.Outages
+	if a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe) {
+		outages = outages.For(a.ShardKey).locate(a.Context)
+	}
+
+	if !outages.NeedsProbe() {
+		return false
+	}
+
+	return outages.checkHealth(a.Context) == unavailable || a.Context.Err() != nil
+}
+
+// Begin calls begin, which uses one connection at a time. The admission ends with the transaction, or if begin fails.
+func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
+	tx, err := begin()
+
+	a.connected()
+
+	if err != nil {
+		a.end()
+
+		return nil, err
+	}
+
+	tx.admission = a
+
+	return tx, nil
+}
+
+func (a Admission) connected() {
+	if a.counted {
+		a.db.gate.connected(a.db.Pool.DB)
+	}
+}
+
+// end admits the next handler. After a timeout it first asks for a probe, which [Outages.Hold] would do too late.
+func (a Admission) end() {
+	if !a.deadline.IsZero() && !time.Now().Before(a.deadline) {
+		a.db.Outages.timedOut.Store(true)
+		a.db.Outages.needsProbe.Store(true)
+	}
+
+	if a.counted {
+		a.db.gate.leave(a.db.Pool.DB)
+	}
+}
