@@ -17,8 +17,9 @@ type Applicant struct {
 // Admission allows a handler to take a connection. Its owner must call [Admission.Begin] once.
 type Admission struct {
 	db       *DB
-	counted  bool      // by the gate
-	deadline time.Time // when the applicant's timeout expires, or zero
+	counted  bool        // by the gate
+	deadline time.Time   // when the applicant's timeout expires, or zero
+	expiry   *time.Timer // ends the admission at the deadline, or nil
 }
 
 var errAwaitsProbe = fmt.Errorf("%w: the database has not answered a probe", errNoTransaction)
@@ -86,7 +87,8 @@ func (db *DB) mayBeSilent(a Applicant) bool {
 	return outages.checkHealth(a.Context) == unavailable || a.Context.Err() != nil
 }
 
-// Begin calls begin, which uses one connection at a time. The admission ends with the transaction, or if begin fails.
+// Begin calls begin, which uses one connection at a time. The admission ends with the transaction, at its deadline,
+// or if begin fails.
 func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 	tx, err := begin()
 
@@ -96,6 +98,10 @@ func (a Admission) Begin(begin func() (*Tx, error)) (*Tx, error) {
 		a.end()
 
 		return nil, err
+	}
+
+	if !a.deadline.IsZero() { // MySQL's driver waits for a silent server's commit or rollback beyond the deadline
+		a.expiry = time.AfterFunc(time.Until(a.deadline), a.leave)
 	}
 
 	tx.admission = a
@@ -109,8 +115,19 @@ func (a Admission) connected() {
 	}
 }
 
-// end admits the next handler. After a timeout it first asks for a probe, which [Outages.Hold] would do too late.
 func (a Admission) end() {
+	if a.expiry != nil {
+		stopped := a.expiry.Stop()
+		if !stopped {
+			return
+		}
+	}
+
+	a.leave()
+}
+
+// leave admits the next handler. After a timeout it first asks for a probe, which [Outages.Hold] would do too late.
+func (a Admission) leave() {
 	if !a.deadline.IsZero() && !time.Now().Before(a.deadline) {
 		a.db.Outages.timedOut.Store(true)
 		a.db.Outages.needsProbe.Store(true)
