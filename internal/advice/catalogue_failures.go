@@ -98,7 +98,7 @@ var (
 		"check the database")
 	UnmigratedUpkeep = failure("unmigrated-upkeep",
 		"Inbox cannot run the upkeep in this process",
-		"migrate the tables, then call Inbox.Run again")
+		"migrate the tables, then restart the service")
 	UpkeepLeaseFailed = failure("upkeep-lease-failed",
 		"Inbox could not acquire the upkeep lease and will retry",
 		"check the database")
