@@ -22,7 +22,7 @@ func TestIdentify_depends_on_folders_and_exported_names(t *testing.T) {
 		{file, pkg + "(*Retry).attempt", Retry},
 		{file, pkg + "Retry.Middleware-fm.Retry.Middleware.func1", Retry},
 		{file, "main.setUp.Retry.Middleware.func3", Retry},
-		{file, "main.retry.Timeout.func2.1", 0},
+		{file, "main.retry.Timeout.func2.1", Timeout},
 		{file, pkg + "poisonQueue.renamed", PoisonQueue},
 		{file, pkg + "(*Deduplicator).Middleware.func1", Deduplicator},
 		{file, pkg + "Hedge.Middleware.func1", Unknown},

@@ -125,7 +125,7 @@ var (
 	// broadcast adds an excluded handler to the router, which must get every copy.
 	broadcast = &feature{name: "WithoutHandlers", option: inbox.WithoutHandlers(broadcastHandler)}
 	// silenced drops all warnings that a history can cause. The model ignores this feature, so it must change no result.
-	silenced = &feature{name: "WithoutWarnings", option: inbox.WithoutWarnings("id-collision", audit.warning, lateEventID.warning)}
+	silenced = &feature{name: "WithoutWarnings", option: inbox.WithoutWarnings("id-collision", "timeout-outside", audit.warning, lateEventID.warning)}
 	// heartbeat calls Inbox.Run, and lets an operator mark the consumer and ask for its health at each restart. Marks must change no event.
 	heartbeat = &feature{name: "heartbeat"}
 	// plugin adds Inbox.Plugin, through which all messages and restarts pass. The model ignores this feature.

@@ -125,6 +125,10 @@ func (s *service) checkWarnings(t *testing.T) {
 	if !s.has(silenced) {
 		removeLogs("id-collision")
 
+		if s.has(deadline) && s.has(idlePoisonQueue) && !removeLogs("timeout-outside") {
+			t.Error("no warning names the Timeout beside a poison queue")
+		}
+
 		for _, f := range s.features {
 			if f.warning != "" && !removeLogs(f.warning) {
 				t.Errorf("the warning %s is missing", f.warning)
