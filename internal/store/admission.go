@@ -9,7 +9,7 @@ import (
 
 // Applicant describes a transaction in which user code is to run.
 type Applicant struct {
-	Context  context.Context // of the message; its end stops the wait for a probe
+	Context  context.Context // of the message; its end limits the wait
 	ShardKey ShardKey
 	Timeout  time.Duration // of the transaction, from its admission; 0: no limit
 }
@@ -49,22 +49,19 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 	return admission, nil
 }
 
-// termsFor makes a transaction with a timeout do all of its waiting for other handlers at the gate. A wait inside
-// database/sql, or for SQLite's write lock, would use up its time.
+// termsFor makes a transaction with a timeout wait for other handlers' connections at the gate, because a wait inside
+// database/sql would use up its time. SQLite's write lock gets no such queue: handlers would pass the lock on without a
+// gap, and starve the other writers, which poll for it.
 func (db *DB) termsFor(a Applicant) terms {
 	if a.Timeout == 0 {
 		return terms{}
 	}
 
 	longestHealthCheck := 3 * db.Timing.ProbeTimeout
-	t := terms{patience: a.Timeout + longestHealthCheck}
+	t := terms{patience: a.Timeout + longestHealthCheck, cancelled: a.Context.Done(), timeout: a.Timeout}
 
 	size := db.Pool.Stats().MaxOpenConnections
-
-	switch {
-	case db.Engine.OneWriter():
-		t.handlers = 1
-	case size < SmallestSharedPool:
+	if size < SmallestSharedPool {
 		t.handlers = size
 	}
 
@@ -128,12 +125,17 @@ func (a Admission) end() {
 
 // leave admits the next handler. After a timeout it first asks for a probe, which [Outages.Hold] would do too late.
 func (a Admission) leave() {
-	if !a.deadline.IsZero() && !time.Now().Before(a.deadline) {
+	timedOut := !a.deadline.IsZero() && !time.Now().Before(a.deadline)
+	if timedOut {
 		a.db.Outages.timedOut.Store(true)
 		a.db.Outages.needsProbe.Store(true)
 	}
 
-	if a.counted {
+	switch {
+	case !a.counted:
+	case timedOut:
+		a.db.gate.expel(a.db.Pool.DB)
+	default:
 		a.db.gate.leave(a.db.Pool.DB)
 	}
 }

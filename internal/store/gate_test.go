@@ -84,23 +84,40 @@ func TestGate_keeps_no_place_for_a_nested_or_cancelled_handler(t *testing.T) {
 	}
 }
 
-func TestGate_ends_a_wait_only_when_the_queue_stands_still(t *testing.T) {
+func TestGate_ends_the_wait_of_a_handler_with_a_timeout(t *testing.T) {
 	t.Parallel()
 
-	synctest.Test(t, func(t *testing.T) {
-		g, pool := fullGate(t)
-		start := time.Now()
+	const timeout, patience = 10 * time.Second, time.Minute
 
-		go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
+	for name, c := range map[string]struct {
+		leave     func(*gate, *sql.DB) // after a second
+		cancelled bool
+		want      time.Duration
+	}{
+		"after the last success":       {leave: (*gate).leave, want: time.Second + patience},
+		"although others time out":     {leave: (*gate).expel, want: patience},
+		"at its timeout in a shutdown": {leave: (*gate).leave, cancelled: true, want: timeout},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g, pool := fullGate(t)
+			start := time.Now()
 
-		synctest.Wait()
-		time.AfterFunc(time.Second, func() { g.leave(pool) })
+			go func() { _, _ = g.enter(t.Context(), pool, terms{}, notNested) }()
 
-		_, err := g.enter(t.Context(), pool, terms{patience: time.Minute}, notNested)
-		if !errors.Is(err, ErrStalled) || time.Since(start) != time.Second+time.Minute {
-			t.Errorf("enter = %v after %s", err, time.Since(start))
-		}
-	})
+			synctest.Wait()
+			time.AfterFunc(time.Second, func() { c.leave(g, pool) })
+
+			cancelled := make(chan struct{})
+			if c.cancelled {
+				close(cancelled)
+			}
+
+			_, err := g.enter(t.Context(), pool, terms{patience: patience, timeout: timeout, cancelled: cancelled}, notNested)
+			if !errors.Is(err, ErrStalled) || time.Since(start) != c.want {
+				t.Errorf("%s: enter = %v after %s", name, err, time.Since(start))
+			}
+		})
+	}
 }
 
 func TestGate_has_room(t *testing.T) {

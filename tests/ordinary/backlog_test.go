@@ -32,7 +32,7 @@ const (
 // backlog is a service that gets all of its events at once.
 type backlog struct {
 	engine      testdb.Engine
-	connections int // 0: no limit
+	connections int
 	events      int
 }
 
@@ -43,7 +43,7 @@ func TestABacklogDoesNotUseUpTheTxTimeout(t *testing.T) {
 		{engine: testdb.PGX, connections: 4, events: 3 * backlogRounds},
 		{engine: testdb.MySQL, connections: 2, events: 2 * backlogRounds},
 		{engine: testdb.PQ, connections: 1, events: backlogRounds},
-		{engine: testdb.SQLite, connections: 0, events: backlogRounds},
+		{engine: testdb.SQLite, connections: 1, events: backlogRounds},
 	} {
 		c := comparison{
 			name:    fmt.Sprintf("a pool of %d", b.connections),
