@@ -17,6 +17,7 @@ var brokers = []string{"rabbitmq", "kafka", "nats"}
 // route says where the events go.
 type route struct {
 	Broker, URL, Topic string
+	Unkeyed            bool // the service has no ordering key
 }
 
 func (r route) newPublisher() (message.Publisher, error) {
@@ -24,7 +25,7 @@ func (r route) newPublisher() (message.Publisher, error) {
 	case "rabbitmq":
 		return amqp.NewDurablePublisher(r.URL, amqp.WithOrderingKey(accountOf))
 	case "kafka":
-		return kafka.NewDurablePublisher(r.URL, kafka.WithOrderingKey(accountOf))
+		return kafka.NewDurablePublisher(r.URL, ifKeyed[kafka.ClientOption](r, kafka.WithOrderingKey(accountOf))...)
 	default:
 		return nats.NewDurablePublisher(r.URL, nats.WithOrderingKey(accountOf))
 	}
@@ -34,12 +35,22 @@ func (r route) newPublisher() (message.Publisher, error) {
 func (r route) newSubscriber() (message.Subscriber, error) {
 	switch r.Broker {
 	case "rabbitmq":
-		return amqp.NewDurableSubscriber(r.URL, r.Topic, amqp.WithOrderingKey(accountOf))
+		return amqp.NewDurableSubscriber(r.URL, r.Topic, ifKeyed(r, amqp.WithOrderingKey(accountOf))...)
 	case "kafka":
-		return kafka.NewDurableSubscriber(r.URL, r.Topic, kafka.WithOrderingKey(accountOf), kafka.WithClientConfig(r.dialOnlyURL))
+		opts := append(ifKeyed(r, kafka.WithOrderingKey(accountOf)), kafka.WithClientConfig(r.dialOnlyURL))
+
+		return kafka.NewDurableSubscriber(r.URL, r.Topic, opts...)
 	default:
-		return nats.NewDurableSubscriber(r.URL, r.Topic, nats.WithOrderingKey(accountOf))
+		return nats.NewDurableSubscriber(r.URL, r.Topic, ifKeyed(r, nats.WithOrderingKey(accountOf))...)
 	}
+}
+
+func ifKeyed[Option any](r route, key Option) []Option {
+	if r.Unkeyed {
+		return nil
+	}
+
+	return []Option{key}
 }
 
 // dialOnlyURL keeps a Kafka client on the trial's wire. Otherwise it would connect to the address that the broker advertises.

@@ -26,6 +26,7 @@ type wiring string
 const (
 	withMiddleware wiring = "Middleware"
 	withAddHandler wiring = "AddHandler"
+	withoutKey     wiring = "Middleware without a key"
 )
 
 const (

@@ -69,7 +69,12 @@ func TestDeployment(t *testing.T) {
 
 	for i, s := range scenarios {
 		for j, broker := range brokers {
-			for _, w := range running.Some(wirings[(i+j)%2], wirings[(i+j+1)%2]) {
+			selected := running.Some(wirings[(i+j)%2], wirings[(i+j+1)%2])
+			if running.All() || (broker == "nats" && !s.isFault) {
+				selected = append(selected, withoutKey)
+			}
+
+			for _, w := range selected {
 				t.Run(s.name+"/"+broker+"/"+string(w), func(t *testing.T) {
 					t.Parallel()
 					s.try(t, broker, w)
@@ -97,7 +102,7 @@ func TestUpgradeAndRollback(t *testing.T) {
 	}}
 
 	for _, broker := range brokers {
-		for _, w := range []wiring{withMiddleware, withAddHandler} {
+		for _, w := range []wiring{withMiddleware, withAddHandler, withoutKey} {
 			t.Run(broker+"/"+string(w), func(t *testing.T) {
 				t.Parallel()
 				s.try(t, broker, w)
@@ -144,7 +149,7 @@ func (s scenario) try(t *testing.T, broker string, w wiring) {
 		t.Errorf("a clean deployment has delivered an event %d times, want at most %d", r.mostDeliveries, fewDeliveries)
 	}
 
-	if r.outOfOrder > 0 {
+	if r.outOfOrder > 0 && w != withoutKey {
 		t.Errorf("%d of %d events are out of order", r.outOfOrder, r.events)
 	}
 

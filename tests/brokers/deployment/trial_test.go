@@ -55,6 +55,7 @@ func startTrial(t *testing.T, broker string, w wiring, binary string) *trial {
 		account text, number int, published timestamptz, instance int)`)
 
 	direct := route{Broker: broker, URL: servers.Addr(t, broker), Topic: "deployment-" + watermill.NewShortUUID()}
+	direct.Unkeyed = w == withoutKey
 	server := hostAndPort.FindString(direct.URL[strings.Index(direct.URL, "@")+1:])
 
 	tp := startTap(t, server)
