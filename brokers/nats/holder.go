@@ -19,12 +19,21 @@ var (
 	errContested     = errors.New("another subscriber has the consumer")
 	errUpdateRefused = errors.New("the subscriber may not update the consumer")
 
-	generatedSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}(\.active|\.successor)?$|\.\d{19}\.successor$`)
+	// presetSubject matches the deliver subjects to which a preset moves a consumer, under any instance's inbox prefix.
+	presetSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}\.(active|successor)$|\.\d{19}\.successor$`)
 )
 
 // hasGeneratedSubject reports whether the client or a preset has chosen the deliver subject, so that no set-up depends on it.
-func hasGeneratedSubject(info *nats.ConsumerInfo) bool {
-	return generatedSubject.MatchString(info.Config.DeliverSubject)
+func (s *Subscriber) hasGeneratedSubject(info *nats.ConsumerInfo) bool {
+	subject := info.Config.DeliverSubject
+	if presetSubject.MatchString(subject) {
+		return true
+	}
+
+	// Custom prefixes usually extend the default prefix, as in _INBOX_billing.
+	hasInboxPrefix := strings.Contains(subject, "_INBOX") || strings.HasPrefix(subject, s.conn.Opts.InboxPrefix+".")
+
+	return hasInboxPrefix && clientInbox.MatchString(subject)
 }
 
 // holder identifies a consumer's active instance.

@@ -83,7 +83,7 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 // takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances. On
 // a common subject, each instance would receive every message.
 func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
-	if !hasGeneratedSubject(info) {
+	if !c.hasGeneratedSubject(info) {
 		return errUpdateRefused
 	}
 
