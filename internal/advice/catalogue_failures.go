@@ -44,6 +44,9 @@ var (
 	ResendFailed = failure("resend-failed",
 		"Inbox could not publish saved messages and will retry",
 		"check the publisher, and see `inbox status`")
+	OversizePoisonCopy = failure("oversize-poison-copy",
+		"Inbox keeps a dead letter, but its copy for the poison topic is too large to save",
+		"resolve this dead letter by hand")
 	HookPanicked = failure("hook-panicked",
 		"Inbox hook panicked",
 		"fix it. The event is not affected")

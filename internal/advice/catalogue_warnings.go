@@ -195,7 +195,7 @@ var (
 	).because("the handler has a publish topic")
 	PoisonQueueInFront = warning("poison-queue-in-front",
 		"Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, RetryAfter and dead letters do nothing",
-		"remove PoisonQueue from this handler, and return inbox.Reject for permanent errors")
+		"remove PoisonQueue from this handler, pass WithPoisonQueue instead, and return inbox.Reject for permanent errors")
 	NoBreaker = warning("no-breaker",
 		"Inbox sees every event fail, and all will become dead letters if that lasts",
 		"fix the cause, and add Watermill's CircuitBreaker, so that an outage of a dependency uses no attempts")

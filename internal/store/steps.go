@@ -185,6 +185,8 @@ const (
 	FormerIdentity Relation = " (former identity)"
 	// Collision leads to the dead letter of a duplicate with another payload, see inbox.WithCollisionDeadLetters.
 	Collision Relation = " (collision)"
+	// PoisonCopy leads to the record that keeps a dead letter's copy until it is published, see inbox.WithPoisonQueue.
+	PoisonCopy Relation = " (poison copy)"
 )
 
 // Link is a link from the key under which it was read.

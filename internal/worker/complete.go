@@ -65,6 +65,10 @@ func (s *subscription) complete(c completion) {
 		c.BlockedName = d.nameOrderingKey()
 	}
 
+	if c.Outcome.IsDead() && !d.row.unreadable {
+		c.PoisonCopy = s.newPoisonCopy(d.Event, d.original, c.err)
+	}
+
 	c.History = c.historyWrite()
 
 	if again && c.Delay == 0 {
@@ -276,6 +280,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 			advice.DeadLetter.Log(s.host.Logger, c.err, d.Event.LogFields())
 		}
 
+		s.publishPoisonCopy(c.PoisonCopy)
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
 	case queue.Returned:
 	}

@@ -28,6 +28,10 @@ func TestSettings_differ_by_each_field(t *testing.T) {
 			field.SetBool(true)
 		case reflect.Func:
 			field.Set(reflect.MakeFunc(field.Type(), nil))
+		case reflect.String:
+			field.SetString("poison")
+		case reflect.Pointer:
+			field.Set(reflect.New(field.Type().Elem()))
 		default:
 			field.SetInt(1)
 		}

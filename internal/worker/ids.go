@@ -47,7 +47,7 @@ func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) 
 }
 
 // keepCollision stores a dead letter whose id depends on the payload, so that its redeliveries are duplicates. The id decides
-// the key: do not change its form.
+// the key: do not change its form. The letter gets no poison copy, which would announce the first event as failed.
 func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
 	if err := s.sizeLimit.check(msg); err != nil {
 		return err

@@ -239,14 +239,14 @@ func ticketOf(arrived *message.Message) *ordering.Ticket {
 // It returns "" if the user's function no longer finds that key, for example because it needs the broker's context.
 func (d *delivery) nameOrderingKey() (name string) {
 	s := d.sub
-	if d.keySource == nil {
+	if d.original == nil {
 		return ""
 	}
 
-	d.keySource.SetContext(s.routedContext(s.life.messages))
+	d.original.SetContext(s.routedContext(s.life.messages))
 
 	_ = call.Recover(func() error { // a panic only costs the name
-		if key := s.settings.OrderingKey(d.keySource); store.OrderingKeyOf(s.queue, key) == d.row.orderingKey {
+		if key := s.settings.OrderingKey(d.original); store.OrderingKeyOf(s.queue, key) == d.row.orderingKey {
 			name = identity.Printable(key)
 		}
 

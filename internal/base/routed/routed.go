@@ -10,8 +10,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// PoisonReasonKey is middleware.ReasonForPoisonedKey, whose package the core does not depend on.
-const PoisonReasonKey = "reason_poisoned"
+// The metadata keys of Watermill's PoisonQueue, whose package the core does not depend on.
+const (
+	PoisonReasonKey     = "reason_poisoned"
+	PoisonTopicKey      = "topic_poisoned"
+	PoisonHandlerKey    = "handler_poisoned"
+	PoisonSubscriberKey = "subscriber_poisoned"
+)
 
 // Context returns a context with the values that a router sets for its handlers, such as the subscribed topic.
 // Messages are stored before they reach a router, but functions like those of WithEventID and WithSource must find the

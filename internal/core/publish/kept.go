@@ -12,6 +12,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/base/call"
+	"github.com/watermill-inbox/inbox/internal/base/routed"
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
@@ -52,7 +53,11 @@ func (ps *Publishers) PublishKept(
 
 // IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the reply again.
 func IsReply(p wire.Publication) bool {
-	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool { return identity.IsRequest(msg.Metadata) })
+	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
+		isPoisonedRequest := msg.Metadata[routed.PoisonReasonKey] != "" && msg.Metadata[hasErrorKey] == ""
+
+		return identity.IsRequest(msg.Metadata) && !isPoisonedRequest
+	})
 }
 
 // publish gives copies of the messages to the broker's publisher, and returns the messages for a later attempt.

@@ -32,6 +32,12 @@ type Publisher struct {
 	closed bool
 }
 
+// Name returns the name under which messages are saved.
+func (p *Publisher) Name() string { return p.name }
+
+// BelongsTo reports whether p is one of an inbox's publishers.
+func (p *Publisher) BelongsTo(all *Publishers) bool { return p.all == all }
+
 // Publish keeps the messages of running handlers, and passes the other messages to the broker's publisher.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if i := slices.Index(messages, nil); i >= 0 {

@@ -3,6 +3,7 @@ package publish
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -71,11 +72,11 @@ func (w watched) Publish(topic string, messages ...*message.Message) error {
 // String returns the name that a router would give to the broker's publisher in contexts and metrics.
 func (w watched) String() string { return NameOf(w.Publisher) }
 
-// NameOf returns the name that a router gives to a publisher.
-func NameOf(pub message.Publisher) string {
-	if named, ok := pub.(fmt.Stringer); ok {
+// NameOf returns the name that a router gives to a publisher or a subscriber.
+func NameOf(client io.Closer) string {
+	if named, ok := client.(fmt.Stringer); ok {
 		return named.String()
 	}
 
-	return strings.TrimLeft(fmt.Sprintf("%T", pub), "*")
+	return strings.TrimLeft(fmt.Sprintf("%T", client), "*")
 }

@@ -68,7 +68,7 @@ func Row(o wire.Outputs) store.Outputs {
 type Delivery struct {
 	Event   store.Event
 	Outputs wire.Outputs     // as committed, or as read from the database
-	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run
+	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run, and for a poison copy
 
 	// ReturnTo says who gets the messages that the handler has returned.
 	ReturnTo Recipient
@@ -83,7 +83,7 @@ type Delivery struct {
 	shard *store.DB // that has the event, if the caller knows it
 }
 
-// isResend reports whether the delivery comes from Inbox.Run.
+// isResend reports whether no message of a subscriber has caused the delivery.
 func (d Delivery) isResend() bool { return d.Message == nil }
 
 // ranHandler reports whether the delivery's own call of the handler has committed the outputs.

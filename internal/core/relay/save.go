@@ -12,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/base/wire"
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/store"
+	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
 const (
@@ -85,6 +86,24 @@ func (r *Relay) Save() {
 	}
 
 	r.noteSave(err)
+
+	for shard, changes := range byShard {
+		forgetPoisonCopies(ctx, shard, changes)
+	}
+}
+
+// forgetPoisonCopies deletes the records of published poison copies, which would look like handled events. After an
+// error, the records stay until the retention deletes them.
+func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) {
+	for _, c := range changes {
+		if !c.left.IsEmpty() || !identity.IsPoisonCopy(c.event.Event) {
+			continue
+		}
+
+		if _, err := queue.For(shard).Forget(ctx, c.event.Key); err != nil {
+			return
+		}
+	}
 }
 
 // unsaved returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot deadlock.

@@ -48,6 +48,7 @@ type Completion struct {
 	BlockedName string       // the printable ordering key that it blocks, or ""
 	Published   bool         // the event's outputs, so they can be deleted
 	Forgets     bool         // with Done: the event is not on record afterwards
+	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
 }
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
@@ -172,6 +173,10 @@ func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions [
 func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error) {
 	released, err := q.statements.Release(ctx, tx, completions)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := q.saveReleasedCopies(ctx, tx, completions, released); err != nil {
 		return nil, err
 	}
 

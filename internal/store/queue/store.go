@@ -26,6 +26,7 @@ type Arrival struct {
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
 	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
+	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
 
 	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
 	Recorded store.Fingerprint
@@ -124,6 +125,10 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 			case fresh[a.Key] && a.Refused != nil:
 				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
 				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
+
+				if err := q.savePoisonCopy(ctx, tx, a.Key, a.PoisonCopy); err != nil {
+					return err
+				}
 			case leasable:
 				stored[i] = StoredBehind
 			case known[a.Key].Matches && held[a.OrderingKey]: // it has had its turn, so its outputs wait for no later message

@@ -1,0 +1,63 @@
+package queue
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/identity"
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// PoisonCopy is a dead letter's copy for the poison topic. It is saved as the outputs of a record of its own, so the
+// relay of any version publishes it. See [identity.PoisonCopyOf].
+type PoisonCopy struct {
+	Event   store.Event
+	Outputs store.Outputs
+
+	// Saved reports whether the latest transaction has written the copy. It is valid once that transaction has committed.
+	Saved bool
+}
+
+// savePoisonCopy saves a copy in the transaction that makes its dead letter. c may be nil.
+func (q *Queue) savePoisonCopy(ctx context.Context, tx *store.Tx, dead identity.Key, c *PoisonCopy) (err error) {
+	if c == nil {
+		return nil
+	}
+
+	if _, err := tx.MarkProcessed(ctx, []store.Event{c.Event}); err != nil {
+		return err
+	}
+
+	c.Saved, err = q.db.Ledger.StoreOutputs(ctx, tx, c.Event.Key, c.Outputs)
+	if err != nil {
+		return err
+	}
+
+	return tx.KeepLink(ctx, dead, store.Link{To: c.Event.Key, Relation: store.PoisonCopy})
+}
+
+// saveReleasedCopies saves the copies of the released messages, except for events that are processed. Their handlers
+// have succeeded, in a commit whose answer was lost, or before the broker refused their outputs.
+func (q *Queue) saveReleasedCopies(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
+	for _, c := range completions {
+		if c.PoisonCopy == nil || !released[c.Key] {
+			continue
+		}
+
+		processed, err := q.db.Ledger.Processed(ctx, tx, []identity.Key{c.Key})
+		if err != nil {
+			return err
+		}
+
+		if processed[c.Key].Matches {
+			c.PoisonCopy.Saved = false
+
+			continue
+		}
+
+		if err := q.savePoisonCopy(ctx, tx, c.Key, c.PoisonCopy); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
