@@ -80,6 +80,9 @@ func (e *Entry) Key() string { return e.key }
 // ID returns the ID of the entry's [Delivery].
 func (e *Entry) ID() uint64 { return e.delivery.ID }
 
+// BrokerMessage returns the broker's side of the entry's [Delivery].
+func (e *Entry) BrokerMessage() BrokerMessage { return e.delivery.BrokerMessage }
+
 // Return gives an entry that was never in the window back to the broker.
 func (e *Entry) Return() { e.delivery.Return() }
 

@@ -113,6 +113,14 @@ var sharingCases = []struct {
 			g.awaitAllBut(0)
 		}
 	}},
+	{name: "messages that the stream has removed", run: func(g *natsGroup) {
+		g.publish("good", 80)
+		g.start(takes(time.Second))
+		g.awaitFill()
+		require.OK(g.t, g.js.PurgeStream(g.topic))
+		g.start(quick)
+		g.awaitAllBut(0)
+	}},
 	{name: "a raised prefetch", run: func(g *natsGroup) {
 		g.start(quick).stop()
 		g.prefetch = 128
@@ -123,7 +131,7 @@ var sharingCases = []struct {
 			require.Eventually(g.t, "a full window", func() bool { return int(in.received.Load()) == g.prefetch })
 		}
 	}},
-	{name: "a keyed backlog of large messages", mostDeliveries: 300, run: func(g *natsGroup) {
+	{name: "a keyed backlog of large messages", mostDeliveries: 400, run: func(g *natsGroup) {
 		g.keyed = true
 		g.payload = make([]byte, 300_000)
 		g.publish("good", 300)
