@@ -3,9 +3,7 @@ package ordinary_test
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,11 +12,9 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
-	"github.com/watermill-inbox/inbox/internal/base/timing"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/internal/wire"
 )
 
 const (
@@ -143,8 +139,8 @@ func TestABacklogIsHeldWhileTheServerIsSilent(t *testing.T) {
 		testdb.ForEach(t, testdb.Servers, string(m), func(t *testing.T, direct *testdb.DB) {
 			const handlers = 2
 
-			db, line := behindWire(t, direct)
-			db.SetTiming(t, func(d *timing.Durations) { d.ProbeTimeout = txTimeout })
+			db, line := direct.ThroughWire(t)
+			db.SetDuration(t, "ProbeTimeout", txTimeout)
 
 			s := newService(t, db, m, inbox.WithTxTimeout(txTimeout))
 			s.pool.SetMaxOpenConns(handlers + 1)
@@ -177,19 +173,4 @@ func TestABacklogIsHeldWhileTheServerIsSilent(t *testing.T) {
 			require.Equal(t, "movements", direct.Int(t, s.pool.sql(movements)), events-failed)
 		})
 	}
-}
-
-// behindWire returns another pool for a database, whose server can fall silent.
-func behindWire(t *testing.T, db *testdb.DB) (*testdb.DB, *wire.Wire) {
-	t.Helper()
-
-	address := regexp.MustCompile(`[\w.-]+:[0-9]+\b`).FindString(db.DSN)
-
-	line, err := wire.New(address)
-	require.OK(t, err)
-	t.Cleanup(func() { require.OK(t, line.Close()) })
-
-	dsn := strings.Replace(db.DSN, address, line.Addr(), 1)
-
-	return testdb.Reopen(t, db.Engine, dsn, db.Schema), line
 }
