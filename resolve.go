@@ -99,6 +99,8 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // another event that reused the id, requeue it and wait for its handler first. Letters that an earlier version has stored, or whose
 // event has been purged, forgotten or recorded only under its former identity, are erased only by their own keys.
 //
+// Erasing a dead letter also erases its unpublished copies of [WithPoisonQueue].
+//
 // A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
 // remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {

@@ -31,18 +31,18 @@ func TestMain(m *testing.M) {
 // wirings has each entry with each mode, and each feature at least once.
 var wirings = []wiring{
 	wire(viaInTx, storeFirst, batching, batchHandler, oneConnection, keptCollisions),
-	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated, heartbeat),
+	wire(viaInTx, storeOrdered, sharedFormerID, publishing, decorated, heartbeat, poisonTopic),
 	wire(viaInTx, storeOnFailure, batching, batchHandler, oneConnection, broadcast, deadline),
-	wire(viaMiddleware, storeFirst, renamed, outputs, timeout, repository),
+	wire(viaMiddleware, storeFirst, renamed, outputs, timeout, repository, poisonTopic),
 	wire(viaMiddleware, storeOrdered, batching, failingInTx, oneConnection, publishing, strictOrder),
 	wire(viaMiddleware, storeOnFailure, batching, batchHandler, publishing, copiedMessage, breaker),
 	wire(viaAddHandler, storeOrdered, audit, outputs, broadcast, deadline, idlePoisonQueue, repository),
 	wire(viaAddHandler, storeOnFailure, publishing, boundSession, lateEventID, decorated, plugin),
-	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions, breaker),
+	wire(viaAddHandler, storeOnFailure, sharedFormerID, outputs, keptCollisions, breaker, poisonTopic),
 	wire(viaAddHandler, storeOnFailure, batching, oneConnection, keyedBroker, timeout, repository),
 	wire(viaInTx, holdKeys, publishing, sharedFormerID),
 	wire(viaMiddleware, holdKeys, outputs, renamed, keptCollisions, heartbeat, plugin),
-	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker),
+	wire(viaAddHandler, holdKeys, batching, oneConnection, strictOrder, keyedBroker, poisonTopic),
 	wire(viaAddHandler, storeOnFailure, keptCollisions, audit, lateEventID, silenced, heartbeat),
 }
 

@@ -93,7 +93,7 @@ var allFeatures = []*feature{
 	batching, batchHandler, failingInTx, oneConnection, strictOrder, keyedBroker, timeout, keptCollisions, outputs,
 	publishing, broadcast, renamed, sharedFormerID, audit, boundSession, copiedMessage, deadline, lateEventID, decorated,
 	breaker, idlePoisonQueue,
-	repository, silenced, heartbeat, plugin,
+	repository, silenced, heartbeat, plugin, poisonTopic,
 }
 
 func isAddHandler(w wiring) bool { return w.entry == viaAddHandler }
@@ -122,6 +122,8 @@ var (
 	outputs = &feature{name: "outputs", fits: wiring.wrapsHandler}
 	// publishing makes the handler send a message through Inbox.Publisher with each write.
 	publishing = &feature{name: "Publisher"}
+	// poisonTopic publishes each dead letter to a handler behind another inbox.
+	poisonTopic = &feature{name: "WithPoisonQueue"}
 	// broadcast adds an excluded handler to the router, which must get every copy.
 	broadcast = &feature{name: "WithoutHandlers", option: inbox.WithoutHandlers(broadcastHandler)}
 	// silenced drops all warnings that a history can cause. The model ignores this feature, so it must change no result.

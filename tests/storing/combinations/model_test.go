@@ -225,7 +225,16 @@ func (m *model) attempt(e *event) {
 
 		if e.action == reject || e.want.Attempts == maxAttempts {
 			e.queued, e.paused, e.want.State, e.want.Rejected = false, false, inbox.StateDead, e.action == reject
+			m.poison(e)
 		}
+	}
+}
+
+// poison counts a copy for each death of an event. The copies have one id, so only the first has an effect.
+func (m *model) poison(e *event) {
+	if m.has(poisonTopic) {
+		e.want.PoisonCopies++
+		e.want.PoisonEffects = 1
 	}
 }
 

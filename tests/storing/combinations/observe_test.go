@@ -26,6 +26,7 @@ type observation struct {
 	Effects, EditedEffects, SiblingEffects, ForbiddenEffects int
 	ProviderCalls, Duplicates, Collisions, Broadcasts        int
 	Returned, Sent, SentForbidden                            int // copies that the broker has received
+	PoisonCopies, PoisonEffects                              int
 	KeptCollision                                            bool
 }
 
@@ -53,6 +54,8 @@ func (s *service) differences(t *testing.T, m *model) (lines []string) {
 		got.State, got.Attempts, got.Rejected = entry.State, entry.Attempts, entry.Rejected
 		got.Effects, got.EditedEffects, got.SiblingEffects = effects[payloadOf(e.id)], effects[editedOf(e.id)], effects[siblingEffect+e.id]
 		got.ForbiddenEffects, got.KeptCollision = effects[forbiddenEffect+e.id]+effects[alteredOf(e.id)], collisions[e.id]
+
+		got.PoisonEffects = effects[poisonEffect+e.id]
 
 		if entry.Resolution != nil {
 			got.Resolution = entry.Resolution.Kind

@@ -1,11 +1,13 @@
 package combinations_test
 
 import (
+	"context"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox/internal/core/publish"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 )
 
@@ -93,4 +95,26 @@ func (s *service) deletePublished(t *testing.T) {
 
 		return s.db.Int(t, count) == 0
 	})
+}
+
+const poisonEffect = "poisoned "
+
+// poisonHandler is the poison topic together with its handler.
+type poisonHandler struct {
+	publisher
+
+	receiver *fixture.Service
+}
+
+func (s *service) newPoisonHandler(t *testing.T) poisonHandler {
+	t.Helper()
+
+	return poisonHandler{publisher{s}, fixture.New(t, s.db, fixture.Consumer("failures"))}
+}
+
+func (h poisonHandler) Publish(_ string, messages ...*message.Message) error {
+	id := messages[0].UUID
+	defer h.service.note(id, func(o *observation) { o.PoisonCopies++ })
+
+	return h.receiver.Handle(id, func(ctx context.Context) error { return h.receiver.Write(ctx, poisonEffect+id) })
 }

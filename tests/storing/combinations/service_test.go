@@ -34,6 +34,7 @@ type service struct {
 	db         *testdb.DB
 	inbox      *inbox.Inbox
 	events     message.Publisher // of the inbox
+	poison     message.Publisher // likewise
 	router     *message.Router
 	broadcasts *broker
 	log        fixture.Log
@@ -99,6 +100,11 @@ func startService(t *testing.T, db *testdb.DB, w wiring, limit time.Duration) *s
 	s.events, err = s.inbox.Publisher("events", publisher{s})
 	require.OK(t, err)
 
+	if w.has(poisonTopic) {
+		s.poison, err = s.inbox.Publisher("poison", s.newPoisonHandler(t))
+		require.OK(t, err)
+	}
+
 	// A router closes with its last handler.
 	s.router.AddConsumerHandler("idle", topic, running.NewBroker(), func(*message.Message) error { return nil })
 
@@ -153,6 +159,10 @@ func (s *service) subscriberOptions() []inbox.SubscriberOption {
 
 	if s.has(timeout) {
 		opts = append(opts, inbox.WithHandlerTimeout(s.timeout))
+	}
+
+	if s.has(poisonTopic) {
+		opts = append(opts, inbox.WithPoisonQueue(s.poison, "poison"))
 	}
 
 	for _, f := range s.features {

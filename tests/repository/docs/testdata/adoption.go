@@ -11,6 +11,10 @@ import (
 
 var poisonQueue message.HandlerMiddleware
 
+var timeout message.HandlerMiddleware
+
+var plainOnly func(message.HandlerMiddleware) message.HandlerMiddleware
+
 var retry middleware.Retry
 
 var inTransaction func(*sql.DB) message.HandlerMiddleware

@@ -1,0 +1,129 @@
+// Package poison_test moves one handler of the README's router to the inbox's retries, and compares what
+// WithPoisonQueue publishes with what Watermill's PoisonQueue publishes.
+package poison_test
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/leaks"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestMain(m *testing.M) { leaks.Verify(m) }
+
+var errDeclined = errors.New("the card was declined")
+
+func decline(msg *message.Message) error {
+	msg.Payload = []byte("changed by the handler")
+
+	return errDeclined
+}
+
+func newOrder(uuid string) *message.Message {
+	msg := message.NewMessage(uuid, []byte(`{"Number":7}`))
+	msg.Metadata.Set("name", "poison_test.order")
+
+	return msg
+}
+
+// shop has the README's router, with the recipe of docs/dead-letters.md.
+type shop struct {
+	*fixture.Service
+
+	router *message.Router
+	orders running.Broker
+	broker *broker
+	events message.Publisher
+}
+
+func newShop(t *testing.T, db *testdb.DB) *shop {
+	t.Helper()
+
+	s := &shop{Service: fixture.New(t, db), router: running.NewRouter(t), orders: running.NewBroker(), broker: new(broker)}
+
+	poisonQueue, err := middleware.PoisonQueue(s.broker, "poison")
+	require.OK(t, err)
+
+	s.events, err = s.Inbox.Publisher("events", s.broker)
+	require.OK(t, err)
+
+	retry := middleware.Retry{MaxRetries: 3}
+	timeout := middleware.Timeout(require.Patience)
+
+	s.router.AddMiddleware(plainOnly(poisonQueue), plainOnly(retry.Middleware), s.Inbox.Middleware, plainOnly(timeout))
+	s.router.AddPlugin(s.Inbox.Plugin)
+
+	return s
+}
+
+func (s *shop) options(more ...inbox.SubscriberOption) []inbox.SubscriberOption {
+	return append(more,
+		inbox.WithPoisonQueue(s.events, "poison"), inbox.WithMaxAttempts(2), inbox.WithBackoff(time.Millisecond, time.Millisecond))
+}
+
+func (s *shop) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
+	t.Helper()
+
+	_, err := s.Inbox.AddConsumerHandler(s.router, "billing", "orders", s.orders, h, s.options(opts...)...)
+	require.OK(t, err)
+
+	return running.Run(t, s.router)
+}
+
+// broker keeps the messages of the topic "poison", and refuses all others as too large.
+type broker struct {
+	mu       sync.Mutex
+	down     bool
+	poisoned []*message.Message
+}
+
+func (b *broker) Publish(topic string, messages ...*message.Message) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	switch {
+	case b.down:
+		return errors.New("the broker is down")
+	case topic != "poison":
+		return errors.New("message too large")
+	}
+
+	b.poisoned = append(b.poisoned, messages...)
+
+	return nil
+}
+
+func (*broker) Close() error { return nil }
+
+func (b *broker) setDown(down bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.down = down
+}
+
+func (b *broker) messages() []*message.Message {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	return slices.Clone(b.poisoned)
+}
+
+// await returns the poisoned messages once there are at least count.
+func (b *broker) await(t *testing.T, count int) []*message.Message {
+	t.Helper()
+	require.Eventually(t, "the poison topic has its messages", func() bool { return len(b.messages()) >= count })
+
+	return b.messages()
+}
