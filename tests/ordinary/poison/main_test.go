@@ -61,7 +61,8 @@ func newShop(t *testing.T, db *testdb.DB) *shop {
 	retry := middleware.Retry{MaxRetries: 3}
 	timeout := middleware.Timeout(require.Patience)
 
-	s.router.AddMiddleware(plainOnly(poisonQueue), plainOnly(retry.Middleware), s.Inbox.Middleware, plainOnly(timeout))
+	s.router.AddMiddleware(
+		fixture.PlainOnly(poisonQueue), fixture.PlainOnly(retry.Middleware), s.Inbox.Middleware, fixture.PlainOnly(timeout))
 	s.router.AddPlugin(s.Inbox.Plugin)
 
 	return s

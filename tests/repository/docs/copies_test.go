@@ -16,7 +16,7 @@ var copies = map[string]string{
 	"tests/ordinary/recipe_tenants_test.go":   "docs/recipes.md",
 
 	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
-	"tests/ordinary/poison/recipe_test.go":        "docs/dead-letters.md",
+	"tests/internal/fixture/plainonly.go":         "docs/dead-letters.md",
 	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",
 	"tests/ordinary/adoption/recipe_pgx_test.go":  "docs/data-layers.md",
 }

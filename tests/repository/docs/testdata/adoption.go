@@ -13,7 +13,7 @@ var poisonQueue message.HandlerMiddleware
 
 var timeout message.HandlerMiddleware
 
-var plainOnly func(message.HandlerMiddleware) message.HandlerMiddleware
+var PlainOnly func(message.HandlerMiddleware) message.HandlerMiddleware
 
 var retry middleware.Retry
 

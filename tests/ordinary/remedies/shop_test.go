@@ -1,0 +1,262 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+// A day has this many orders, in two waves. The database fails during the second wave.
+const (
+	wave   = 4
+	orders = 2 * wave
+)
+
+var errFirstAttempt = errors.New("the first attempt fails")
+
+// shop is the README's service. A case calls open, may change the middlewares, and then calls start and day.
+type shop struct {
+	t       *testing.T
+	follows bool // the service follows the case's advice
+
+	db     *testdb.DB // for the test's own statements; it has no outage
+	pool   *testdb.DB // the service's pool
+	outage *outage
+	source running.Broker
+	broker *broker
+	log    fixture.Log
+	router *message.Router
+
+	// expected has the names of the warnings and failures that the service may log although it follows the advice.
+	expected []string
+
+	// Set by open.
+	ib                          *inbox.Inbox
+	repo                        *sql.DB
+	events                      message.Publisher
+	poisonQueue, retry, timeout message.HandlerMiddleware
+	middlewares                 []message.HandlerMiddleware // run adds them to the router
+
+	failed sync.Map // the UUIDs of the messages that have had their failed attempt
+}
+
+func newShop(t *testing.T, db *testdb.DB, follows bool) *shop {
+	t.Helper()
+
+	pool, outage := openWithOutage(t, db)
+	pool.SetMaxOpenConns(20)
+	pool.SetDuration(t, "Poll", 100*time.Millisecond)
+	pool.SetDuration(t, "MaxProbeBackoff", 100*time.Millisecond)
+
+	return &shop{
+		t: t, follows: follows, db: db, pool: pool, outage: outage,
+		source: running.NewBroker(), broker: new(broker), log: fixture.NewLog(), router: running.NewRouter(t),
+	}
+}
+
+// open applies the README's diff.
+func (s *shop) open(opts ...inbox.Option) {
+	s.t.Helper()
+
+	defaults := []inbox.Option{inbox.WithLogger(s.log), inbox.WithRetention(14 * 24 * time.Hour)}
+	s.ib = s.pool.New(s.t, append(defaults, opts...)...)
+	s.repo = s.ib.DB()
+	s.t.Cleanup(func() { require.OK(s.t, s.repo.Close()) })
+
+	var err error
+
+	s.events, err = s.ib.Publisher("events", s.broker)
+	require.OK(s.t, err)
+
+	s.poisonQueue, err = middleware.PoisonQueue(s.broker, "poison")
+	require.OK(s.t, err)
+
+	s.retry = middleware.Retry{MaxRetries: 5, InitialInterval: time.Millisecond}.Middleware
+	s.timeout = middleware.Timeout(require.Patience)
+	s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, s.ib.Middleware, s.timeout}
+	s.router.AddPlugin(s.ib.Plugin)
+}
+
+// start runs the router with h as the handler "billing".
+func (s *shop) start(h message.NoPublishHandlerFunc) (stop func()) {
+	s.t.Helper()
+	s.router.AddConsumerHandler("billing", "orders", s.source, s.troubled(h))
+
+	return s.run()
+}
+
+// startRetried is start with ib.AddConsumerHandler, on a router as in docs/dead-letters.md. Wait for the retries with
+// s.db.AwaitEmptyQueue or testdb.AwaitDead.
+func (s *shop) startRetried(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
+	s.t.Helper()
+
+	s.middlewares = []message.HandlerMiddleware{
+		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+	}
+
+	_, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(h), s.retryOptions(opts...)...)
+	require.OK(s.t, err)
+
+	return s.run()
+}
+
+// retryOptions returns the options that replace Retry and PoisonQueue, followed by more.
+func (s *shop) retryOptions(more ...inbox.SubscriberOption) []inbox.SubscriberOption {
+	return append([]inbox.SubscriberOption{
+		inbox.WithPoisonQueue(s.events, "poison"),
+		inbox.WithMaxAttempts(5),
+		inbox.WithBackoff(time.Millisecond, 20*time.Millisecond),
+	}, more...)
+}
+
+// run runs the router, for a case that adds its handlers itself.
+func (s *shop) run() (stop func()) {
+	s.t.Helper()
+	s.router.AddMiddleware(s.middlewares...)
+
+	return running.Run(s.t, s.router)
+}
+
+// troubled begins the outage in the first call of the second wave, and fails each message's first successful call.
+func (s *shop) troubled(h message.NoPublishHandlerFunc) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		if numberOf(msg) >= wave {
+			s.outage.begin()
+		}
+
+		if err := h(msg); err != nil {
+			return err
+		}
+
+		return s.failOnce(msg)
+	}
+}
+
+// failOnce returns an error the first time that it sees a message.
+func (s *shop) failOnce(msg *message.Message) error {
+	_, again := s.failed.LoadOrStore(msg.UUID, true)
+	if again {
+		return nil
+	}
+
+	return errFirstAttempt
+}
+
+// newOrder returns an event of one of two accounts. Its payload is its number.
+func newOrder(number int) *message.Message {
+	msg := message.NewMessage(watermill.NewUUID(), []byte(strconv.Itoa(number)))
+	msg.Metadata.Set("name", "OrderPlaced")
+	msg.Metadata.Set("account", strconv.Itoa(number%2))
+	middleware.SetCorrelationID(watermill.NewUUID(), msg)
+
+	return msg
+}
+
+func numberOf(msg *message.Message) int {
+	number, _ := strconv.Atoi(string(msg.Payload))
+
+	return number
+}
+
+// day delivers both waves of orders, and then each order again. It returns the orders.
+func (s *shop) day() []*message.Message {
+	s.t.Helper()
+
+	all := make([]*message.Message, orders)
+	for i := range all {
+		all[i] = newOrder(i)
+	}
+
+	s.deliver(all[:wave]...)
+	s.deliver(all[wave:]...)
+	s.outage.await()
+	s.deliver(all...)
+
+	return all
+}
+
+// deliver sends copies of the messages in order without waiting for acks, and sends the nacked messages again.
+func (s *shop) deliver(messages ...*message.Message) {
+	s.t.Helper()
+
+	patience := time.After(require.Patience)
+
+	for len(messages) > 0 {
+		sent := make([]*message.Message, len(messages))
+		for i, msg := range messages {
+			sent[i] = msg.Copy()
+			s.source <- sent[i]
+		}
+
+		var nacked []*message.Message
+
+		for i, msg := range sent {
+			select {
+			case <-msg.Acked():
+			case <-msg.Nacked():
+				nacked = append(nacked, messages[i])
+			case <-patience:
+				s.t.Fatalf("message %d was not acked; the log has %v", numberOf(messages[i]), s.log.Errors())
+			}
+		}
+
+		messages = nacked
+	}
+}
+
+// write adds a row to the table of effects, as a repository on ib.DB does.
+func (s *shop) write(ctx context.Context, effect string) error {
+	return s.pool.WriteEffect(ctx, s.repo, effect)
+}
+
+// charge is a handler that writes the order's number.
+func (s *shop) charge(msg *message.Message) error { return s.write(msg.Context(), string(msg.Payload)) }
+
+// allOnce is the summary of a day on which each order has had one effect.
+const allOnce = "8 effects, 0 repeated, 0 poisoned"
+
+// summary counts the distinct effects, the effects with several rows, and the distinct poisoned messages.
+func (s *shop) summary() string {
+	s.t.Helper()
+
+	effects := s.db.Effects(s.t)
+	repeated := 0
+
+	for _, rows := range effects {
+		if rows > 1 {
+			repeated++
+		}
+	}
+
+	return fmt.Sprintf("%d effects, %d repeated, %d poisoned", len(effects), repeated, s.broker.distinct("poison"))
+}
+
+// warnings returns the names of the logged warnings and failures that neither the outage nor the case explains.
+func (s *shop) warnings() (names []string) {
+	for _, entry := range s.log.Errors() {
+		name := fmt.Sprint(entry.Fields["warning"])
+		if !slices.Contains(outageFailures, name) && !slices.Contains(s.expected, name) {
+			names = append(names, name)
+		}
+	}
+
+	slices.Sort(names)
+
+	return slices.Compact(names)
+}
