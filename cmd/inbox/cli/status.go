@@ -60,8 +60,8 @@ func (a *app) status() *cobra.Command {
 		Use:   "status",
 		Short: "Show whether each consumer is working, and its unfinished events",
 		Long: `Show whether each consumer is working, its unfinished events, dead letters and
-unpublished messages, the processes that call Inbox.Run, and its upkeep (the
-background maintenance).
+unpublished messages, the processes with Inbox.Plugin or Inbox.Run, and their
+upkeep (the background maintenance).
 READY counts the processes that can receive a consumer's messages. HANDLED,
 FAILED and DUPLICATES cover the last hour. A number with a + is a lower bound.
 
@@ -190,7 +190,7 @@ func writePauses(b *strings.Builder, health inbox.Health) {
 
 func (a *app) writeUpkeep(b *strings.Builder, duties []inbox.UpkeepStats) {
 	if len(duties) == 0 {
-		b.WriteString("Upkeep has never run: call Inbox.Run in your service.\n")
+		b.WriteString("Upkeep has never run: add Inbox.Plugin to every router, or call Inbox.Run.\n")
 	}
 
 	rows := convertAll(duties, func(u inbox.UpkeepStats) []string { return []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)} })
