@@ -34,6 +34,19 @@ func instancesOf(consumer string, processes []inbox.Process) (instances []instan
 // IsAlive reports whether the process writes heartbeats.
 func (i instance) IsAlive() bool { return i.Process.State == inbox.ProcessAlive }
 
+// failingConsumers returns the sorted names of the consumers that have failing events.
+func failingConsumers(processes []inbox.Process) (names []string) {
+	for _, p := range processes {
+		for _, e := range p.Failing {
+			names = append(names, e.Consumer)
+		}
+	}
+
+	slices.Sort(names)
+
+	return slices.Compact(names)
+}
+
 // failingEventsOf lists each failing event of a consumer once, although a broker may deliver it to several processes in turn.
 // The longest-failing event comes first.
 func failingEventsOf(consumer string, processes []inbox.Process) (failing []inbox.FailingEvent) {

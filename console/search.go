@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // searchPage lists the events that match a query.
@@ -17,6 +18,8 @@ type searchPage struct {
 	inbox.MessageQuery
 	Matches []inbox.Match
 	Next    string // the cursor for the rows that were not searched, or ""
+
+	Failing []inbox.FailingEvent // the matches that only the heartbeats know
 }
 
 // query returns the query string of the same search from a cursor on.
@@ -48,7 +51,7 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed, processed or given up."}
 	}
 
-	p := searchPage{MessageQuery: q}
+	p := searchPage{MessageQuery: q, Failing: c.searchFailing(ctx, q)}
 
 	for began := time.Now(); ; q.Cursor = p.Next {
 		var err error
@@ -60,6 +63,31 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 			return p, nil
 		}
 	}
+}
+
+// searchFailing returns the matching events that fail under the middleware alone, for the first page of a search.
+func (c *console) searchFailing(ctx context.Context, q inbox.MessageQuery) (found []inbox.FailingEvent) {
+	coversUnprocessed := q.State == "" || q.State == inbox.StateUnprocessed
+	if !coversUnprocessed || q.Payload != "" || q.Cursor != "" {
+		return nil
+	}
+
+	processes, _ := c.ib.Processes(ctx) // a role that cannot read heartbeats may still search
+
+	consumers := failingConsumers(processes)
+	if q.Consumer != "" {
+		consumers = []string{bridge.Printable(q.Consumer)}
+	}
+
+	for _, consumer := range consumers {
+		for _, e := range failingEventsOf(consumer, processes) {
+			if strings.Contains(strings.ToLower(e.LastError), strings.ToLower(q.Error)) {
+				found = append(found, e)
+			}
+		}
+	}
+
+	return found
 }
 
 // blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds the blocked

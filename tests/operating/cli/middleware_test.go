@@ -99,6 +99,23 @@ func TestAnEventThatKeepsFailing(t *testing.T) {
 	})
 }
 
+func TestTheConsoleFindsAnEventThatFailsUnderTheMiddleware(t *testing.T) {
+	t.Parallel()
+
+	s, _ := startMiddlewareAlone(t, testdb.Open(t, testdb.SQLite))
+	s.failUntilStalled(t, "e1", decline)
+
+	for _, query := range []string{"error=DECLINED", "consumer=billing", "state=unprocessed"} {
+		page := s.page(t, "search?"+query)
+		requireHas(t, page, ">e1</a>", "card &lt;declined&gt;")
+		requireLacks(t, page, "No event matches")
+	}
+
+	for _, query := range []string{"error=timeout", "consumer=mailer", "state=dead", "payload=declined"} {
+		requireHas(t, s.page(t, "search?"+query), "No event matches")
+	}
+}
+
 func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
 	t.Parallel()
 
@@ -117,6 +134,8 @@ func TestShowingAnEventThatIsNotOnRecord(t *testing.T) {
 		_, complaint := s.run(t, negative, "show", "e1")
 		requireLine(t, complaint, `"billing" has failed on it`, "failures: 1,", "poison queue", "card <declined>")
 		requireHas(t, s.page(t, "event?id=e1"), "has failed on it", "card &lt;declined&gt;", "The event has arrived")
+		requireHas(t, s.page(t, "event?id=e1"), ">e1</h1>")
+		requireLacks(t, s.page(t, "event?id=e1"), "Not on record")
 
 		_, complaint = s.run(t, negative, "show", "e1", "--consumer", "mailer")
 		requireLine(t, complaint, "has not arrived, is being handled", "poison queue")
