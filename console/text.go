@@ -31,6 +31,7 @@ var functions = template.FuncMap{
 
 		return number(n)
 	},
+	"deadLetter":  func(ev inbox.Event) string { return bridge.DeadLetterOf(ev.Source, ev.ID) },
 	"escape":      bridge.Escape,
 	"destination": bridge.DescribeDestination,
 	"duty":        func(name string) string { return duties[name] },

@@ -30,3 +30,9 @@ func DescribeDestination(output *message.Message) string {
 
 	return fmt.Sprintf("topic %s of publisher %s", identity.Printable(d.Topic), identity.Printable(d.Publisher))
 }
+
+// DeadLetterOf returns the printed key of the dead letter whose copy for the poison topic is recorded under a source
+// and an id. It returns "" for any other event.
+func DeadLetterOf(source, id string) string {
+	return identity.DeadLetterOf(identity.Event{Source: source, ID: id})
+}

@@ -27,3 +27,12 @@ func PoisonCopyOf(dead Event, key Key, diedAt time.Time) Event {
 func IsPoisonCopy(ev Event) bool {
 	return strings.HasPrefix(ev.Source, poisonCopySource) && strings.HasPrefix(ev.ID, poisonCopyID)
 }
+
+// DeadLetterOf returns the printed key of a poison copy's dead letter, or "" if the event is no poison copy.
+func DeadLetterOf(ev Event) string {
+	if !IsPoisonCopy(ev) {
+		return ""
+	}
+
+	return strings.TrimPrefix(ev.Source, poisonCopySource)
+}

@@ -65,7 +65,15 @@ func shortState(e inbox.Entry) string {
 }
 
 func describeState(e inbox.Entry) string {
+	poisonCopy := describePoisonCopy(e.Event)
+
 	switch {
+	case poisonCopy != "" && !e.UnpublishedSince.IsZero():
+		return poisonCopy + ", waits to be published"
+	case poisonCopy != "" && e.Resolution != nil:
+		return poisonCopy + ", " + shortState(e)
+	case poisonCopy != "":
+		return poisonCopy
 	case !e.UnpublishedSince.IsZero():
 		return shortState(e) + ", its messages wait to be published"
 	case e.Resolution == nil && e.Original != nil:

@@ -282,7 +282,8 @@ func (a *app) printEntry(e inbox.Entry, payload bool) error {
 		field("  reason", edit.Reason)
 	}
 
-	if e.Resolution == nil || e.Resolution.Handled {
+	wasHandled := e.Resolution == nil || e.Resolution.Handled
+	if wasHandled && describePoisonCopy(e.Event) == "" {
 		when("processed", e.ProcessedAt)
 	}
 

@@ -10,12 +10,23 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
 // whyUnpublished explains an empty last error.
 func whyUnpublished(lastError string) string {
 	return cmp.Or(lastError, "no error: the process stopped before it published the messages or recorded the result; "+
 		"a redelivery, or Inbox.Plugin on the consumer's router, publishes them")
+}
+
+// describePoisonCopy names the dead letter of a copy for the poison topic. It returns "" for any other event.
+func describePoisonCopy(ev inbox.Event) string {
+	key := bridge.DeadLetterOf(ev.Source, ev.ID)
+	if key == "" {
+		return ""
+	}
+
+	return "copy of dead letter " + key
 }
 
 func (a *app) unpublished() *cobra.Command {
@@ -30,7 +41,7 @@ func (a *app) unpublished() *cobra.Command {
 		Long: `List handled events whose messages wait to be published, oldest first. Their
 publishing has failed, or has not finished within 30 seconds. A redelivery,
 Inbox.Plugin on the consumer's router, or the subscriber of a stored message
-tries again.
+tries again. The list includes the copies of dead letters for WithPoisonQueue.
 
 To give the messages up, pass the events on:
   inbox unpublished --consumer billing --limit 0 --json | inbox discard -`,
@@ -65,7 +76,7 @@ func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filt
 
 		if !a.flags.json {
 			why := e.Event.Consumer + ": " + whyUnpublished(e.LastError)
-			rows = append(rows, []string{e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, why})
+			rows = append(rows, []string{e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, describePoisonCopy(e.Event), why})
 		} else if err := a.printJSON(entryOf(e, false)); err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/internal/base/timing"
@@ -362,4 +363,46 @@ func TestUnpublishedMessagesOnTheCommandLine(t *testing.T) {
 		requireLine(t, out, "1 discarded")
 		require.Equal(t, "left", len(s.unpublished(t)), 0)
 	})
+}
+
+func TestAnUnpublishedPoisonCopyNamesItsDeadLetter(t *testing.T) {
+	t.Parallel()
+
+	s := newSender(t, testdb.Open(t, anyEngine()))
+	orders := gochannel.NewGoChannel(gochannel.Config{Persistent: true}, nil)
+	require.OK(t, orders.Publish("orders", message.NewMessage("e1", nil)))
+
+	sub, err := s.ib.Subscriber("billing", orders, inbox.WithMaxAttempts(1), inbox.WithPoisonQueue(s.publisher, "poison"))
+	require.OK(t, err)
+	t.Cleanup(func() { require.OK(t, sub.Close()) })
+
+	delivered, err := sub.Subscribe(t.Context(), "orders")
+	require.OK(t, err)
+
+	msg := require.Await(t, "the order", delivered)
+	_, err = s.ib.Middleware(decline)(msg)
+	require.ErrorNames(t, err, "declined")
+	msg.Nack()
+	require.Eventually(t, "the copy waits", func() bool { return len(s.unpublished(t)) == 1 })
+
+	copyKey := s.unpublished(t)[0].Key.String()
+	deadKey := inbox.KeyOf(inbox.Event{Consumer: "billing", Source: "orders", ID: "e1"}).String()
+
+	for _, args := range [][]string{{"unpublished"}, {"show", copyKey}} {
+		out, _ := s.run(t, done, args...)
+		requireHas(t, out, "poison copy of e1", "copy of dead letter "+deadKey, brokerIsDown)
+		requireLacks(t, out, "processed")
+	}
+
+	for _, path := range []string{"unpublished", "event?id=" + copyKey} {
+		page := s.page(t, path)
+		requireHas(t, page, "poison copy of e1", `href="event?id=`+deadKey+`"`, brokerIsDown)
+		requireLacks(t, page, "was handled")
+	}
+
+	s.run(t, done, "discard", copyKey, "--yes")
+	require.Equal(t, "waiting copies", len(s.unpublished(t)), 0)
+
+	out, _ := s.run(t, done, "show", deadKey)
+	requireHas(t, out, "dead since", "card <declined>")
 }
