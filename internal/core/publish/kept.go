@@ -18,7 +18,7 @@ import (
 )
 
 // ErrUnpublished marks every error of [Publishers.PublishKept].
-var ErrUnpublished = errors.New("the event is committed, and its messages stay saved until they are published")
+var ErrUnpublished = errors.New("the transaction is committed, and its messages stay saved until they are published")
 
 // Failures has the error of each destination that has failed. Later messages for such a destination must wait, to keep their order.
 type Failures map[Destination]error
