@@ -280,7 +280,7 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 			advice.DeadLetter.Log(s.host.Logger, c.err, d.Event.LogFields())
 		}
 
-		s.publishPoisonCopy(c.PoisonCopy)
+		s.queuePoisonCopy(c.PoisonCopy)
 		s.host.Hooks.Dead(d.ctx, d.Event.Event, c.err)
 	case queue.Returned:
 	}

@@ -36,7 +36,7 @@
 //	crashes.go       runs a message alone if it may have crashed the process; atomics
 //	breaker.go       recognises an open circuit breaker; atomics
 //	ids.go           two events with one id, and dead letters whose id is found later
-//	poison.go        copies of dead letters for a poison topic; one goroutine per copy
+//	poison.go        copies of dead letters for a poison topic; one goroutine
 //	unstorable.go    messages that the database cannot store; unstorable.mu
 //	stray.go         refuses the ack of a stored message that has lost its context; a sync.Map for the process
 //	mistakes.go      wiring mistakes of the service, most of which are passed to package advice

@@ -60,32 +60,72 @@ func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, caus
 	return poisoned
 }
 
-// publishPoisonCopy publishes a copy in the background, if the copy was saved. After a failure or a crash, Inbox.Run
-// publishes it. c may be nil.
-func (s *subscription) publishPoisonCopy(c *queue.PoisonCopy) {
+// maxQueuedCopies limits the poison copies that wait in memory for a slow publisher.
+const maxQueuedCopies = 256
+
+// startPoisonSender returns a function that waits for the queued copies, but not for a publisher that hangs.
+func (s *subscription) startPoisonSender() (stop func()) {
+	if s.settings.PoisonPublisher == nil {
+		return func() {}
+	}
+
+	ending := make(chan struct{})
+	ended := make(chan struct{})
+
+	go func() {
+		defer close(ended)
+
+		s.sendPoisonCopies(ending)
+	}()
+
+	return func() {
+		close(ending)
+
+		select {
+		case <-ended:
+		case <-s.life.messages.Done():
+		}
+	}
+}
+
+// queuePoisonCopy passes a copy to the sender, if the copy was saved. c may be nil.
+func (s *subscription) queuePoisonCopy(c *queue.PoisonCopy) {
 	if c == nil || !c.Saved {
 		return
 	}
 
-	done := make(chan struct{})
+	select {
+	case s.poisonCopies <- c:
+	default:
+	}
+}
 
-	go func() {
-		defer close(done)
-
-		outputs, err := wire.DecodeOutputs(c.Outputs.Encoded)
-		if err == nil {
-			_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.Event, Outputs: outputs})
-		}
-
-		if err != nil && !s.life.isEnding() {
-			advice.ResendFailed.Log(s.host.Logger, err, c.Event.LogFields())
-		}
-	}()
-
-	s.poisoning.Go(func() {
+// sendPoisonCopies publishes the copies one at a time, so that a burst of dead letters does not flood the publisher.
+// Inbox.Run publishes a copy that has failed, has waited too long or did not fit into the queue.
+func (s *subscription) sendPoisonCopies(ending <-chan struct{}) {
+	for s.life.messages.Err() == nil {
 		select {
-		case <-done:
-		case <-s.life.messages.Done(): // the subscription must be able to end while a publisher hangs
+		case c := <-s.poisonCopies:
+			s.publishPoisonCopy(c)
+		case <-ending:
+			if len(s.poisonCopies) == 0 {
+				return
+			}
 		}
-	})
+	}
+}
+
+func (s *subscription) publishPoisonCopy(c *queue.PoisonCopy) {
+	if time.Since(c.Event.Time) > s.host.DB.Timing.Resend/2 { // another process may be about to publish it
+		return
+	}
+
+	outputs, err := wire.DecodeOutputs(c.Outputs.Encoded)
+	if err == nil {
+		_, err = s.host.Processor.Relay.Publish(s.life.receiving, relay.Delivery{Event: c.Event, Outputs: outputs})
+	}
+
+	if err != nil && !s.life.isEnding() {
+		advice.ResendFailed.Log(s.host.Logger, err, c.Event.LogFields())
+	}
 }

@@ -84,12 +84,18 @@ func (s *shop) start(t *testing.T, h message.NoPublishHandlerFunc, opts ...inbox
 
 // broker keeps the messages of the topic "poison", and refuses all others as too large.
 type broker struct {
+	stall chan struct{} // if set, Publish waits until it is closed
+
 	mu       sync.Mutex
 	down     bool
 	poisoned []*message.Message
 }
 
 func (b *broker) Publish(topic string, messages ...*message.Message) error {
+	if b.stall != nil {
+		<-b.stall
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 

@@ -202,6 +202,27 @@ func TestACopyInAnOutageOfTheBroker(t *testing.T) {
 	})
 }
 
+func TestABurstOfDeadLetters(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, testdb.All, "reaches a slow broker in order", func(t *testing.T, db *testdb.DB) {
+		db.SetDuration(t, "Resend", time.Hour)
+
+		s := newShop(t, db)
+		s.start(t, func(msg *message.Message) error { return inbox.Reject(msg.Context(), errDeclined) },
+			oneKey, inbox.WithStoreOnFailure())
+
+		ids := running.Numbered("order-%d", 20)
+
+		s.broker.stall = make(chan struct{})
+		s.orders.DeliverIDs(t, ids...)
+		testdb.AwaitDead(t, s.Inbox, len(ids))
+		close(s.broker.stall)
+
+		require.Equal(t, "copies", message.Messages(s.broker.await(t, len(ids))).IDs(), ids)
+	})
+}
+
 func TestOnlyRequeueRevivesADeadLetter(t *testing.T) {
 	t.Parallel()
 
