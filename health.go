@@ -75,7 +75,8 @@ const (
 // much as [Inbox.Stats] and [Inbox.Processes].
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no process is ready
-// or a message is stuck, after ten minutes for [HealthBehind], and otherwise after a minute. An alarm lasts until its cause is
+// or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event, and otherwise after
+// a minute. The retries of a single stored event count only towards [HealthBehind]. An alarm lasts until its cause is
 // gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker modules, or if

@@ -25,6 +25,9 @@ func TestVerdicts(t *testing.T) {
 		return evidence{Ready: []heartbeat.Run{{State: state}}, LastFailure: ago(last), LastSuccess: ago(success)}
 	}
 
+	retried := failed(400, 400, 900)
+	retried.LastFailure = ago(5) // in a replica
+
 	for name, test := range map[string]struct {
 		evidence  evidence
 		paused    []string
@@ -36,6 +39,7 @@ func TestVerdicts(t *testing.T) {
 		"failures within the tolerance":      {evidence: failed(400, 310, 900), tolerance: time.Hour, want: "failing false"},
 		"failures, then a replica's success": {evidence: failed(400, 310, 5), want: "healthy false"},
 		"failures, then a pause":             {evidence: failed(400, 310, 900), paused: []string{"billing"}, want: "paused false"},
+		"a stored event's retries":           {evidence: retried, want: "healthy false"},
 		"one failure, then silence":          {evidence: failed(80, 80, 900), want: "healthy false: last message 1m20s ago; the connection"},
 		"an idle consumer":                   {evidence: evidence{Ready: []heartbeat.Run{{}}}, want: "healthy false: no new message"},
 		"an assumed consumer":                {evidence: evidence{Ready: []heartbeat.Run{{Assumed: true}}}, want: "healthy false: unconfirmed"},
@@ -49,6 +53,36 @@ func TestVerdicts(t *testing.T) {
 		c := Health{Stats: Stats{Paused: test.paused}}.judge("billing", test.evidence, now, test.tolerance)
 		if got := fmt.Sprintf("%s %t: %s", c.State, c.Alarm, c.Cause); !strings.HasPrefix(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestOnlyAttemptsAtStoredEventsMayBeSlow(t *testing.T) {
+	t.Parallel()
+
+	const slow = 150 * time.Second
+
+	for name, test := range map[string]struct {
+		attempt time.Duration
+		stored  ConsumerStats
+		want    HealthState
+	}{
+		"stored and slow":    {slow, ConsumerStats{Leased: 1, OldestUnprocessed: slow}, HealthOK},
+		"stored and hung":    {time.Hour, ConsumerStats{Leased: 1, OldestUnprocessed: time.Hour}, HealthStalled},
+		"not stored":         {slow, ConsumerStats{}, HealthStalled},
+		"beside a backoff":   {slow, ConsumerStats{Waiting: 1, OldestUnprocessed: slow}, HealthStalled},
+		"beside a new event": {slow, ConsumerStats{Leased: 1, OldestUnprocessed: time.Second}, HealthStalled},
+	} {
+		test.stored.Consumer = "billing"
+		running := ProcessConsumer{Consumer: "billing", Subscribed: true, LongestAttempt: test.attempt}
+		h := Health{
+			Stats:     Stats{Consumers: []ConsumerStats{test.stored}},
+			Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{running}}},
+		}
+
+		got := h.judge("billing", heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}}, time.Now(), 0)
+		if got.State != test.want {
+			t.Errorf("%s: got %s, want %s", name, got.State, test.want)
 		}
 	}
 }

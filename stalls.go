@@ -9,6 +9,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/heartbeat"
 )
 
+// normalWait is how long a stored event or a message may be unfinished, as in the alerts of the metrics package.
+const normalWait = 10 * time.Minute
+
 // stall is a sign that a consumer's events make no progress.
 type stall struct {
 	state   HealthState
@@ -24,12 +27,23 @@ func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(
 func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) (stalls []stall) {
 	for _, p := range h.Processes {
 		if i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer }); i >= 0 && p.State == ProcessAlive {
-			stalls = append(stalls, p.stalls(p.Consumers[i])...)
+			c := p.Consumers[i]
+			isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
+
+			if slices.ContainsFunc(a.Ready, isRetrying) {
+				c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
+			}
+
+			stalls = append(stalls, p.stalls(c, h.normalAttempt(c))...)
 		}
 	}
 
 	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot succeed.
 	for _, r := range a.Ready {
+		if r.State.IsRetryingOneEvent() {
+			continue
+		}
+
 		since := max(r.State.FirstFailure, a.LastSuccess).Time()
 		if !isPaused && r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess && a.LastFailure.Time().Sub(since) > time.Minute {
 			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(a.LastFailure.Time()).Round(time.Second))
@@ -37,28 +51,42 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		}
 	}
 
-	const normal = 10 * time.Minute // as in the alerts of the metrics package
-
 	for _, c := range h.Stats.Consumers {
 		if age := c.OldestUnprocessed; c.Consumer == consumer {
-			stalls = append(stalls, stall{HealthBehind, fmt.Sprintf("has an unprocessed event that has waited for %s", age.Round(time.Second)), "", age, normal})
+			cause := fmt.Sprintf("has an unprocessed event that has waited for %s", age.Round(time.Second))
+			stalls = append(stalls, stall{HealthBehind, cause, "", age, normalWait})
 		}
 	}
 
 	for _, u := range h.Stats.Unpublished {
 		if age := u.Oldest; u.Consumer == consumer {
 			cause := fmt.Sprintf("has messages that have waited for %s to be published; check its broker and its Inbox.Plugin", age.Round(time.Second))
-			stalls = append(stalls, stall{HealthBehind, cause, "", age, normal})
+			stalls = append(stalls, stall{HealthBehind, cause, "", age, normalWait})
 		}
 	}
 
 	return stalls
 }
 
+// normalAttempt returns how long a consumer's longest attempt may last. Events are stored first for the sake of slow
+// handlers, whereas any other attempt holds a message of the broker.
+func (h Health) normalAttempt(c ProcessConsumer) time.Duration {
+	const readGap = 10 * time.Second // the statistics are read before the heartbeats
+
+	isStored := slices.ContainsFunc(h.Stats.Consumers, func(s ConsumerStats) bool {
+		return s.Consumer == c.Consumer && s.Leased > 0 && s.OldestUnprocessed+readGap >= c.LongestAttempt
+	})
+	if c.Subscribed && isStored {
+		return normalWait
+	}
+
+	return time.Minute
+}
+
 // stalls returns a consumer's longest attempt and its current failures, however short they are.
-func (p Process) stalls(c ProcessConsumer) []stall {
+func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall {
 	cause := fmt.Sprintf("has been handling event %q for %s in %s", c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name())
-	stalls := []stall{{HealthStalled, cause, c.LongestEventID, c.LongestAttempt, time.Minute}}
+	stalls := []stall{{HealthStalled, cause, c.LongestEventID, c.LongestAttempt, normalAttempt}}
 
 	if c.StuckError != "" {
 		cause = fmt.Sprintf("is stuck on event %q in %s: %s", c.StuckEventID, p.name(), c.StuckError)
@@ -91,7 +119,7 @@ func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
 	}
 
 	for _, c := range p.Consumers {
-		for _, s := range p.stalls(c) {
+		for _, s := range p.stalls(c, time.Minute) {
 			if p.State == ProcessAlive && s.isAlarm(tolerance) {
 				sentences = append(sentences, fmt.Sprintf("%q %s", c.Consumer, s.cause))
 			}

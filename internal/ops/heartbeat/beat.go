@@ -88,7 +88,7 @@ type ConsumerState struct {
 	LastSuccess  store.Time `json:"last_success,omitempty"`
 	LastFailure  store.Time `json:"last_failure,omitempty"`
 	FailingSince store.Time `json:"failing_since,omitempty"` // restarts after a pause between failures
-	FirstFailure store.Time `json:"first_failure,omitempty"` // since the last success
+	FirstFailure store.Time `json:"first_failure,omitempty"` // since the last success, see also streak.go
 
 	Running        int           `json:"running,omitempty"`
 	LongestAttempt time.Duration `json:"longest_attempt,omitempty"`
@@ -97,6 +97,8 @@ type ConsumerState struct {
 	StuckFor     time.Duration `json:"stuck_for,omitempty"`
 	StuckEventID string        `json:"stuck_event_id,omitempty"`
 	StuckError   string        `json:"stuck_error,omitempty"`
+
+	isOneStoredEvent bool // only its latest failure then counts as FirstFailure
 }
 
 // follow derives the times of a state from the counts of the previous heartbeat, so that handlers need not record them. It
@@ -111,6 +113,10 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 
 	if added.Failed > 0 {
 		s.LastFailure, s.FailingSince, s.FirstFailure = now, cmp.Or(s.FailingSince, now), cmp.Or(s.FirstFailure, now)
+	}
+
+	if added.Failed > 0 && s.isOneStoredEvent {
+		s.FirstFailure = now
 	}
 
 	if added.Succeeded > 0 {

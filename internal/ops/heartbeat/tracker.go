@@ -111,6 +111,7 @@ type Consumer struct {
 	subscriptions []*readiness.Probe
 	hasSubscribed bool
 	stuck         stuckMessage
+	streak        streak
 }
 
 // Attempt is a running attempt.
@@ -129,6 +130,8 @@ func (c *Consumer) Begin(eventID string) Attempt {
 	if c.running == nil {
 		c.running = make(map[Attempt]struct{})
 	}
+
+	c.streak.noteAttempt(eventID, c.totals())
 
 	c.attempts++
 	a := Attempt{consumer: c, number: c.attempts, eventID: eventID, began: time.Now()}
@@ -223,14 +226,19 @@ func (c *Consumer) NoteStuck(eventID string, cause error) {
 	c.stuck.eventID, c.stuck.cause, c.stuck.last = identity.Printable(eventID), identity.LastError(cause), now
 }
 
+func (c *Consumer) totals() Counts {
+	return Counts{Succeeded: c.Succeeded.Load(), Failed: c.Failed.Load(), Duplicates: c.Duplicates.Load()}
+}
+
 // observe returns the consumer's totals and its present state.
 func (c *Consumer) observe() (s ConsumerState) {
-	s.Counts = Counts{Succeeded: c.Succeeded.Load(), Failed: c.Failed.Load(), Duplicates: c.Duplicates.Load()}
+	s.Counts = c.totals()
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	s.Subscribed, s.Unsubscribed = len(c.subscriptions) > 0, c.hasSubscribed && len(c.subscriptions) == 0
+	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
 
 	if p := cmp.Or(cmp.Or(c.subscriptions...), c.probe.Load()); p != nil {
 		s.Topic = identity.Printable(p.Topic)

@@ -127,6 +127,10 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 
 		next = w.observe(now, stopped)
 
+		if err := w.endInterruptedStreaks(ctx, tx, next); err != nil {
+			return err
+		}
+
 		var rows []store.Note
 
 		if mayLock && len(next.Recent) > 0 && (stopped || hasEndedMinute(next.Recent, minuteOf(now))) {

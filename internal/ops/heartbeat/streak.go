@@ -1,0 +1,71 @@
+package heartbeat
+
+import (
+	"context"
+
+	"github.com/watermill-inbox/inbox/internal/store"
+)
+
+// streak tells the retries of one event from the failures of a whole consumer.
+type streak struct {
+	eventID  string // of the last attempt that began before the first failure
+	attempts int64  // at that event
+	before   Counts
+}
+
+// noteAttempt takes the consumer's totals at the beginning of an attempt.
+func (s *streak) noteAttempt(eventID string, totals Counts) {
+	isFailing := totals.Succeeded == s.before.Succeeded && totals.Failed > s.before.Failed
+	if !isFailing {
+		*s = streak{eventID: eventID, before: totals}
+	}
+
+	if eventID == s.eventID {
+		s.attempts++
+	}
+}
+
+// isOneEvent reports whether the attempts at one event account for all failures of the streak.
+func (s *streak) isOneEvent(totals Counts) bool { return totals.Failed-s.before.Failed <= s.attempts }
+
+// IsRetryingOneEvent reports whether a single stored event has caused the failures since the last success.
+func (s ConsumerState) IsRetryingOneEvent() bool {
+	return s.Subscribed && s.FirstFailure != 0 && s.FirstFailure == s.LastFailure
+}
+
+// endInterruptedStreaks forgets the failures that another process's success has followed. Readers cannot do that: a
+// heartbeat has only the first and the last failure. It reads the database only if failures resume after a pause.
+func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next Beat) error {
+	var resumed []string
+
+	for name, state := range next.Consumers {
+		if state.FailingSince == next.At && state.FirstFailure < next.At {
+			resumed = append(resumed, name)
+		}
+	}
+
+	if len(resumed) == 0 {
+		return nil
+	}
+
+	if err := tx.RequireAtomic(); err != nil { // the query has arguments
+		return err
+	}
+
+	snapshot, err := readSnapshot(ctx, w.db, tx)
+	if err != nil {
+		return err
+	}
+
+	available := snapshot.Availability()
+
+	for _, name := range resumed {
+		if available[name].LastSuccess > w.last.Consumers[name].LastFailure {
+			state := next.Consumers[name]
+			state.FirstFailure = next.At
+			next.Consumers[name] = state
+		}
+	}
+
+	return nil
+}
