@@ -8,17 +8,34 @@ groups:
     rules:
       # Inbox.Health decides the state; "behind" and "paused" have their own alerts below. The label state is dropped, so that a change
       # between two problems does not restart the wait. The second term bridges the gaps between the scrapes of a crashing process.
+      # The third term keeps a recent problem while no process reports any state, as after a slow scrape or the first crashes.
       - alert: InboxConsumerUnhealthy
         expr: |
           max without (instance, pod, state) (inbox_consumer_state{state=~"down|unready|restarting|stalled|failing"}) == 1
             or max without (instance, pod, state) (last_over_time(inbox_consumer_state{state="restarting"}[10m]))
               unless max without (instance, pod, state) (last_over_time(inbox_consumer_state{state!="restarting"}[10m]))
+            or max without (instance, pod, state) (
+                last_over_time(inbox_consumer_state{state=~"down|unready|stalled|failing"}[3m])
+                  or last_over_time(inbox_consumer_state{state="restarting"}[5m]))
+              unless ignoring (consumer) max without (instance, pod, state, consumer) (inbox_consumer_state)
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.consumer }} is not working."
           description: No process is ready for the consumer, or its events keep failing or hang. `inbox status` shows the state and its cause.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxconsumerunhealthy
+
+      # A consumer with any success counts as healthy, although a poison queue may take most of its events.
+      - alert: InboxMostAttemptsFail
+        expr: |
+          sum without (instance, pod) (rate(inbox_failures_total[5m])) > 0.05
+            > sum without (instance, pod) (rate(inbox_processed_total[5m]) > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: most attempts of {{ $labels.consumer }} fail."
+          description: Some events succeed, but more attempts fail. The poison queue or the dead letters have the errors.
+          runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxmostattemptsfail
 
       # Processes may be gone because a deploy has changed another label. Then there are others, with labels that are new since yesterday.
       # They may also be gone if the last processes that were scraped ran only marked consumers.

@@ -77,6 +77,36 @@ func TestAlertsKeepServicesApart(t *testing.T) {
 			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1 stale`,
 			[]at{{4, ""}, {9, `{consumer="c", inbox="i"}`}, {12, ""}, {20, ""}},
 		},
+		"InboxConsumerUnhealthy, although scrapes are missed": {
+			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1x9 stale _x7 1x5
+			inbox_consumer_state{inbox="i", consumer="c", state="stalled"} _x10 1 stale 1 stale _ 1 stale 1 stale`,
+			`inbox_consumer_state{inbox="i", consumer="c", state="down"} _x10 1x2 stale`,
+			[]at{{14, ""}, {15, `{consumer="c", inbox="i"}`}, {16, `{consumer="c", inbox="i"}`}, {18, ""}},
+		},
+		"InboxConsumerUnhealthy, when a healthy service begins to crash": {
+			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1x9 stale
+			inbox_consumer_state{inbox="i", consumer="c", state="restarting"} _x11 1 stale _x3 1 stale _x4 1 stale`,
+			`inbox_consumer_state{inbox="i", consumer="c", state="restarting"} _x10 1 stale
+			inbox_consumer_state{inbox="i", consumer="c", state="healthy"} _x11 1 stale`,
+			[]at{{15, ""}, {16, `{consumer="c", inbox="i"}`}, {21, `{consumer="c", inbox="i"}`}},
+		},
+		"InboxConsumerUnhealthy, until the consumer is removed": {
+			`inbox_consumer_state{inbox="i", consumer="c", state="down"} 1x9 stale
+			inbox_consumer_state{inbox="i", consumer="other", state="healthy"} 1x20`,
+			`inbox_consumer_state{inbox="i", consumer="c", state="healthy"} 1x20`,
+			[]at{{9, `{consumer="c", inbox="i"}`}, {10, ""}},
+		},
+		"InboxMostAttemptsFail": {
+			`inbox_failures_total{inbox="i", consumer="c"} 0+9x20 180x20
+			inbox_processed_total{inbox="i", consumer="c"} 0+1x40`,
+			`inbox_failures_total{inbox="i", consumer="c"} 0+10x40
+			inbox_processed_total{inbox="i", consumer="c"} 0+90x40
+			inbox_failures_total{inbox="i", consumer="burst"} 0+900x3 2700x36
+			inbox_processed_total{inbox="i", consumer="burst"} 0+1x40
+			inbox_failures_total{inbox="i", consumer="postponed"} 0+60x40
+			inbox_processed_total{inbox="i", consumer="postponed"} 0x40`,
+			[]at{{10, ""}, {12, `{consumer="c", inbox="i"}`}, {26, ""}},
+		},
 		"InboxDatabaseNotReached, unless the last process was marked": {
 			`inbox_up{inbox="i"} 1x10 stale
 			inbox_scales_to_zero{inbox="i", instance="a"} 1 stale
