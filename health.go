@@ -72,7 +72,7 @@ const (
 )
 
 // Health judges each consumer that has run in a process that calls [Inbox.Run], is paused, or has unfinished work. It costs as
-// much as [Inbox.Stats] and [Inbox.Processes].
+// much as [Inbox.Stats] and [Inbox.Processes], and a search of the stored events for each slow process.
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no process is ready
 // or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event, and otherwise after
@@ -103,6 +103,14 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 	names := slices.AppendSeq(slices.Clone(stats.Paused), maps.Keys(available))
 	for _, s := range stats.Consumers {
 		names = append(names, s.Consumer)
+		a := available[s.Consumer]
+
+		a.SlowStored, err = ib.findSlowStored(ctx, s, a.Ready)
+		if err != nil {
+			return Health{}, err
+		}
+
+		available[s.Consumer] = a
 	}
 
 	for _, u := range stats.Unpublished {

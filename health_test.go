@@ -64,23 +64,18 @@ func TestOnlyAttemptsAtStoredEventsMayBeSlow(t *testing.T) {
 
 	for name, test := range map[string]struct {
 		attempt time.Duration
-		stored  ConsumerStats
+		stored  string
 		want    HealthState
 	}{
-		"stored and slow":    {slow, ConsumerStats{Leased: 1, OldestUnprocessed: slow}, HealthOK},
-		"stored and hung":    {time.Hour, ConsumerStats{Leased: 1, OldestUnprocessed: time.Hour}, HealthStalled},
-		"not stored":         {slow, ConsumerStats{}, HealthStalled},
-		"beside a backoff":   {slow, ConsumerStats{Waiting: 1, OldestUnprocessed: slow}, HealthStalled},
-		"beside a new event": {slow, ConsumerStats{Leased: 1, OldestUnprocessed: time.Second}, HealthStalled},
+		"stored and slow":   {slow, "e1", HealthOK},
+		"stored and hung":   {time.Hour, "e1", HealthStalled},
+		"another is stored": {slow, "e2", HealthStalled},
 	} {
-		test.stored.Consumer = "billing"
-		running := ProcessConsumer{Consumer: "billing", Subscribed: true, LongestAttempt: test.attempt}
-		h := Health{
-			Stats:     Stats{Consumers: []ConsumerStats{test.stored}},
-			Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{running}}},
-		}
+		running := ProcessConsumer{Consumer: "billing", LongestEventID: "e1", LongestAttempt: test.attempt}
+		h := Health{Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{running}}}}
+		evidence := heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}, SlowStored: []string{test.stored}}
 
-		got := h.judge("billing", heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}}, time.Now(), 0)
+		got := h.judge("billing", evidence, time.Now(), 0)
 		if got.State != test.want {
 			t.Errorf("%s: got %s, want %s", name, got.State, test.want)
 		}

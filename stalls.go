@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -34,7 +35,12 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 				c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
 			}
 
-			stalls = append(stalls, p.stalls(c, h.normalAttempt(c))...)
+			normalAttempt := time.Minute
+			if slices.Contains(a.SlowStored, c.LongestEventID) {
+				normalAttempt = normalWait
+			}
+
+			stalls = append(stalls, p.stalls(c, normalAttempt)...)
 		}
 	}
 
@@ -68,19 +74,35 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	return stalls
 }
 
-// normalAttempt returns how long a consumer's longest attempt may last. Events are stored first for the sake of slow
-// handlers, whereas any other attempt holds a message of the broker.
-func (h Health) normalAttempt(c ProcessConsumer) time.Duration {
-	const readGap = 10 * time.Second // the statistics are read before the heartbeats
+// findSlowStored returns the ids of the stored events among a consumer's slow attempts. Events are stored first for
+// the sake of slow handlers, whereas any other attempt holds a message of the broker.
+func (ib *Inbox) findSlowStored(ctx context.Context, stored ConsumerStats, runs []heartbeat.Run) ([]string, error) {
+	var ids []string
 
-	isStored := slices.ContainsFunc(h.Stats.Consumers, func(s ConsumerStats) bool {
-		return s.Consumer == c.Consumer && s.Leased > 0 && s.OldestUnprocessed+readGap >= c.LongestAttempt
-	})
-	if c.Subscribed && isStored {
-		return normalWait
+	for _, r := range runs {
+		isSlow := r.State.LongestAttempt > time.Minute && r.State.LongestAttempt <= normalWait
+		if !isSlow || !r.State.Subscribed {
+			continue
+		}
+
+		id := r.State.LongestEventID
+		if stored.AtLeast { // the backlog is too long to search
+			ids = append(ids, id)
+
+			continue
+		}
+
+		filter := Filter{State: StateUnprocessed, Consumer: stored.Consumer, EventID: id, Limit: 1, Brief: true}
+		for _, err := range ib.Entries(ctx, filter) {
+			if err != nil {
+				return nil, err
+			}
+
+			ids = append(ids, id)
+		}
 	}
 
-	return time.Minute
+	return ids, nil
 }
 
 // stalls returns a consumer's longest attempt and its current failures, however short they are.
