@@ -17,6 +17,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/cmd/inbox/cli"
 	"github.com/watermill-inbox/inbox/console"
 	"github.com/watermill-inbox/inbox/tests/internal/process"
@@ -35,6 +36,8 @@ type day struct {
 	console http.Handler
 	monitor monitor
 	pause   func() // runs between two observations
+
+	tolerance string // of inbox status
 }
 
 func newDay(t *testing.T, m monitor) *day {
@@ -51,8 +54,9 @@ func newDay(t *testing.T, m monitor) *day {
 
 	return &day{
 		t: t, db: db, wire: w, monitor: m, console: must(console.New(db.New(t))),
-		spec:  spec{DSN: db.DSN, Schema: db.Schema, Broker: broker.String()},
-		pause: func() { time.Sleep(3 * time.Second) },
+		spec:      spec{DSN: db.DSN, Schema: db.Schema, Broker: broker.String(), Retries: 2},
+		tolerance: "1m",
+		pause:     func() { time.Sleep(3 * time.Second) },
 	}
 }
 
@@ -73,6 +77,13 @@ func (d *day) start(handlers ...string) *process.Process {
 	return p
 }
 
+// store starts billing in a mode that stores events. inbox status lets them wait for as long as the other tools do.
+func (d *day) store(m mode) {
+	d.spec.Mode = m
+	d.tolerance = "10m"
+	d.start("billing")
+}
+
 // work starts billing, and lets it handle an event.
 func (d *day) work() *process.Process {
 	p, before := d.start("billing"), d.db.Count(d.t, "invoices")
@@ -82,9 +93,32 @@ func (d *day) work() *process.Process {
 	return p
 }
 
-func (d *day) publish(payload string) {
+// succeedInReplica gives the replica its own queue, since the broker would otherwise choose the process.
+func (d *day) succeedInReplica() {
+	d.spec.Queue = "replica"
+	d.work()
+	d.spec.Queue = ""
+}
+
+func (d *day) cancelStored() {
+	for e, err := range d.db.New(d.t).Entries(d.t.Context(), inbox.Filter{State: inbox.StateUnprocessed}) {
+		require.OK(d.t, err)
+		require.Eventually(d.t, "inbox cancel succeeds between two attempts", func() bool {
+			_, code := d.command("cancel", e.Key.String(), "--yes")
+
+			return code == 0
+		})
+	}
+}
+
+func (d *day) publish(payloads ...string) {
 	publisher := must(amqp.NewPublisher(queues(d.spec.Broker), watermill.NopLogger{}))
-	require.OK(d.t, publisher.Publish(d.db.Schema+"billing", message.NewMessage(watermill.NewUUID(), []byte(payload))))
+
+	for _, payload := range payloads {
+		msg := message.NewMessage(watermill.NewUUID(), []byte(payload))
+		require.OK(d.t, publisher.Publish(d.db.Schema+d.spec.Queue+"billing", msg))
+	}
+
 	require.OK(d.t, publisher.Close())
 }
 
@@ -119,7 +153,11 @@ type view struct {
 	alerts                    string
 }
 
-func agreed(state, alerts string) view { return view{state, state, alerts != "", alerts != "", alerts} }
+func agreed(state, alerts string) view {
+	isAlarm := alerts != "" && state != "healthy"
+
+	return view{state, state, isAlarm, isAlarm, alerts}
+}
 
 var billingRow = regexp.MustCompile(`(?s)<tbody.*?>billing</a>.*?<span class="state [^"]*">(\w+)`)
 
@@ -128,7 +166,7 @@ func (d *day) observe() view {
 		Health []struct{ Consumer, State string }
 	}
 
-	out, code := d.command("status", "--json", "--fail-if-stale", "1m")
+	out, code := d.command("status", "--json", "--fail-if-stale", d.tolerance)
 	require.OK(d.t, json.Unmarshal(out, &status))
 
 	page := httptest.NewRecorder()

@@ -5,6 +5,7 @@
 package incidents_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -45,6 +46,81 @@ var days = map[string]func(d *day){
 		time.Sleep(longPause)
 		d.publish(poisoned)
 		d.expect("failing", unhealthy)
+	},
+	"a handler hangs under AddHandler, beside a stored event": func(d *day) {
+		d.spec.Mode = underAddHandler
+		d.start("billing")
+		d.publish(postponed, hanging)
+		d.expect("stalled", unhealthy)
+	},
+	"all events fail under AddHandler": func(d *day) {
+		d.spec.Mode = underAddHandler
+		d.start("billing")
+		d.pause = func() {
+			d.publish(blocking)
+			time.Sleep(5 * time.Second)
+		}
+		d.expect("failing", unhealthy)
+	},
+	"scrapes time out during an incident": func(d *day) {
+		d.spec.SlowScrapes = true
+		d.start("billing")
+		d.publish(blocking)
+		d.expect("failing", unhealthy)
+	},
+	"a healthy service begins to crash": func(d *day) {
+		d.work().Kill(d.t)
+		d.pause = func() { d.start("billing").Kill(d.t) }
+		d.expect("restarting", unhealthy)
+	},
+	"nine of ten events are poisoned": func(d *day) {
+		d.spec.Retries = 0
+		d.start("billing")
+		d.pause = func() {
+			d.publish(slices.Repeat([]string{poisoned}, 9)...)
+			d.publish(ordinary)
+			time.Sleep(3 * time.Second)
+		}
+		d.expect("healthy", "InboxMostAttemptsFail billing")
+	},
+	"long retries end in the poison queue, and a success follows": func(d *day) {
+		poisonAfterLongRetries(d)
+		d.publish(ordinary)
+		d.expect("healthy", "")
+	},
+	"long retries end in the poison queue, and a restart follows": func(d *day) {
+		old := poisonAfterLongRetries(d)
+		d.start("billing")
+		old.Stop(d.t)
+		d.expect("healthy", "")
+	},
+	"one stored event fails until it is cancelled": func(d *day) {
+		d.store(underAddHandler)
+		d.publish(blocking)
+		d.expectOrdinary("healthy")
+		d.cancelStored()
+		d.hold(10*time.Second, "healthy", "")
+	},
+	"one event is postponed": func(d *day) {
+		d.store(underAddHandler)
+		d.publish(postponed)
+		d.expectOrdinary("healthy")
+	},
+	"a stored event is slow, within its timeout": func(d *day) {
+		d.store(underSubscriber)
+		d.publish(slow)
+		d.expectOrdinary("healthy")
+	},
+	"a replica succeeds between two failures": func(d *day) {
+		d.spec.Retries = 0
+		d.start("billing")
+		d.publish(poisoned)
+		d.await(`inbox_failures_total{job=%q} > 0`, d.db.Schema)
+		d.hold(10*time.Second, "healthy", "")
+		d.succeedInReplica()
+		d.hold(longPause, "healthy", "")
+		d.publish(poisoned)
+		d.hold(30*time.Second, "healthy", "")
 	},
 	"a failing consumer loses its broker": func(d *day) {
 		d.start("billing")
@@ -101,6 +177,15 @@ var days = map[string]func(d *day){
 		d.await(`increase(inbox_failures_total{job=%q}[5m]) > 0`, d.db.Schema)
 		d.expectOrdinary("healthy")
 	},
+}
+
+func poisonAfterLongRetries(d *day) *process.Process {
+	d.spec.Retries = int(longPause.Seconds())
+	p := d.start("billing")
+	d.publish(poisoned)
+	d.expect("failing", unhealthy)
+
+	return p
 }
 
 func TestStatusConsoleAndAlertsAgree(t *testing.T) {

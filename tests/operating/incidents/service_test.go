@@ -7,7 +7,9 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -25,14 +27,33 @@ import (
 const serviceVariable = "INBOX_TEST_INCIDENTS_SERVICE"
 
 // A payload says what happens to its event.
-const ordinary, poisoned, blocking, hanging = "ordinary", "poisoned", "blocking", "hanging"
+const (
+	ordinary  = "ordinary"
+	poisoned  = "poisoned"
+	blocking  = "blocking"
+	hanging   = "hanging"
+	postponed = "postponed"
+	slow      = "slow"
+)
+
+type mode int
+
+const (
+	underMiddleware mode = iota
+	underAddHandler
+	underSubscriber
+)
 
 var errPoison = errors.New("no such customer")
 
 type spec struct {
 	DSN, Schema, Broker string
 	Handlers            []string
-	Fixed               bool // blocking events succeed
+	Fixed               bool   // blocking events succeed
+	Queue               string // a prefix of the queues' names
+	Mode                mode
+	Retries             int  // of the Retry middleware, a second apart
+	SlowScrapes         bool // two of five scrapes time out
 }
 
 func queues(broker string) amqp.Config {
@@ -53,19 +74,32 @@ func runService(s spec) error {
 	publisher := must(amqp.NewPublisher(queues(s.Broker), logger))
 	events := must(ib.Publisher("events", publisher))
 	poisonQueue := must(middleware.PoisonQueueWithFilter(publisher, s.Schema+"poison", func(err error) bool { return errors.Is(err, errPoison) }))
-	retry := middleware.Retry{MaxRetries: 2, InitialInterval: time.Second, MaxInterval: time.Second, Multiplier: 1}
+	retry := middleware.Retry{MaxRetries: s.Retries, InitialInterval: time.Second, MaxInterval: time.Second, Multiplier: 1}
 
 	router := message.NewDefaultRouter(logger)
-	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware, middleware.Timeout(time.Hour))
 	router.AddPlugin(ib.Plugin)
 
+	if s.Mode == underMiddleware {
+		router.AddMiddleware(poisonQueue)
+
+		if s.Retries > 0 {
+			router.AddMiddleware(retry.Middleware)
+		}
+
+		router.AddMiddleware(ib.Middleware, middleware.Timeout(time.Hour))
+	}
+
 	for _, name := range s.Handlers {
-		router.AddConsumerHandler(name, s.Schema+name, must(amqp.NewSubscriber(queues(s.Broker), logger)), func(msg *message.Message) error {
+		handle := func(msg *message.Message) error {
 			switch payload := string(msg.Payload); {
 			case payload == poisoned:
 				return errPoison
 			case payload == blocking && !s.Fixed:
 				return errors.New("no tax rate")
+			case payload == postponed:
+				return inbox.RetryAfter(msg.Context(), 20*time.Second, errors.New("not paid yet"))
+			case payload == slow:
+				time.Sleep(150 * time.Second)
 			case payload == hanging:
 				<-msg.Context().Done()
 			}
@@ -75,18 +109,51 @@ func runService(s spec) error {
 			}
 
 			return events.Publish(s.Schema+"invoices", message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), nil))
-		})
+		}
+		topic := s.Schema + s.Queue + name
+		subscriber := must(amqp.NewSubscriber(queues(s.Broker), logger))
+
+		switch s.Mode {
+		case underMiddleware:
+			router.AddConsumerHandler(name, topic, subscriber, handle)
+		case underAddHandler:
+			backoff := inbox.WithBackoff(15*time.Second, 15*time.Second)
+			must(ib.AddConsumerHandler(router, name, topic, subscriber, handle, inbox.WithoutOrder(), backoff))
+		case underSubscriber:
+			stored := must(ib.Subscriber(name, subscriber, inbox.WithHandlerTimeout(5*time.Minute)))
+			router.AddConsumerHandler(name, topic, stored, handle).AddMiddleware(ib.Middleware)
+		}
+	}
+
+	exporter := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+	if s.SlowScrapes {
+		exporter = withSlowScrapes(exporter)
 	}
 
 	go func() {
 		<-router.Running()
-		fmt.Println(httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{})).Listener.Addr())
+		fmt.Println(httptest.NewServer(exporter).Listener.Addr())
 
 		_ = process.UntilStopped()
 		_ = router.Close()
 	}()
 
 	return router.Run(context.Background())
+}
+
+func withSlowScrapes(next http.Handler) http.Handler {
+	var scrapes atomic.Int64
+
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		number := scrapes.Add(1)
+		if number%5 >= 3 {
+			<-r.Context().Done()
+
+			return
+		}
+
+		next.ServeHTTP(w, r)
+	})
 }
 
 func must[T any](value T, err error) T {
