@@ -37,13 +37,13 @@ func areRight(tallies []tally) bool {
 }
 
 func (t tally) String() string {
-	line := fmt.Sprintf("%-26s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
+	line := fmt.Sprintf("%-38s%9d events, %d missing, %d doubled, %d unfinished, %d dead letters for %d poison messages",
 		t.consumer, t.events, t.events-t.handled, t.effects-t.handled, t.unfinished, t.dead, t.poisoned)
 	if t.outputs == 0 {
 		return line
 	}
 
-	return fmt.Sprintf("%s\n%35d outputs, %d missing, %d waiting; %s", line, t.outputs, t.outputs-t.published.outputs, t.waiting, t.published)
+	return fmt.Sprintf("%s\n%47d outputs, %d missing, %d waiting; %s", line, t.outputs, t.outputs-t.published.outputs, t.waiting, t.published)
 }
 
 // account waits until everything is handled, or nothing moves any more, and says what has become of the events.
@@ -126,6 +126,13 @@ func (w *world) tallies(ctx context.Context) (tallies []tally, err error) {
 			}
 
 			tallies = append(tallies, t)
+
+			if w.chaos && mode != middlewareAlone {
+				compensations := counts[compensatorOf(consumer)]
+				compensations.consumer = compensatorOf(consumer)
+				compensations.events = t.poisoned
+				tallies = append(tallies, compensations)
+			}
 		}
 	}
 

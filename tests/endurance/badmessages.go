@@ -12,13 +12,21 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox"
 )
 
 // Metadata keys of messages that make the handler misbehave.
 const (
-	poisonKey = "poison" // always fails with the error code of an outage, and must become a dead letter
+	poisonKey = "poison" // must become a dead letter; unless [rejected], it fails with the error code of an outage
 	killerKey = "killer" // kills the process a few times, which are counted in the folder that the value names
 )
+
+// rejected is the value of poisonKey for a message that dies in its first attempt.
+const rejected = "rejected"
+
+// rejectEvery is the average number of batches for each rejected message, so that all faults meet dead letters.
+const rejectEvery = 20
 
 // kills is enough to make a stored message a suspect, and to kill the process once more while the message runs alone.
 const kills = 3
@@ -35,10 +43,16 @@ func (s *stream) sendKiller(dir string) error {
 	return s.sendMarked(killerKey, dir)
 }
 
-// sendMarked publishes one message, and waits for a broker that is still recovering from the previous fault.
-func (s *stream) sendMarked(key, value string) (err error) {
+func newMarked(key, value string) *message.Message {
 	msg := message.NewMessage(uuid.Must(uuid.NewV7()).String(), nil)
 	msg.Metadata.Set(key, value)
+
+	return msg
+}
+
+// sendMarked publishes one message, and waits for a broker that is still recovering from the previous fault.
+func (s *stream) sendMarked(key, value string) (err error) {
+	msg := newMarked(key, value)
 
 	for began := time.Now(); time.Since(began) < startTimeout; time.Sleep(time.Second) {
 		var publisher message.Publisher
@@ -57,6 +71,10 @@ func (s *stream) sendMarked(key, value string) (err error) {
 
 // misbehave does to the handler's transaction or process what the message's metadata asks for.
 func misbehave(msg *message.Message, tx *sql.Tx, e engine) error {
+	if msg.Metadata.Get(poisonKey) == rejected {
+		return inbox.Reject(msg.Context(), errors.New("the order is invalid"))
+	}
+
 	if msg.Metadata.Get(poisonKey) != "" {
 		_, err := tx.ExecContext(msg.Context(), e.poison)
 

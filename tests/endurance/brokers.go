@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"time"
 
@@ -121,6 +122,12 @@ func (s *stream) publish(ctx context.Context, rate int) error {
 
 		if began.Sub(past[0].at) > retention/2 {
 			again, past = append(again, past[0].msg), past[1:]
+		}
+
+		if began.Before(s.rejectsUntil) && rand.IntN(rejectEvery) == 0 {
+			again = append(again, newMarked(poisonKey, rejected))
+
+			s.poisoned.Add(1)
 		}
 
 		for {

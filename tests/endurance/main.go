@@ -10,6 +10,7 @@
 // Each service has a second process, which takes over what the first one loses. Its handlers also publish messages: none may be
 // lost or still wait at the end, and each further copy needs a cause. A neighbour on the same tables leaves messages waiting.
 // Each message must reach its own service's publisher, in the order of its handler's calls.
+// Each dead letter must have exactly one effect in a handler on the poison topic.
 package main
 
 import (
@@ -120,6 +121,8 @@ type stream struct {
 	service   *service
 	published atomic.Int64
 	poisoned  atomic.Int64 // further events, which always fail
+
+	rejectsUntil time.Time // zero without -chaos
 }
 
 func (set settings) run(ctx context.Context) (err error) {
@@ -158,6 +161,10 @@ func (set settings) run(ctx context.Context) (err error) {
 	group, publishing := errgroup.WithContext(publishing)
 
 	for _, s := range w.streams {
+		if set.chaos {
+			s.rejectsUntil = time.Now().Add(set.duration - 2*resendAfter) // later poison copies would prolong the run
+		}
+
 		for range producers {
 			group.Go(func() error { return s.publish(publishing, max(1, set.rate/len(w.streams)/producers)) })
 		}

@@ -144,6 +144,15 @@ func (spec serviceSpec) run(ctx context.Context) error {
 			opts = append(opts, inbox.WithStoreOnFailure())
 		}
 
+		if journal != nil {
+			poisonQueue, err := h.addCompensator(router, ib)
+			if err != nil {
+				return err
+			}
+
+			opts = append(opts, poisonQueue)
+		}
+
 		if sub, err = ib.Subscriber(h.consumer, sub, opts...); err != nil {
 			return err
 		}
