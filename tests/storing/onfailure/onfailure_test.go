@@ -31,6 +31,7 @@ func TestMain(m *testing.M) {
 	process.Main(childVariable, childSpec.run)
 	process.Main(crashVariable, crashSpec.run)
 	process.Main(holdVariable, holdSpec.run)
+	process.Main(poisonVariable, poisonSpec.run)
 	running.SetParallel(8)
 	leaks.Verify(m)
 }
