@@ -236,7 +236,7 @@ func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 	}
 
 	return fmt.Errorf("inbox: %w: %q runs under the middleware alone; stop the service instead, "+
-		"or use Inbox.AddHandler (step 2 of docs/getting-started.md)", ErrNotPausable, consumer)
+		"or use Inbox.AddHandler (see docs/dead-letters.md)", ErrNotPausable, consumer)
 }
 
 func (p Process) name() string { return heartbeat.Name(p.PID, p.Host) }

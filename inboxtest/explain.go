@@ -60,7 +60,8 @@ func (r *requirement) checkFirstRun() {
 	case run.withoutContext != "":
 		r.t.Fatalf("inboxtest: the handler sent a statement through Inbox.DB without the message's context, so it cannot join the "+
 			"transaction, and each attempt repeats it. db.Exec, db.Query and db.Begin have no context: pass msg.Context() to ExecContext, "+
-			"QueryContext, BeginTx or GORM's WithContext. To write outside the transaction on purpose, pass inbox.WithoutTx(msg.Context()). "+
+			"QueryContext, BeginTx or GORM's WithContext. "+
+			"A deliberate write outside the transaction needs inbox.WithoutTx(msg.Context()), and fails on SQLite. "+
 			"The statement: %s", run.withoutContext)
 	case run.publishedWithoutContext:
 		r.t.Fatalf("inboxtest: the handler published a message without its context through Inbox.Publisher, so the message does not " +

@@ -126,14 +126,14 @@ var (
 		"check the unmarshaler and the producer")
 	PrefetchStalled = failure("prefetch-stalled",
 		"A failing message and the later messages of its ordering key fill the prefetch window, which stops all keys",
-		"fix the failure, or use step 2 (ib.AddHandler), which stores the failed message and lets the other keys continue")
+		"fix the failure, or let ib.AddHandler store failed messages")
 )
 
 // The module brokers/amqp logs these failures by name, through package bridge.
 var (
 	_ = failure("rabbitmq-weak-queue",
 		"Using an existing queue that weakens a guarantee",
-		"set a policy, or drain and delete the queue so that the preset creates its own")
+		"set a policy, or stop the producers, then drain and delete the queue so that the preset creates its own")
 	_ = failure("rabbitmq-delivery-limit",
 		"RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter exchange",
 		"republish the message, and set a policy")

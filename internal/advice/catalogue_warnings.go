@@ -4,16 +4,16 @@ package advice
 var (
 	RetryInside = warning("retry-inside",
 		"Inbox found Retry inside its transaction, where failed attempts cannot always be undone",
-		"add Retry before ib.Middleware, or use ib.AddHandler")
+		"add Retry before ib.Middleware, and after any PoisonQueue")
 	PoisonQueueInside = warning("poison-queue-inside",
 		"Inbox found PoisonQueue inside its transaction, where it hides failures",
-		"add PoisonQueue before ib.Middleware, or use ib.AddHandler")
+		"add PoisonQueue before ib.Middleware and any Retry")
 	IgnoreErrorsInside = warning("ignore-errors-inside",
 		"Inbox found IgnoreErrors inside its transaction, which commits the partial writes of a failed handler",
-		"add IgnoreErrors before ib.Middleware, or use ib.AddHandler")
+		"add IgnoreErrors before ib.Middleware, and after any Retry or PoisonQueue")
 	UnknownInside = warning("unknown-middleware-inside",
 		"Inbox does not know a middleware of this Watermill version that runs inside its transaction",
-		"if the middleware retries or hides errors, add it before ib.Middleware, or use ib.AddHandler")
+		"if the middleware retries or hides errors, add it before ib.Middleware")
 	Deduplicator = warning("deduplicator",
 		"Inbox found Deduplicator on a handler, which drops the retries of failed messages",
 		"remove Deduplicator")
@@ -22,7 +22,7 @@ var (
 		"add Timeout after ib.Middleware; under ib.AddHandler, replace Timeout with WithHandlerTimeout")
 	Requeuer = warning("requeuer",
 		"Inbox deduplicates Watermill's requeuer, which then drops an event that fails twice",
-		"give the requeuer its own router, or use ib.AddHandler instead of ib.Middleware on the router")
+		"give the requeuer its own router, without the inbox")
 	AlreadyAcked = warning("already-acked",
 		"Inbox cannot handle a message that is already acked or nacked",
 		"remove InstantAck, and leave the ack to the router")
@@ -51,7 +51,7 @@ var (
 		"have the producer use UUIDv7 or ULID ids")
 	SharedOutputIDs = warning("shared-output-ids",
 		"Inbox saw a handler return several messages with the same event id, of which the next inbox will handle only one",
-		"remove its metadata from copies of the incoming message")
+		"give each a new UUID, and remove the event id from copied metadata")
 	FormerNameInUse = warning("former-name-in-use",
 		"Inbox has a handler whose name is another handler's former identity, so each event goes to only one of them",
 		"give both handlers new names, and return the old name for both from WithFormerIdentity")
@@ -69,24 +69,24 @@ var (
 var (
 	PoolWrite = guess("pool-write",
 		"Inbox saw a handler write to a sql.DB outside its transaction, so a retry repeats the write",
-		"use ib.DB() or TxFromContext, or pass inbox.WithoutTx(ctx) if that is intended")
+		"use ib.DB() with msg.Context()")
 	OuterTx = guess("outer-transaction",
 		"Inbox saw a handler use a transaction that commits after the event is recorded, so a crash loses its writes",
 		"write through ib.DB() instead of watermill-sql's transaction; if a middleware begins the transaction, "+
 			"give the middleware ib.DB() and add it after ib.Middleware, or wrap the function of ib.AddHandler in it")
 	WriteWithoutContext = warning("write-without-context",
 		"Inbox saw a handler write without its context, so each attempt repeats the write",
-		"pass msg.Context() to the statement, or inbox.WithoutTx(msg.Context()) if that is intended")
+		"pass msg.Context() to the statement")
 	ReadWithoutContext = guess("read-without-context",
 		"Inbox saw a handler read without its context, so the read misses the handler's own writes",
-		"pass msg.Context() to the statement, or inbox.WithoutTx(msg.Context()) if that is intended")
+		"pass msg.Context() to the statement")
 	WriteWithoutTx = warning("write-without-tx",
 		"Inbox saw a write outside the event's transaction, which each attempt repeats",
-		"write inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx",
+		"write inside inbox.InTx",
 	).because("a write through Inbox.DB may not happen exactly once")
 	WriteInOtherInbox = warning("write-in-other-inbox",
 		"Inbox.DB does not join the transaction of another inbox, so each attempt repeats this write",
-		"use the DB of the handler's inbox, or inbox.WithoutTx",
+		"use the DB of the handler's inbox",
 	).because("a write through Inbox.DB may not happen exactly once")
 	WriteInOnce = warning("write-in-once",
 		"Inbox saw a write inside inbox.Once, which a failed attempt undoes and the next attempt skips",
@@ -94,13 +94,13 @@ var (
 	).because("a write through Inbox.DB may not happen exactly once")
 	PublishWithoutContext = warning("publish-without-context",
 		"Inbox saw a handler publish without its context, so each attempt publishes again, before the commit",
-		"give the message msg.Context(), or inbox.WithoutTx(msg.Context()) if that is intended")
+		"give the message msg.Context()")
 	PublishWithoutTx = warning("publish-without-tx",
 		"Inbox saw a message published outside the event's transaction, where an attempt can repeat it and a crash can lose it",
-		"publish inside inbox.InTx or under Inbox.Middleware, or use inbox.WithoutTx")
+		"publish inside inbox.InTx")
 	PublishInOtherInbox = warning("publish-in-other-inbox",
 		"Inbox.Publisher does not join the transaction of another inbox, so each attempt repeats a message",
-		"use the Publisher of the handler's inbox, or inbox.WithoutTx")
+		"use the Publisher of the handler's inbox")
 	EarlyRequest = warning("early-request",
 		"Inbox publishes a handler's request before the commit, so each attempt repeats it and its receiver cannot see "+
 			"the handler's writes",
@@ -114,15 +114,14 @@ var (
 var (
 	SlowHandler = warning("slow-handler",
 		"Inbox is keeping a transaction and its locks open for a slow handler",
-		"use store-then-process (Inbox.Subscriber with inbox.InTx) for handlers that wait for other services, "+
-			"or limit them with WithTxTimeout")
+		"use store-then-process (Inbox.Subscriber with inbox.InTx, without Inbox.Middleware)")
 	UnpingedHandler = warning("unpinged-handler",
 		"Inbox cannot ping the transaction of a slow handler that uses TxFromContext, so the server may end it as idle",
-		"use ib.DB() or store-then-process (Inbox.Subscriber with inbox.InTx), or limit the handler with WithTxTimeout")
+		"use ib.DB() instead")
 	BlockingHandler = guess("blocking-handler",
 		"Inbox has rolled back the transaction of a handler that was waiting while others waited for that transaction",
 		"look for a mutex that the handler shares with them, or a statement outside its transaction; "+
-			"if the handler is only slow, use store-then-process or set WithTxTimeout")
+			"if the handler is only slow, set WithTxTimeout")
 	LimitOnDB = warning("limit-on-db",
 		"Inbox has removed a connection limit from ib.DB(), where it can block handlers, "+
 			"and applies it to the pool unless that has its own",
@@ -133,7 +132,7 @@ var (
 	).because("the event commits only when the handler has returned")
 	Serializable = guess("serializable-handler",
 		"Inbox now runs a handler at SERIALIZABLE, where its reads lock their rows, so other requests can wait or deadlock",
-		"move its reads before its first write or lock, or choose a level with WithConsumerTxOptions")
+		"pass inbox.WithoutTx(ctx) to reads that need neither its writes nor its locks")
 	Polling = guess("serializable-polling",
 		"Inbox runs a handler at SERIALIZABLE, where a read that it keeps repeating blocks changes of its rows",
 		"if the handler waits for such a change, pass inbox.WithoutTx(ctx) to that read",
@@ -144,8 +143,7 @@ var (
 	).because("all plain reads of a transaction use the snapshot of its first read")
 	PersistentConflicts = warning("persistent-conflicts",
 		"Inbox runs a consumer's transactions one at a time, because they keep causing deadlocks or serialization failures",
-		"use one lock order in all handlers, such as a parent row before its children, "+
-			"or set another isolation level with WithConsumerTxOptions",
+		"write only through ib.DB(), and use one lock order in all handlers, such as a parent row before its children",
 	).because("a handler keeps its locks until the event commits")
 	NoGoroutineIDs = warning("no-goroutine-ids",
 		"Inbox cannot tell goroutines apart with this version of Go, so handlers that call InTx or BeginTx may wait or fail",
@@ -168,7 +166,7 @@ var (
 	).because("WithOrderingKey turns off the WithStoreOnFailure that AddHandler otherwise includes")
 	NoTransaction = warning("no-transaction",
 		"Inbox has no record of an acked event, and would handle a redelivery again",
-		"use Inbox.Middleware or InTx, or remove WithStoreOnFailure",
+		"use Inbox.Middleware or InTx",
 	).because("the handler used no transaction and did not return ErrSkip")
 	SecondInTx = warning("second-intx",
 		"Inbox refused a second InTx in one call of a handler",
@@ -178,7 +176,7 @@ var (
 		"move it into the handler")
 	LateNack = warning("late-nack",
 		"Inbox does not repeat a message that was nacked after InTx or the middleware had completed its event",
-		"if the handler returns messages, it needs Inbox.Middleware, which keeps them until they are published")
+		"publish through Inbox.Publisher inside the transaction, and let nothing fail after it")
 	SecondSubscription = warning("second-subscription",
 		"Inbox has a second subscription of a consumer to a topic, and each event goes to only one of them",
 		"give each handler a Subscriber of its own",
@@ -188,17 +186,17 @@ var (
 		"set WithHandlerTimeout")
 	OwnCopy = guess("own-copy",
 		"Inbox refused to publish a copy of the handled event to its own topic, because the consumer would skip the copy as a duplicate",
-		"give the copy a new id, or return inbox.RetryAfter")
+		"give the copy a new id")
 	UnkeptOutputs = warning("unkept-outputs",
 		"Inbox cannot keep the messages that a handler returns after InTx, so a crash or a failed publish loses them",
-		"add Inbox.Middleware to the handler",
+		"publish them through Inbox.Publisher inside InTx",
 	).because("the handler has a publish topic")
 	PoisonQueueInFront = warning("poison-queue-in-front",
 		"Inbox found PoisonQueue in front of a handler that the inbox retries, so backoff, RetryAfter and dead letters do nothing",
 		"remove PoisonQueue from this handler, pass WithPoisonQueue instead, and return inbox.Reject for permanent errors")
 	NoBreaker = warning("no-breaker",
 		"Inbox sees every event fail, and all will become dead letters if that lasts",
-		"fix the cause, and add Watermill's CircuitBreaker, so that an outage of a dependency uses no attempts")
+		"fix the cause, and add Watermill's CircuitBreaker to this handler only, so that outages use no attempts")
 	Overtaken = warning("overtaken",
 		"Inbox handled a message before an earlier message that waits for its retry",
 		"to keep the order, pass WithStoreOnFailure with WithOrderingKey, or use a preset with an ordering key; "+
@@ -263,8 +261,8 @@ var (
 		"give each service its own WithTable")
 	DifferentRetention = warning("different-retention",
 		"has a different retention from %q, and the shorter applies to both",
-		"use one retention in all processes, or give each service its own WithTable")
+		"use one retention in all processes")
 	ShortenedRetention = warning("shortened-retention",
 		"shortened its retention from %s to %s for all processes",
-		"use one retention in all processes, or give each service its own WithTable")
+		"use one retention in all processes")
 )

@@ -206,7 +206,7 @@ func (c levelCase) test(t *testing.T, db *testdb.DB) {
 	require.Equal(t, "the level has changed", log.Count("at this isolation level") > 0, c.chosen != sql.LevelRepeatableRead)
 
 	if c.chosen == sql.LevelSerializable {
-		log.RequireOneWarning(t, serializing, "other requests", "WithConsumerTxOptions")
+		log.RequireOneWarning(t, serializing, "other requests", "WithoutTx")
 		require.ErrorNames(t, fmt.Errorf("%v", log.Errors()[0].Fields), "serializable-handler", "call_site:", "_test.go:")
 	} else {
 		log.RequireWarnings(t)

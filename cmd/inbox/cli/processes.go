@@ -10,7 +10,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler (step 2)"
+const pauseIsIgnored = "processes under the middleware alone ignore the pause; they need Inbox.AddHandler"
 
 func (a *app) writeProcesses(b *strings.Builder, all []inbox.Process) {
 	if len(all) == 0 {

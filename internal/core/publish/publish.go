@@ -114,7 +114,7 @@ func WithDecorator(ctx context.Context, decorate func(*message.Message)) context
 
 // ErrAttemptFailed is returned for a message whose handler has ended without a commit.
 var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an attempt that has failed, so the message is not published; " +
-	"wait for goroutines before the handler returns, or use inbox.WithoutTx")
+	"wait for goroutines before the handler returns, or start them in inbox.AfterCommit with its context")
 
 // hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
 const hasErrorKey = "_watermill_requestreply_has_error"

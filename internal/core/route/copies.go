@@ -15,7 +15,7 @@ import (
 )
 
 var errOwnCopy = errors.New("the message has the id of the event that is being handled, so this consumer would skip it as a duplicate; " +
-	"give it a new id, or return inbox.RetryAfter to handle the event later; if the topic is on another broker, use inbox.WithoutTx")
+	"give it a new id; if the topic is on another broker, use inbox.WithoutTx")
 
 // Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of the handled event.
 func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {

@@ -82,7 +82,7 @@ func (*Driver) Open(string) (driver.Conn, error) {
 func (d *Driver) Driver() driver.Driver { return d }
 
 var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
-	"commit separately; begin it with BeginTx(msg.Context(), …), or pass inbox.WithoutTx(ctx)")
+	"commit separately; begin it with BeginTx(msg.Context(), …)")
 
 var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction that was begun outside the handler " +
 	"and would commit after the event is recorded; add the middleware that begins it after ib.Middleware, " +

@@ -22,7 +22,8 @@ import (
 
 // ErrEnded is the error for the context of a handler that no longer has a transaction.
 var ErrEnded = fmt.Errorf("inbox: the context belongs to a handler whose transaction has ended; "+
-	"wait for goroutines before the handler returns, or use inbox.WithoutTx: %w", sql.ErrTxDone)
+	"wait for goroutines before the handler returns, or start them in inbox.AfterCommit with its context: %w",
+	sql.ErrTxDone)
 
 var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, which aborted the transaction")
 

@@ -65,7 +65,7 @@ func TestAFailingKeyThatFillsTheWindowIsReportedOnce(t *testing.T) {
 			fixed.Store(true)
 			w.awaitDone()
 			w.requireOnce()
-			log.RequireOneWarning(t, "stops all keys", "step 2")
+			log.RequireOneWarning(t, "stops all keys", "AddHandler")
 		})
 	}
 }

@@ -58,7 +58,7 @@ func TestWebhooks_with_a_bad_signature_do_not_use_up_their_id(t *testing.T) {
 	s.AwaitOnce(t, "delivery-1")
 }
 
-// docs/dead-letters.md lists this among the changes of step 2.
+// docs/dead-letters.md lists this among the changes of AddHandler.
 func TestWebhooks_get_the_handlers_status_unless_failures_are_stored(t *testing.T) {
 	t.Parallel()
 

@@ -33,7 +33,7 @@ func TestContexts(t *testing.T) {
 				return outcome
 			})))
 			require.ErrorIs(t, s.write(stale, "late"), sql.ErrTxDone)
-			require.ErrorNames(t, s.read(stale), "has ended", "WithoutTx")
+			require.ErrorNames(t, s.read(stale), "has ended", "AfterCommit")
 			require.ErrorIs(t, s.transact(stale, func(*sql.Tx) error { return nil }), sql.ErrTxDone)
 			require.OK(t, s.write(inbox.WithoutTx(stale), fmt.Sprint("detached ", outcome == nil)))
 		}

@@ -72,7 +72,7 @@ func TestContexts(t *testing.T) {
 			if err := require.Await(t, "the publish", published); result == nil {
 				require.OK(t, err)
 			} else {
-				require.ErrorNames(t, err, "failed", "WithoutTx")
+				require.ErrorNames(t, err, "failed", "AfterCommit")
 			}
 		}
 

@@ -72,7 +72,7 @@ func TestACopyThatWouldBeSkippedIsRefused(t *testing.T) {
 			require.Await(t, "the ack", msg.Acked())
 
 			if c.refused {
-				require.ErrorNames(t, <-results, "new id", "RetryAfter")
+				require.ErrorNames(t, <-results, "new id", "duplicate")
 				s.Log.RequireOneWarning(t, "copy")
 				s.broker.require(t)
 			} else {

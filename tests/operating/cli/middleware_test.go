@@ -203,7 +203,7 @@ func TestPausingTheMiddlewareAlone(t *testing.T) {
 
 	s.run(t, done, "pause", "billing") // no process has reported the consumer yet
 	s.deliver(t, "e1")
-	requireLacks(t, s.awaitStatus(t, "1h", done, "billing keeps running", "step 2"), "is paused")
+	requireLacks(t, s.awaitStatus(t, "1h", done, "billing keeps running", "AddHandler"), "is paused")
 	requireHas(t, request(http.MethodGet, "/", http.StatusOK), ">pause ignored<", "Resume billing")
 
 	out, _ := s.run(t, done, "status", "--json")
@@ -213,11 +213,11 @@ func TestPausingTheMiddlewareAlone(t *testing.T) {
 	require.ErrorIs(t, s.ib.Pause(t.Context(), "billing"), inbox.ErrNotPausable)
 
 	_, complaint := s.run(t, negative, "pause", "billing")
-	requireLine(t, complaint, "cannot be paused", "step 2")
-	requireHas(t, request(http.MethodPost, "/pause", http.StatusConflict), "step 2")
+	requireLine(t, complaint, "cannot be paused", "AddHandler")
+	requireHas(t, request(http.MethodPost, "/pause", http.StatusConflict), "AddHandler")
 	requireLacks(t, request(http.MethodGet, "/", http.StatusOK), "Pause billing", "Resume billing")
 
-	// During a rollout of step 2, the pause stops the new processes.
+	// During a rollout of AddHandler, the pause stops the new processes.
 	upgraded := newStation(t, s.DB)
 	fixture.StartUpkeep(t, upgraded.ib)
 

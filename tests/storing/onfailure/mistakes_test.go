@@ -40,8 +40,8 @@ func TestWiringMistakes(t *testing.T) {
 	}
 
 	for warning, wire := range map[string]func(s *station){
-		"remove WithStoreOnFailure": func(s *station) { s.outer = ignore("e1", "e2") },
-		"add Inbox.Middleware":      func(s *station) { s.pub = make(graveyard) },
+		"use Inbox.Middleware or InTx": func(s *station) { s.outer = ignore("e1", "e2") },
+		"Inbox.Publisher inside InTx":  func(s *station) { s.pub = make(graveyard) },
 		"put all writes into one InTx": func(s *station) {
 			s.then = func(_ int, msg *message.Message) ([]*message.Message, error) {
 				return nil, inbox.InTx(msg.Context(), func(*sql.Tx) error { return nil })

@@ -329,7 +329,7 @@ func TestNackAfterInTx(t *testing.T) {
 		require.Eventually(t, "the log tells of the middleware", func() bool {
 			lines := logger.Captured()[watermill.ErrorLogLevel]
 
-			return len(lines) == 1 && strings.Contains(lines[0].Msg, "it needs Inbox.Middleware")
+			return len(lines) == 1 && strings.Contains(lines[0].Msg, "publish through Inbox.Publisher")
 		})
 		db.RequireOnce(t, "e1")
 	})

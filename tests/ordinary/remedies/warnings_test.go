@@ -1,0 +1,205 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/sony/gobreaker"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestWarnings(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "ordering the middlewares",
+		page:    "docs/warnings.md",
+		quotes:  []string{"the order is `PoisonQueue`, `Retry`, `IgnoreErrors`, `ib.Middleware`, `Timeout`"},
+		run:     ignoreOneOrdersError,
+		problem: allOnce,
+		want:    "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "a new id for a copy",
+		page:    "docs/warnings.md",
+		quotes:  []string{"Use `CopyWithContext`, set a new UUID, and replace any event id in the metadata."},
+		run:     publishCopiesToOwnTopic,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name: "writing and publishing inside InTx",
+		page: "docs/warnings.md",
+		quotes: []string{
+			"Inbox.Subscriber with inbox.InTx, without Inbox.Middleware",
+			"write inside inbox.InTx",
+			"publish them through Inbox.Publisher inside InTx",
+		},
+		run:  writeAndPublishInsideInTx,
+		want: allOnce + ", 8 invoices",
+	}, {
+		name:    "a breaker for one handler",
+		page:    "docs/warnings.md",
+		quotes:  []string{"add Watermill's CircuitBreaker to this handler only"},
+		run:     chargeBesideOpenBreaker,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "unrelated reads outside the transaction",
+		page:    "docs/warnings.md",
+		quotes:  []string{"pass inbox.WithoutTx(ctx) to reads that need neither its writes nor its locks"},
+		engines: []testdb.Engine{testdb.MySQL},
+		run:     readRatesAroundALock,
+		problem: allOnce + ", serializable: true",
+		want:    allOnce + ", serializable: false",
+	}})
+}
+
+func ignoreOneOrdersError(_ *testing.T, s *shop) string {
+	errCancelled := errors.New("the order is cancelled")
+	ignore := middleware.NewIgnoreErrors([]error{errCancelled}).Middleware
+
+	s.open()
+
+	s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, s.ib.Middleware, ignore, s.timeout}
+	if s.follows {
+		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, ignore, s.ib.Middleware, s.timeout}
+	}
+
+	s.start(func(msg *message.Message) error {
+		err := s.charge(msg)
+		if err == nil && numberOf(msg) == 0 {
+			return errCancelled
+		}
+
+		return err
+	})
+	s.day()
+
+	return s.summary()
+}
+
+func publishCopiesToOwnTopic(_ *testing.T, s *shop) string {
+	s.open()
+	s.start(func(msg *message.Message) error {
+		if msg.Metadata.Get("postponed") != "" {
+			return s.charge(msg)
+		}
+
+		later := msg.CopyWithContext()
+		later.Metadata.Set("postponed", "once")
+
+		if s.follows {
+			later.UUID = watermill.NewUUID()
+		}
+
+		return s.events.Publish("orders", later)
+	})
+	s.day()
+	s.deliver(s.broker.messages("orders")...)
+
+	return s.summary()
+}
+
+func writeAndPublishInsideInTx(t *testing.T, s *shop) string {
+	t.Helper()
+	s.open()
+	s.middlewares = []message.HandlerMiddleware{inbox.RecordErrors}
+
+	subscriber, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
+	require.OK(t, err)
+
+	bill := s.troubled(func(msg *message.Message) error {
+		invoice := message.NewMessage(watermill.NewUUID(), msg.Payload)
+		invoice.SetContext(msg.Context())
+
+		return errors.Join(s.events.Publish("invoices", invoice), s.charge(msg))
+	})
+
+	s.router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return bill(msg) })
+	})
+	s.run()
+	s.day()
+	s.db.AwaitEmptyQueue(t)
+	require.Eventually(t, "the invoices are out", func() bool { return s.broker.distinct("invoices") >= orders })
+
+	return fmt.Sprintf("%s, %d invoices", s.summary(), s.broker.distinct("invoices"))
+}
+
+func chargeBesideOpenBreaker(t *testing.T, s *shop) string {
+	t.Helper()
+	s.open()
+	s.middlewares = []message.HandlerMiddleware{
+		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+	}
+
+	opened := make(chan struct{})
+	breaker := middleware.NewCircuitBreaker(gobreaker.Settings{
+		Timeout:       time.Hour,
+		ReadyToTrip:   func(gobreaker.Counts) bool { return true },
+		OnStateChange: func(string, gobreaker.State, gobreaker.State) { close(opened) },
+	})
+
+	mails := running.NewBroker()
+	send := func(*message.Message) error { return errors.New("the mail server is down") }
+	mailer, err := s.ib.AddConsumerHandler(s.router, "mailer", "mails", mails, send, s.retryOptions()...)
+	require.OK(t, err)
+
+	if s.follows {
+		mailer.AddMiddleware(breaker.Middleware)
+	} else {
+		s.middlewares = slices.Insert(s.middlewares, 2, breaker.Middleware)
+	}
+
+	s.start(s.charge)
+
+	mails <- newOrder(0)
+
+	require.Await(t, "the open breaker", opened)
+	s.day()
+
+	return s.summary()
+}
+
+func readRatesAroundALock(t *testing.T, s *shop) string {
+	t.Helper()
+
+	for _, table := range []string{"rates", "holds"} {
+		_, err := s.db.ExecContext(t.Context(), "CREATE TABLE "+s.db.Schema+"."+table+" (amount INT)")
+		require.OK(t, err)
+	}
+
+	count := func(ctx context.Context, from string) error {
+		return s.repo.QueryRowContext(ctx, "SELECT count(*) FROM "+s.db.Schema+"."+from).Scan(new(int))
+	}
+
+	s.open()
+	s.start(func(msg *message.Message) error {
+		unrelated := msg.Context()
+		if s.follows {
+			unrelated = inbox.WithoutTx(unrelated)
+		}
+
+		return errors.Join(
+			count(unrelated, "rates"),
+			count(msg.Context(), "holds FOR UPDATE"),
+			count(unrelated, "rates"),
+			s.charge(msg),
+		)
+	})
+	s.day()
+
+	return fmt.Sprintf("%s, serializable: %t", s.summary(), slices.Contains(s.warnings(), "serializable-handler"))
+}
