@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -38,6 +39,18 @@ var problems = []problem{
 		cause:  func(_ context.Context, s *service) error { return s.router.Close() },
 		remedy: "the router runs again",
 		fix:    redeploy,
+	},
+	{
+		alert: "InboxMostAttemptsFail",
+		handle: func(s *service, msg *message.Message) error {
+			if rand.N(4) == 0 {
+				return nil
+			}
+
+			return fail(s, msg)
+		},
+		cause:  publishSteadily(func() event { return newEvent(0) }),
+		remedy: "the handler is fixed",
 	},
 	{
 		alert:  "InboxDatabaseNotReached",
