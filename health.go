@@ -54,7 +54,7 @@ const (
 	HealthPaused  HealthState = "paused"
 	HealthIdle    HealthState = "idle"    // no process is ready, and the consumer has MarkScalesToZero
 	HealthRetired HealthState = "retired" // no process is ready, and the consumer has MarkRetired
-	HealthUnknown HealthState = "unknown" // no heartbeat reports the consumer: its processes do not call Inbox.Run
+	HealthUnknown HealthState = "unknown" // no heartbeat reports the consumer: its processes lack Inbox.Plugin
 )
 
 // The states in which no process is ready for the consumer.
@@ -71,12 +71,12 @@ const (
 	HealthBehind  HealthState = "behind"  // stored events wait to be processed, or messages to be published
 )
 
-// Health judges each consumer that has run in a process that calls [Inbox.Run], is paused, or has unfinished work. It costs as
+// Health judges each consumer that has run in a process with [Inbox.Plugin] or [Inbox.Run], is paused, or has unfinished work. It costs as
 // much as [Inbox.Stats] and [Inbox.Processes], and a search of the stored events for each slow process.
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no process is ready
 // or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event, and otherwise after
-// a minute. The retries of a single stored event count only towards [HealthBehind]. An alarm lasts until its cause is
+// a minute. The retries of a consumer's only stored event count only towards [HealthBehind]. An alarm lasts until its cause is
 // gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker modules, or if

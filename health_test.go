@@ -81,3 +81,22 @@ func TestOnlyAttemptsAtStoredEventsMayBeSlow(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailingEventRaisesTheAlarmIfOthersWaitBehindIt(t *testing.T) {
+	t.Parallel()
+
+	failing := ProcessConsumer{Consumer: "billing", FailingFor: 2 * time.Minute}
+	retrying := heartbeat.Run{State: heartbeat.ConsumerState{Subscribed: true, FirstFailure: 1, LastFailure: 1}}
+
+	for behind, want := range map[int64]HealthState{0: HealthOK, 74: HealthFailing} {
+		h := Health{
+			Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{failing}}},
+			Stats:     Stats{Consumers: []ConsumerStats{{Consumer: "billing", Waiting: 1, Received: behind}}},
+		}
+
+		got := h.judge("billing", heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{retrying}}, time.Now(), 0)
+		if got.State != want {
+			t.Errorf("%d events behind: got %s, want %s", behind, got.State, want)
+		}
+	}
+}

@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
-// Process is the latest heartbeat of a process that calls [Inbox.Run]. Its strings are printable, and its times are on the
+// Process is the latest heartbeat of a process with [Inbox.Plugin] or [Inbox.Run]. Its strings are printable, and its times are on the
 // database's clock.
 type Process struct {
 	// ID tells processes apart. A process with several inboxes has an ID for each.
@@ -60,7 +60,7 @@ type ProcessState string
 const (
 	ProcessAlive   ProcessState = "alive"
 	ProcessSilent  ProcessState = "silent"  // no heartbeat for 12 s: it has exited without waiting for Inbox.Run, is frozen, or cannot write to the database
-	ProcessStopped ProcessState = "stopped" // Inbox.Run has returned
+	ProcessStopped ProcessState = "stopped" // the plugin's router has stopped, or Inbox.Run has returned
 )
 
 // ProcessConsumer is the state of a consumer at the latest heartbeat of a process.
@@ -90,7 +90,7 @@ type ProcessConsumer struct {
 
 // Processes returns the live processes, followed by up to 50 that have ended. A process that has ended is listed for a day. Once
 // it is replaced, a silent process is listed for an hour, and a stopped process not at all. Processes of earlier versions of the
-// library, and processes that do not call [Inbox.Run], are never listed.
+// library, and processes without [Inbox.Plugin] or [Inbox.Run], are never listed.
 func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error) {
 	_, processes, err = ib.readProcesses(ctx)
 

@@ -31,7 +31,7 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 			c := p.Consumers[i]
 			isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
 
-			if slices.ContainsFunc(a.Ready, isRetrying) {
+			if slices.ContainsFunc(a.Ready, isRetrying) && !h.hasSeveralUnfinished(consumer) {
 				c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
 			}
 
@@ -72,6 +72,13 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	}
 
 	return stalls
+}
+
+// hasSeveralUnfinished reports whether other events may be waiting behind a failing event, which holds its ordering key.
+func (h Health) hasSeveralUnfinished(consumer string) bool {
+	return slices.ContainsFunc(h.Stats.Consumers, func(c ConsumerStats) bool {
+		return c.Consumer == consumer && c.Received+c.Leased+c.Waiting > 1
+	})
 }
 
 // findSlowStored returns the ids of the stored events among a consumer's slow attempts. Events are stored first for

@@ -159,7 +159,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: no process has run the upkeep of inbox {{ $labels.inbox }} in the last 15 minutes."
-          description: At least one process must call Inbox.Run. Otherwise no records are purged and no partitions are created.
+          description: At least one process must add Inbox.Plugin or call Inbox.Run. Otherwise no records are purged and no partitions are created.
           runbook_url: https://github.com/watermill-inbox/inbox/blob/main/docs/operations.md#inboxupkeepnotrunning
 
       - alert: InboxUpkeepFailing
