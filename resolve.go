@@ -18,7 +18,7 @@ import (
 // Requeue makes dead letters and waiting events due immediately, and resets the attempts of the dead letters. It
 // returns the number of events affected. The events are dispatched by any [Inbox.Subscriber] of their consumer and
 // topic: at once in this process, and within a second in others. A requeued dead letter goes first within its ordering
-// key.
+// key. Collect all keys first: a loop that requeues while it lists may find an event again that has failed once more.
 func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 	n, err := operator.For(ib.db).RequeueAll(ctx, identityKeys(keys))
 	if err != nil {
@@ -89,7 +89,8 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // published.
 //
 // The record remains, so a redelivery is a duplicate. It has the event's id, source, type and times, a 32-bit checksum
-// of the payload, and [Entry].Resolution and Erasure. Archives and backups are not changed.
+// of the payload, and [Entry].Resolution and Erasure. Archives and backups are not changed. Neither are heartbeats:
+// under [Inbox.Middleware] alone, they keep an event's last error for an hour, or up to a day if the process ends.
 //
 // A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. With
 // [WithFormerIdentity], the current key also erases the copy of the outputs under the former key, but an event that an old process

@@ -17,6 +17,8 @@ var PlainOnly func(message.HandlerMiddleware) message.HandlerMiddleware
 
 var retry middleware.Retry
 
+var added *message.Handler
+
 var inTransaction func(*sql.DB) message.HandlerMiddleware
 
 type repository struct{}
