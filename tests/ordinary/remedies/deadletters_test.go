@@ -1,0 +1,466 @@
+package remedies_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+	"github.com/sony/gobreaker"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestDeadLetters(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:   "skipping an event under the middleware",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"Return `inbox.ErrSkip`."},
+		run: func(_ *testing.T, s *shop) string {
+			s.open()
+			s.start(s.refusingOrderZero(func(context.Context) error { return inbox.ErrSkip }))
+			s.day()
+
+			return s.summary()
+		},
+		want: "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:   "skipping an event under AddHandler",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"ignore the event"},
+		run: func(_ *testing.T, s *shop) string {
+			s.open()
+			skip := func(context.Context) error { return inbox.ErrSkip }
+			s.startWithShortLease(s.refusingOrderZero(skip), inbox.WithoutOrder())
+			s.day()
+
+			return s.summaryAfterRetries()
+		},
+		want: "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name: "poisoning an event at once and publishing it again",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"let `Retry`'s `ShouldRetry` refuse that error",
+			"reaches the handler when you publish it again",
+		},
+		run: func(t *testing.T, s *shop) string {
+			var calls atomic.Int32
+			var fixed atomic.Bool
+
+			s.open()
+
+			if s.follows {
+				mayPass := func(p middleware.RetryParams) bool { return !errors.Is(p.Err, errOrderZero) }
+				s.middlewares[1] = middleware.Retry{MaxRetries: 5, ShouldRetry: mayPass}.Middleware
+			}
+
+			s.start(s.refusingOrderZero(func(context.Context) error {
+				if fixed.Load() {
+					return nil
+				}
+
+				calls.Add(1)
+
+				return errOrderZero
+			}))
+			s.day()
+			fixed.Store(true)
+			s.deliver(s.broker.messages("poison")...)
+
+			return fmt.Sprintf("retried: %t, %s", calls.Load() > 6, s.summary())
+		},
+		problem: "retried: true, 8 effects, 0 repeated, 1 poisoned",
+		want:    "retried: false, 8 effects, 0 repeated, 1 poisoned",
+	}, {
+		name: "requeueing after the last attempt",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"Set `WithMaxAttempts`.",
+			"The attempt counts, and the next attempt follows after the backoff.",
+			"If the cause is fixed, requeue the event",
+			"Use `inbox requeue`.",
+			"`WithPoisonQueue` publishes a copy of each dead letter",
+		},
+		run: func(t *testing.T, s *shop) string {
+			var fixed atomic.Bool
+
+			letter := s.dayWithDeadLetter(func(context.Context) error {
+				if fixed.Load() {
+					return nil
+				}
+
+				return errOrderZero
+			})
+			require.Equal(t, "attempts", letter.Attempts, 5)
+			fixed.Store(true)
+			s.deliver(s.broker.messages("poison")...)
+			require.Equal(t, "effects after Watermill's requeuer", s.db.Effects(t)["0"], 0)
+
+			_, err := s.ib.Requeue(t.Context(), letter.Key)
+			require.OK(t, err)
+
+			return s.summaryAfterRetries()
+		},
+		want: "8 effects, 0 repeated, 1 poisoned",
+	}, {
+		name: "rejecting and discarding",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"Return `inbox.Reject(ctx, err)`.",
+			"The event becomes a dead letter at once.",
+			"call `ib.Discard`",
+			"If the event can never succeed",
+		},
+		run: func(t *testing.T, s *shop) string {
+			letter := s.dayWithDeadLetter(rejectOrderZero)
+			require.Equal(t, "attempts", letter.Attempts, 1)
+
+			_, err := s.ib.Discard(t.Context(), letter.Key)
+			require.OK(t, err)
+			s.deliver(letter.Message)
+
+			return s.summaryAfterRetries()
+		},
+		want: "7 effects, 0 repeated, 1 poisoned",
+	}, {
+		name:   "editing a payload",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"If a text payload is wrong"},
+		run: func(t *testing.T, s *shop) string {
+			key := s.dayWithDeadLetter(rejectOrderZero).Key
+			letter := testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{key}})[0]
+			require.OK(t, s.ib.RequeueEdited(t.Context(), key, letter.Revision, []byte("100")))
+
+			return s.summaryAfterRetries()
+		},
+		want: "8 effects, 0 repeated, 1 poisoned",
+	}, {
+		name:   "erasing a dead letter",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"call `ib.Erase`"},
+		run: func(t *testing.T, s *shop) string {
+			letter := s.dayWithDeadLetter(rejectOrderZero)
+
+			_, err := s.ib.Erase(t.Context(), letter.Key)
+			require.OK(t, err)
+			s.deliver(letter.Message)
+
+			erased := testdb.Entries(t, s.ib, inbox.Filter{Keys: []inbox.Key{letter.Key}})[0]
+			require.Equal(t, "the message", erased.Message, nil)
+			require.Equal(t, "the error", erased.LastError, "")
+
+			return s.summaryAfterRetries()
+		},
+		want: "7 effects, 0 repeated, 1 poisoned",
+	}, {
+		name: "cancelling a postponed event",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"call `ib.Cancel`",
+			"The next attempt follows after `d`.",
+		},
+		run: func(t *testing.T, s *shop) string {
+			postpone := func(ctx context.Context) error { return inbox.RetryAfter(ctx, time.Hour, errOrderZero) }
+
+			s.open()
+			s.startWithShortLease(s.refusingOrderZero(postpone), inbox.WithoutOrder())
+			all := s.day()
+			require.Eventually(t, "one waiting event", func() bool { return len(testdb.Unfinished(t, s.ib)) == 1 })
+
+			_, err := s.ib.Cancel(t.Context(), testdb.Unfinished(t, s.ib)[0].Key)
+			require.OK(t, err)
+			s.deliver(all...)
+
+			return s.summaryAfterRetries()
+		},
+		want: "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name: "skipping the middlewares of the router",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"Skip them and `Timeout` for these handlers.",
+			"Wrap `PoisonQueue`, `Retry` and `Timeout`",
+		},
+		run: func(t *testing.T, s *shop) string {
+			s.expected = deadLetterLines
+			s.open()
+
+			if s.follows {
+				s.skipRetryingMiddlewares()
+			}
+
+			s.addRetriedBilling(s.refusingOrderZero(rejectOrderZero))
+			s.run()
+			s.day()
+			s.awaitNothingUnfinished()
+
+			return fmt.Sprint("dead letters: ", len(testdb.Dead(t, s.ib)))
+		},
+		problem: "dead letters: 0",
+		want:    "dead letters: 1",
+	}, {
+		name:   "wrapping the handler in a middleware that writes",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"wrap the handler function in it"},
+		run: func(_ *testing.T, s *shop) string {
+			audit := func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					if err := s.charge(msg); err != nil {
+						return nil, err
+					}
+
+					return h(msg)
+				}
+			}
+
+			s.open()
+			s.skipRetryingMiddlewares()
+
+			if s.follows {
+				s.addRetriedBilling(fixture.WithoutOutputs(audit(message.PassthroughHandler)))
+			} else {
+				s.addRetriedBilling(fixture.WithoutOutputs(message.PassthroughHandler))
+				s.middlewares = append(s.middlewares, audit)
+			}
+
+			s.run()
+			s.day()
+
+			return s.summaryAfterRetries()
+		},
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name: "deriving a context value from the metadata",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"Derive them from the metadata in a middleware.",
+			"Derive contexts from `msg.Context()`",
+		},
+		run: func(t *testing.T, s *shop) string {
+			type accountKey struct{}
+
+			s.open()
+			s.skipRetryingMiddlewares()
+			s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					next := msg.CopyWithContext()
+					next.SetContext(context.WithValue(msg.Context(), accountKey{}, msg.Metadata.Get("account")))
+
+					return h(next)
+				}
+			})
+			s.addRetriedBilling(func(msg *message.Message) error {
+				if msg.Context().Value(accountKey{}) != msg.Metadata.Get("account") {
+					t.Error("the context lacks the account")
+				}
+
+				return s.charge(msg)
+			})
+			s.run()
+			s.day()
+
+			return s.summaryAfterRetries()
+		},
+		want: allOnce,
+	}, {
+		name: "giving a handler its own breaker",
+		page: "docs/dead-letters.md",
+		quotes: []string{
+			"Add a circuit breaker.",
+			"Give each handler its own breaker",
+		},
+		run: func(t *testing.T, s *shop) string {
+			var fixed atomic.Bool
+			var refusals atomic.Int32
+
+			s.open()
+			s.skipRetryingMiddlewares()
+			plain := s.addPlainNeighbour()
+			handler := s.addRetriedBilling(func(msg *message.Message) error {
+				if !fixed.Load() {
+					return errors.New("the provider is down")
+				}
+
+				return s.charge(msg)
+			})
+
+			// The breaker stays open until the provider is back, however slow the machine is.
+			breaker := middleware.NewCircuitBreaker(gobreaker.Settings{
+				Timeout:     time.Hour,
+				ReadyToTrip: func(gobreaker.Counts) bool { return true },
+			})
+			untilFixed := func(h message.HandlerFunc) message.HandlerFunc {
+				return func(msg *message.Message) ([]*message.Message, error) {
+					if fixed.Load() {
+						return h(msg)
+					}
+
+					defer refusals.Add(1)
+
+					return breaker.Middleware(h)(msg)
+				}
+			}
+
+			if s.follows {
+				handler.AddMiddleware(inbox.RecordErrors, untilFixed)
+			} else {
+				s.middlewares = append(s.middlewares, inbox.RecordErrors, untilFixed)
+			}
+
+			s.run()
+			s.deliver(newOrder(-1))
+			require.Eventually(t, "more refusals than attempts", func() bool { return refusals.Load() > 6 })
+			plain.Deliver(t, newOrder(-2))
+			fixed.Store(true)
+			s.day()
+
+			return s.summaryAfterRetries()
+		},
+		problem: "9 effects, 0 repeated, 1 poisoned",
+		want:    "10 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:   "pausing a consumer",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"stops that handler in all processes"},
+		run: func(t *testing.T, s *shop) string {
+			s.open()
+			require.OK(t, s.ib.Pause(t.Context(), "billing"))
+			s.startWithShortLease(s.charge, inbox.WithoutOrder())
+			s.day()
+			require.Equal(t, "waiting events", len(testdb.Unfinished(t, s.ib)), orders)
+			require.OK(t, s.ib.Resume(t.Context(), "billing"))
+
+			return s.summaryAfterRetries()
+		},
+		want: allOnce,
+	}, {
+		name:   "keeping the order after a failure",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"Set an ordering key, or pass `WithoutOrder()`"},
+		run: func(_ *testing.T, s *shop) string {
+			calls := &callsByKey{shop: s, keyOf: orderingAccount}
+			opts := []inbox.SubscriberOption{inbox.WithStoreOnFailure()}
+
+			if s.follows {
+				opts = append(opts, inbox.WithOrderingKey(orderingAccount))
+			}
+
+			s.open()
+			s.startWithShortLease(calls.charge, opts...)
+			s.day()
+
+			return calls.summary()
+		},
+		problem: "out of order",
+		want:    allOnce,
+	}, {
+		name:   "running one call at a time",
+		page:   "docs/dead-letters.md",
+		quotes: []string{"or run one call at a time"},
+		run: func(_ *testing.T, s *shop) string {
+			calls := &callsByKey{shop: s, keyOf: func(*message.Message) string { return "all" }}
+
+			s.open()
+			s.startWithShortLease(calls.charge, inbox.WithStoreOnFailure(), inbox.WithOrderingKey(calls.keyOf))
+			s.day()
+
+			return calls.summary()
+		},
+		want: allOnce,
+	}})
+}
+
+var errOrderZero = errors.New("order 0 is invalid")
+
+// deadLetterLines are the names of the lines that report a dead letter.
+var deadLetterLines = []string{"dead-letter", "blocking-dead-letter"}
+
+func rejectOrderZero(ctx context.Context) error { return inbox.Reject(ctx, errOrderZero) }
+
+// refusingOrderZero returns a handler that charges, and then returns the result of refuse for order 0.
+func (s *shop) refusingOrderZero(refuse func(context.Context) error) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		err := s.charge(msg)
+		if err != nil || numberOf(msg) != 0 {
+			return err
+		}
+
+		return refuse(msg.Context())
+	}
+}
+
+// dayWithDeadLetter runs a day on which order 0 dies. The outage begins after that.
+func (s *shop) dayWithDeadLetter(refuse func(context.Context) error, opts ...inbox.SubscriberOption) inbox.Entry {
+	s.t.Helper()
+
+	if opts == nil {
+		opts = append(opts, inbox.WithoutOrder())
+	}
+
+	all := make([]*message.Message, orders)
+	for i := range all {
+		all[i] = newOrder(i)
+	}
+
+	s.expected = deadLetterLines
+	s.open()
+	s.startWithShortLease(s.refusingOrderZero(refuse), opts...)
+	s.deliver(all[:wave]...)
+	letter := testdb.AwaitDead(s.t, s.ib, 1)[0]
+	require.Eventually(s.t, "the poison copy", func() bool { return s.broker.distinct("poison") == 1 })
+	s.outage.begin()
+	s.deliver(all[wave:]...)
+	s.outage.await()
+	s.deliver(all...)
+
+	return letter
+}
+
+func (s *shop) skipRetryingMiddlewares() {
+	s.middlewares = []message.HandlerMiddleware{
+		fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), s.ib.Middleware, fixture.PlainOnly(s.timeout),
+	}
+}
+
+func (s *shop) addRetriedBilling(h message.NoPublishHandlerFunc) *message.Handler {
+	s.t.Helper()
+
+	opts := s.retryOptions(inbox.WithoutOrder(), inbox.WithHandlerTimeout(require.Patience))
+	opts = append(opts, inbox.WithLease(shortRemedyLease))
+	handler, err := s.ib.AddConsumerHandler(s.router, "billing", "orders", s.source, s.troubled(h), opts...)
+	require.OK(s.t, err)
+
+	return handler
+}
+
+// addPlainNeighbour adds a handler that relies on the router's middlewares, and returns its source.
+func (s *shop) addPlainNeighbour() running.Broker {
+	source := running.NewBroker()
+	s.router.AddConsumerHandler("shipping", "parcels", source, s.troubled(s.charge))
+
+	return source
+}
+
+func (s *shop) awaitNothingUnfinished() {
+	s.t.Helper()
+	require.Eventually(s.t, "no unfinished events", func() bool { return len(testdb.Unfinished(s.t, s.ib)) == 0 })
+}
+
+func (s *shop) summaryAfterRetries() string {
+	s.t.Helper()
+	s.db.AwaitEmptyQueue(s.t)
+
+	return s.summary()
+}

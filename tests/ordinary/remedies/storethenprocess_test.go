@@ -1,0 +1,288 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/delay"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestStoreThenProcess(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name: "paying once beside a plain handler",
+		page: "docs/store-then-process.md",
+		quotes: []string{
+			"Skip the router's middlewares for this handler",
+			"still charges each customer once",
+			"Send it `inbox.KeyOf(event)`",
+			"Each call needs its own name",
+			"call it once and last",
+		},
+		run: func(t *testing.T, s *shop) string {
+			var charges sync.Map // the idempotency key of each order
+
+			pay := func(msg *message.Message) error {
+				event, _ := inbox.EventFromContext(msg.Context())
+				_, err := inbox.Once(msg.Context(), "charge", func(ctx context.Context) ([]byte, error) {
+					key, known := charges.LoadOrStore(msg.UUID, inbox.KeyOf(event))
+					if !known {
+						return nil, inbox.RetryAfter(ctx, time.Millisecond, errors.New("the answer is lost"))
+					}
+
+					if key != inbox.KeyOf(event) {
+						t.Errorf("order %s is charged twice", msg.Payload)
+					}
+
+					return []byte("receipt"), nil
+				})
+
+				return err
+			}
+
+			s.openForSlowHandler()
+
+			if !s.follows {
+				s.middlewares[0] = s.poisonQueue
+			}
+
+			plain := s.addPlainNeighbour()
+			s.addSlowHandler(s.callThenWrite(pay, s.charge))
+			s.run()
+
+			parcel := newOrder(-1)
+			plain.Deliver(t, parcel.Copy(), parcel.Copy())
+			s.storedDay()
+
+			return fmt.Sprintf("complete: %t", s.summary() == "9 effects, 0 repeated, 0 poisoned")
+		},
+		problem: "complete: false",
+		want:    "complete: true",
+	}, {
+		name:   "giving the middleware to a handler without InTx",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"add `ib.Middleware` to those handlers that write without `InTx`"},
+		run: func(_ *testing.T, s *shop) string {
+			s.openForSlowHandler()
+
+			handler := s.addSlowHandler(s.troubled(s.charge))
+			if s.follows {
+				handler.AddMiddleware(s.ib.Middleware)
+			}
+
+			s.run()
+			s.storedDay()
+
+			return s.summary()
+		},
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:   "skipping a stored event",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"`RecordErrors` lets it save the error"},
+		run: func(_ *testing.T, s *shop) string {
+			s.openForSlowHandler()
+			s.addSlowHandler(s.callThenWrite(func(msg *message.Message) error {
+				if numberOf(msg) == 0 {
+					return inbox.ErrSkip
+				}
+
+				return nil
+			}, s.charge))
+			s.run()
+			s.storedDay()
+
+			return s.summary()
+		},
+		want: "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:   "publishing inside InTx",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"Publish through `ib.Publisher` inside `InTx`"},
+		run: func(t *testing.T, s *shop) string {
+			s.openForSlowHandler()
+			s.addSlowHandler(func(msg *message.Message) error {
+				publish := s.troubled(func(msg *message.Message) error {
+					receipt := message.NewMessage(watermill.NewUUID(), msg.Payload)
+					if s.follows {
+						receipt.SetContext(msg.Context())
+					}
+
+					return s.events.Publish("receipts", receipt)
+				})
+
+				return inbox.InTx(msg.Context(), func(*sql.Tx) error { return publish(msg) })
+			})
+			s.run()
+			s.storedDay()
+			require.Eventually(t, "the receipts", func() bool { return s.broker.distinct("receipts") >= orders })
+
+			return fmt.Sprint("extra receipts: ", s.broker.distinct("receipts") > orders)
+		},
+		problem: "extra receipts: true",
+		want:    "extra receipts: false",
+	}, {
+		name:   "limiting an attempt",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"`WithHandlerTimeout` limits each attempt"},
+		run: func(_ *testing.T, s *shop) string {
+			var hung atomic.Bool
+
+			hangOnce := func(msg *message.Message) error {
+				if !hung.Swap(true) {
+					<-msg.Context().Done()
+				}
+
+				return msg.Context().Err()
+			}
+
+			s.expected = []string{"handler-timed-out"}
+			s.openForSlowHandler()
+			s.addSlowHandler(s.callThenWrite(hangOnce, s.charge),
+				inbox.WithHandlerTimeout(time.Second), inbox.WithMaxAttempts(50))
+			s.run()
+			s.storedDay()
+
+			return s.summary()
+		},
+		want: allOnce,
+	}, {
+		name:   "delaying a message",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"waits in the database until it is due"},
+		run: func(t *testing.T, s *shop) string {
+			reminder := newOrder(-1)
+			delay.Message(reminder, delay.For(24*time.Hour))
+
+			s.open()
+			s.startWithShortLease(s.charge, inbox.WithoutOrder())
+			s.deliver(reminder)
+			s.day()
+			require.Eventually(t, "one waiting event", func() bool { return len(testdb.Unfinished(t, s.ib)) == 1 })
+
+			wait := time.Until(testdb.Unfinished(t, s.ib)[0].NextAttemptAt)
+			require.Equal(t, "the wait", wait.Round(time.Hour), 24*time.Hour)
+
+			return s.summary()
+		},
+		want: allOnce,
+	}, {
+		name: "moving from Subscriber to the middleware",
+		page: "docs/store-then-process.md",
+		quotes: []string{
+			"Keep the handler's name",
+			"move to `AddHandler` first",
+			"An interrupted event is handled after the restart.",
+		},
+		run: func(t *testing.T, s *shop) string {
+			s.pool.SetDuration(t, "CloseGrace", 10*time.Millisecond)
+			s.openForSlowHandler()
+			s.addSlowHandler(func(msg *message.Message) error {
+				<-msg.Context().Done()
+
+				return msg.Context().Err()
+			})
+			stop := s.run()
+			all := s.day()
+			stop()
+
+			if s.follows {
+				between := newShop(t, s.db, true)
+				between.open()
+				stop = between.startWithShortLease(between.charge, inbox.WithoutOrder())
+				s.db.AwaitEmptyQueue(t)
+				stop()
+			}
+
+			last := newShop(t, s.db, true)
+			last.open()
+			last.start(last.charge)
+
+			if s.follows {
+				last.deliver(all...)
+			}
+
+			last.day()
+
+			return fmt.Sprint(s.db.Count(t, "effects"), " charges for two days")
+		},
+		problem: "8 charges for two days",
+		want:    "16 charges for two days",
+	}})
+}
+
+// shortRemedyLease limits the wait for a message whose lease was taken just as the outage began.
+const shortRemedyLease = 5 * time.Second
+
+func (s *shop) startWithShortLease(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
+	s.t.Helper()
+
+	return s.startRetried(h, append(opts, inbox.WithLease(shortRemedyLease))...)
+}
+
+// openForSlowHandler is open with the router of docs/store-then-process.md.
+func (s *shop) openForSlowHandler() {
+	s.t.Helper()
+	s.open()
+
+	for i, m := range s.middlewares {
+		s.middlewares[i] = fixture.PlainOnly(m)
+	}
+}
+
+func (s *shop) addSlowHandler(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) *message.Handler {
+	s.t.Helper()
+
+	opts = append(s.retryOptions(inbox.WithLease(shortRemedyLease)), opts...)
+	sub, err := s.ib.Subscriber("billing", s.source, opts...)
+	require.OK(s.t, err)
+
+	s.router.AddMiddleware(s.middlewares...) // before the handler's own middlewares
+	s.middlewares = nil
+
+	handler := s.router.AddConsumerHandler("billing", "orders", sub, h)
+	handler.AddMiddleware(inbox.RecordErrors)
+
+	return handler
+}
+
+// callThenWrite returns a handler that runs call, and then write in InTx. Each message's first write is rolled back.
+func (s *shop) callThenWrite(call, write message.NoPublishHandlerFunc) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		if err := call(msg); err != nil {
+			return err
+		}
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.troubled(write)(msg) })
+	}
+}
+
+// storedDay is day for a handler that runs after the ack. It returns when all orders are handled.
+func (s *shop) storedDay() {
+	s.t.Helper()
+
+	all := make([]*message.Message, orders)
+	for i := range all {
+		all[i] = newOrder(i)
+	}
+
+	for range 2 {
+		s.deliver(all...)
+		s.db.AwaitEmptyQueue(s.t)
+	}
+}
