@@ -71,7 +71,7 @@ func Raw(ctx context.Context, fn func(driverConn any) error) error {
 }
 
 // EventFromContext returns the event that is being handled. When you call other services, pass its key as the
-// idempotency key, see [KeyOf].
+// idempotency key, see [KeyOf]. Several calls to one service each need their own suffix.
 func EventFromContext(ctx context.Context) (Event, bool) {
 	if a := attempt.From(ctx).Attempt; a != nil {
 		return Event(a.Event.Event), true
@@ -101,8 +101,8 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 //
 // Under [Inbox.Middleware], fn runs in the middleware's transaction, in a savepoint. If fn returns an error or panics,
 // only its own writes are rolled back. The handler can continue, or return the error to undo everything. However, a
-// statement that is interrupted by a context deadline aborts the whole transaction. For a shorter limit in fn, use a
-// database setting such as lock_timeout.
+// statement that is interrupted by a context deadline aborts the whole transaction. So does a deadlock on MySQL. The
+// attempt then fails or is repeated, even if the handler ignores the error.
 //
 // For a message from [Inbox.Subscriber] without the middleware, InTx begins a transaction of its own, which also
 // completes the message. No transaction is open before or after it, so make slow calls before InTx. Once InTx returns
@@ -185,7 +185,8 @@ func openTx(ctx context.Context) *process.Member {
 //	})
 //
 // The result is committed immediately, even if the handler fails later. Errors are not saved. A crash between the call
-// and that commit repeats the call, so still pass an idempotency key (see [KeyOf]).
+// and that commit repeats the call, so still pass an idempotency key (see [KeyOf]). If several steps call one
+// service, append the step's name to the key.
 //
 // step names the call. It must be printable, at most 255 bytes long, and unique within an attempt. Watermill's Retry
 // reuses the name within an attempt, so rely on the subscriber's retries instead. Results are deleted with their

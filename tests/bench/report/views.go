@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -30,6 +31,22 @@ var views = map[string]func(g *group) string{
 	"presets":  (*group).presets,
 }
 
+// labels explain the benchmarks' short names to a reader of the page.
+var labels = map[string]string{
+	"insert":         "one INSERT",
+	"order":          "a SELECT and three INSERTs",
+	"balances-10000": "an INSERT, and an UPDATE among 10,000 rows",
+	"balances-100":   "an INSERT, and an UPDATE among 100 rows",
+	"counter":        "an INSERT, and an UPDATE of one shared row",
+	"failing":        "one INSERT; 1 % fail",
+	"skipping":       "one INSERT; 10 % return `ErrSkip`",
+	"slow":           "a 10 ms call and an INSERT",
+	"plain":          "no inbox",
+	"batched":        "`WithBatching(256)`",
+	"Batch":          "`inbox.Batch`, INSERT",
+	"Batch, COPY":    "`inbox.Batch`, COPY",
+}
+
 // grid is a Markdown table whose rows and columns are in the order of their first cells.
 type grid struct {
 	corner        string
@@ -40,6 +57,9 @@ type grid struct {
 func newGrid() *grid { return &grid{cells: make(map[[2]string]string)} }
 
 func (g *grid) set(row, column, text string) {
+	row = cmp.Or(labels[row], row)
+	column = cmp.Or(labels[column], column)
+
 	if !slices.Contains(g.rows, row) {
 		g.rows = append(g.rows, row)
 	}

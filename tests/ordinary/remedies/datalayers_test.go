@@ -1,0 +1,427 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wsql "github.com/ThreeDotsLabs/watermill-sql/v4/pkg/sql"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/pgxinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestDataLayers(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name: "giving a repository ib.DB",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"Give them `ib.DB()` in place of the connection pool",
+			"Returns the event's id, source, consumer, type and time.",
+		},
+		run:     layersRepository,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name: "COPY through inbox.Raw",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"In a handler, replace `Conn.Raw` with `inbox.Raw`",
+		},
+		engines: []testdb.Engine{testdb.PGX},
+		run:     layersRaw,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name: "a repository on pgx",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"pass it the result of `pgxinbox.NewPool`",
+		},
+		engines: []testdb.Engine{testdb.PGX},
+		run:     layersPgx,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name: "publishing with watermill-sql",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"create its tables at start-up, and give the first message of each `Publish` the handler's " +
+				"context",
+		},
+		engines: []testdb.Engine{testdb.PQ, testdb.MySQL},
+		run:     layersSQLPublisher,
+		problem: "one invoice each: false",
+		want:    "one invoice each: true",
+	}, {
+		name: "recording failed attempts",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"write it on the pool in a middleware between `Retry` and `ib.Middleware`, after the handler has" +
+				" returned",
+		},
+		engines: []testdb.Engine{testdb.SQLite, testdb.PQ, testdb.MySQL},
+		run:     layersAudit,
+		problem: allOnce + ", 0 recorded",
+		want:    allOnce + ", 4 recorded",
+	}, {
+		name: "sizing the pool",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"Allow one connection per message in flight, or two if handlers also use the pool.",
+		},
+		run:     layersPoolSize,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name: "a row lock instead of a mutex",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"begin the transaction with an UPDATE of a shared row that already exists",
+			"Replace the mutex with a row lock.",
+			"lock rows in the same order in all handlers",
+		},
+		run:  func(_ *testing.T, s *shop) string { return layersRowLock(s.t, s) },
+		want: "[8 8]",
+	}, {
+		name: "raising the isolation level",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"Raise the level for that handler by its name",
+		},
+		run:     layersIsolation,
+		problem: "0 effects, 0 repeated, 8 poisoned",
+		want:    allOnce,
+	}, {
+		name: "a time limit for a slow handler",
+		page: "docs/data-layers.md",
+		quotes: []string{
+			"set `WithTxTimeout` above your slowest handler's time",
+			"`WithTxTimeout` prevents that too.",
+		},
+		run:     layersSlowHandler,
+		problem: "interrupted: true",
+		want:    "interrupted: false",
+	}})
+}
+
+// runLayersDay runs a day with a handler, and returns its summary.
+func (s *shop) runLayersDay(handle func(ctx context.Context, order string) error) string {
+	s.t.Helper()
+	s.start(func(msg *message.Message) error { return handle(msg.Context(), string(msg.Payload)) })
+	s.day()
+
+	return s.summary()
+}
+
+// createLayersAccounts returns the name of a new table with the accounts 1 and 2.
+func (s *shop) createLayersAccounts() string {
+	s.t.Helper()
+
+	table := s.db.Table("accounts")
+	s.db.Exec(s.t, "CREATE TABLE "+table+" (id int PRIMARY KEY, balance int)")
+	s.db.Exec(s.t, "INSERT INTO "+table+" VALUES (1, 0), (2, 0)")
+
+	return table
+}
+
+// inLayersTx runs fn in a repository's own transaction.
+func (s *shop) inLayersTx(ctx context.Context, opts *sql.TxOptions, fn func(tx *sql.Tx) error) error {
+	tx, err := s.repo.BeginTx(ctx, opts)
+	if err != nil {
+		return err
+	}
+
+	if err := fn(tx); err != nil {
+		return errors.Join(err, tx.Rollback())
+	}
+
+	return tx.Commit()
+}
+
+func layersRepository(_ *testing.T, s *shop) string {
+	s.open()
+
+	repo := s.pool.DB
+	if s.follows {
+		repo = s.repo
+	}
+
+	return s.runLayersDay(func(ctx context.Context, _ string) error {
+		event, _ := inbox.EventFromContext(ctx)
+
+		return s.pool.WriteEffect(ctx, repo, event.ID)
+	})
+}
+
+func layersRaw(_ *testing.T, s *shop) string {
+	s.open()
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		write := func(driverConn any) error {
+			conn := driverConn.(*stdlib.Conn).Conn()
+			if s.follows && conn.PgConn().TxStatus() != 'T' {
+				return sql.ErrTxDone
+			}
+
+			rows := pgx.CopyFromRows([][]any{{order}})
+			_, err := conn.CopyFrom(ctx, pgx.Identifier{s.db.Schema, "effects"}, []string{"event"}, rows)
+
+			return err
+		}
+
+		if s.follows {
+			return inbox.Raw(ctx, write)
+		}
+
+		conn, err := s.pool.Conn(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+
+		return conn.Raw(write)
+	})
+}
+
+func layersPgx(t *testing.T, s *shop) string {
+	t.Helper()
+
+	pool, err := pgxpool.New(t.Context(), s.pool.DSN)
+	require.OK(t, err)
+	t.Cleanup(pool.Close)
+
+	shared := *s.pool
+	shared.DB = stdlib.OpenDBFromPool(pool)
+	shared.SetMaxOpenConns(int(pool.Config().MaxConns))
+	t.Cleanup(func() { require.OK(t, shared.Close()) })
+
+	s.pool = &shared
+	s.open(inbox.WithoutPreparedStatements())
+
+	exec := pool.Exec
+	if s.follows {
+		exec = pgxinbox.NewPool(s.ib, pool).Exec
+	}
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		_, err := exec(ctx, s.db.InsertEffect(), order)
+
+		return err
+	})
+}
+
+func layersSQLPublisher(t *testing.T, s *shop) string {
+	t.Helper()
+
+	s.open()
+
+	var schema wsql.SchemaAdapter = wsql.DefaultPostgreSQLSchema{GenerateMessagesTableName: s.db.Table}
+	if s.db.Engine == testdb.MySQL {
+		schema = wsql.DefaultMySQLSchema{GenerateMessagesTableName: s.db.Table}
+	}
+
+	queries, err := schema.SchemaInitializingQueries(wsql.SchemaInitializingQueriesParams{Topic: "invoices"})
+	require.OK(t, err)
+
+	for _, query := range queries {
+		s.db.Exec(t, query.Query, query.Args...)
+	}
+
+	config := wsql.PublisherConfig{SchemaAdapter: schema}
+	publisher, err := wsql.NewPublisher(wsql.BeginnerFromStdSQL(s.repo), config, nil)
+	require.OK(t, err)
+
+	s.runLayersDay(func(ctx context.Context, order string) error {
+		invoice := message.NewMessage(watermill.NewUUID(), []byte(order))
+		if s.follows {
+			invoice.SetContext(ctx)
+		}
+
+		return publisher.Publish("invoices", invoice)
+	})
+
+	return fmt.Sprint("one invoice each: ", s.db.Int(t, "SELECT count(*) FROM "+s.db.Table("invoices")) == orders)
+}
+
+func layersAudit(t *testing.T, s *shop) string {
+	t.Helper()
+
+	accounts := s.createLayersAccounts()
+	audit := s.db.Table("audit")
+
+	parent := accounts
+	if s.db.Engine == testdb.SQLite {
+		parent = "accounts"
+	}
+
+	s.db.Exec(t, "CREATE TABLE "+audit+" (event text, account int, FOREIGN KEY (account) REFERENCES "+parent+" (id))")
+	insert := s.db.Bind("INSERT INTO " + audit + " VALUES ($1, 1)")
+
+	record := func(next message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			outputs, err := next(msg)
+			if err == nil {
+				return outputs, nil
+			}
+
+			_, auditErr := s.pool.ExecContext(msg.Context(), insert, string(msg.Payload))
+
+			return nil, errors.Join(err, auditErr)
+		}
+	}
+
+	if !s.follows {
+		s.pool.SetDuration(t, "Bypass", 10*time.Millisecond)
+	}
+
+	s.open()
+
+	if s.follows {
+		s.middlewares = []message.HandlerMiddleware{s.poisonQueue, s.retry, record, s.ib.Middleware, s.timeout}
+	}
+
+	summary := s.runLayersDay(func(ctx context.Context, order string) error {
+		if _, err := s.repo.ExecContext(ctx, "UPDATE "+accounts+" SET balance = balance + 1"); err != nil {
+			return err
+		}
+
+		if !s.follows {
+			_, _ = s.repo.ExecContext(inbox.WithoutTx(ctx), insert, order) // the missing rows show the failure
+		}
+
+		return s.write(ctx, order)
+	})
+
+	// The outage may prevent the records of the second wave.
+	recorded := s.db.Int(t, "SELECT count(DISTINCT event) FROM "+audit+" WHERE event < '4'")
+
+	return fmt.Sprintf("%s, %d recorded", summary, recorded)
+}
+
+func layersPoolSize(t *testing.T, s *shop) string {
+	t.Helper()
+
+	s.pool.SetMaxOpenConns(2*wave + 1)
+
+	if !s.follows {
+		s.pool.SetMaxOpenConns(1)
+		s.pool.SetDuration(t, "Bypass", 5*time.Millisecond)
+	}
+
+	s.open()
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		if err := s.repo.QueryRowContext(inbox.WithoutTx(ctx), "SELECT 1").Scan(new(int)); err != nil {
+			return err
+		}
+
+		return s.write(ctx, order)
+	})
+}
+
+func layersRowLock(t *testing.T, s *shop, opts ...inbox.Option) string {
+	t.Helper()
+
+	accounts := s.createLayersAccounts()
+
+	// The second deposit reads after a write, which MySQL runs at SERIALIZABLE.
+	if s.db.Engine == testdb.MySQL && len(opts) == 0 {
+		s.expected = []string{"serializable-handler"}
+	}
+
+	s.open(opts...)
+
+	deposit := func(ctx context.Context, account int) error {
+		return s.inLayersTx(ctx, nil, func(tx *sql.Tx) error {
+			row := fmt.Sprint(" WHERE id = ", account)
+			if _, err := tx.ExecContext(ctx, "UPDATE "+accounts+" SET balance = balance"+row); err != nil {
+				return err
+			}
+
+			var balance int
+			if err := tx.QueryRowContext(ctx, "SELECT balance FROM "+accounts+row).Scan(&balance); err != nil {
+				return err
+			}
+
+			_, err := tx.ExecContext(ctx, fmt.Sprintf("UPDATE %s SET balance = %d%s", accounts, balance+1, row))
+
+			return err
+		})
+	}
+
+	s.runLayersDay(func(ctx context.Context, _ string) error {
+		if err := deposit(ctx, 1); err != nil {
+			return err
+		}
+
+		return deposit(ctx, 2)
+	})
+
+	return fmt.Sprint(s.db.Lines(t, "SELECT balance FROM "+accounts))
+}
+
+func layersIsolation(_ *testing.T, s *shop) string {
+	strict := &sql.TxOptions{Isolation: sql.LevelSerializable}
+	if s.follows {
+		s.open(inbox.WithConsumerTxOptions("billing", strict))
+	} else {
+		s.open()
+	}
+
+	return s.runLayersDay(func(ctx context.Context, order string) error {
+		return s.inLayersTx(ctx, strict, func(tx *sql.Tx) error { return s.pool.WriteEffect(ctx, tx, order) })
+	})
+}
+
+func layersSlowHandler(t *testing.T, s *shop) string {
+	t.Helper()
+
+	const idle = 300 * time.Millisecond
+
+	accounts := s.createLayersAccounts()
+	s.pool.SetDuration(t, "Idle", idle)
+
+	if s.follows {
+		s.open(inbox.WithTxTimeout(require.Patience))
+	} else {
+		s.open()
+	}
+
+	var (
+		slowCall    sync.Once
+		interrupted atomic.Bool
+	)
+
+	s.runLayersDay(func(ctx context.Context, order string) error {
+		tx, _ := inbox.TxFromContext(ctx)
+		if _, err := tx.ExecContext(ctx, "UPDATE "+accounts+" SET balance = balance + 1"); err != nil {
+			return err
+		}
+
+		slowCall.Do(func() {
+			<-time.After(3 * idle)
+
+			_, err := tx.ExecContext(ctx, "SELECT 1")
+			interrupted.Store(err != nil)
+		})
+
+		return s.pool.WriteEffect(ctx, tx, order)
+	})
+
+	return fmt.Sprint("interrupted: ", interrupted.Load())
+}
