@@ -17,8 +17,8 @@ import (
 //
 //	router.AddPlugin(ib.Plugin)
 //
-// When the router stops, the plugin records which outputs have been published before the router's Run returns, so a clean shutdown
-// repeats no message. Close the database afterwards.
+// When the router stops, the plugin records which outputs have been published before the router's Run returns.
+// Close the database afterwards. A message that the plugin is resending at that moment may go out again later.
 //
 // A database that does not answer delays the router's start by about 10 s, and its end by up to 4 s. The delays of
 // several inboxes' plugins add up, so with [Pick], call Run for each inbox instead.

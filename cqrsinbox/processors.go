@@ -7,6 +7,10 @@
 // name and options. Unmarshaling and OnHandle run inside the transaction. A message of a type that the handler does not
 // accept opens no transaction. Handlers and groups that [inbox.WithoutHandlers] names work as they do without the inbox.
 //
+// A PoisonQueue on the router takes a failed message before the inbox can retry it. Skip it, Retry and Timeout for
+// these handlers:
+// https://github.com/watermill-inbox/inbox/blob/main/docs/dead-letters.md#keep-the-routers-middlewares
+//
 // For commands whose senders wait for a result, see [NewRequestProcessor].
 package cqrsinbox
 

@@ -29,7 +29,7 @@
 // # Databases
 //
 // [New] uses an embedded SQLite database. If the handler's SQL needs another database, pass a connection pool to
-// [NewWith].
+// [NewWith]. A handler that calls [inbox.Once] needs such a database too, and pgxinbox needs a pool of pgx's driver.
 //
 // # Warnings
 //

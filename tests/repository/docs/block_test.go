@@ -24,6 +24,7 @@ type block struct {
 var packages = map[string]string{
 	"cmp":        "cmp",
 	"context":    "context",
+	"crc32":      "hash/crc32",
 	"errors":     "errors",
 	"fmt":        "fmt",
 	"log":        "log",
@@ -34,6 +35,7 @@ var packages = map[string]string{
 	"console":    "github.com/watermill-inbox/inbox/console",
 	"prometheus": "github.com/prometheus/client_golang/prometheus",
 	"sql":        "database/sql",
+	"strconv":    "strconv",
 	"strings":    "strings",
 	"sync":       "sync",
 	"testing":    "testing",

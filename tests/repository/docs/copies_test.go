@@ -15,6 +15,10 @@ var copies = map[string]string{
 	"tests/once/identities/signature_test.go": "docs/recipes.md",
 	"tests/ordinary/recipe_tenants_test.go":   "docs/recipes.md",
 
+	"tests/ordinary/remedies/recipe_outbox_test.go": "docs/recipes.md",
+	"tests/ordinary/remedies/recipe_rate_test.go":   "docs/recipes.md",
+	"tests/ordinary/remedies/recipe_wiring_test.go": "docs/recipes.md",
+
 	"tests/ordinary/adoption/recipe_loop_test.go": "docs/recipes.md",
 	"tests/internal/fixture/plainonly.go":         "docs/dead-letters.md",
 	"tests/ordinary/adoption/recipe_fx_test.go":   "docs/recipes.md",

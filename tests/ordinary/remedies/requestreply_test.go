@@ -1,0 +1,208 @@
+package remedies_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/components/requestreply"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
+	"github.com/google/uuid"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/cqrsinbox"
+	"github.com/watermill-inbox/inbox/tests/internal/fixture"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
+)
+
+func TestRequestReply(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name: "hearing only the final result",
+		page: "docs/request-reply.md",
+		quotes: []string{
+			"Make the handlers skip `Retry`, `PoisonQueue` and `Timeout`, and pass `cqrsinbox.Replies`",
+		},
+		run:     func(t *testing.T, s *shop) string { return sendReservations(t, s, false) },
+		problem: allOnce + ", 8 errors",
+		want:    allOnce + ", 0 errors",
+	}, {
+		name:    "undoing an acked failure",
+		page:    "docs/request-reply.md",
+		quotes:  []string{"With `AckCommandErrors`, a failed handler's writes are committed."},
+		run:     func(t *testing.T, s *shop) string { return sendReservations(t, s, true) },
+		problem: allOnce + ", 8 errors",
+		want:    "0 effects, 0 repeated, 0 poisoned, 8 errors",
+	}, {
+		name: "a request to the handler's own service",
+		page: "docs/request-reply.md",
+		quotes: []string{
+			"use `Subscriber` without `ib.Middleware`, and send the request before `inbox.InTx`",
+			"copy it to the metadata `event_id` in the command bus's `OnSend`",
+			"derive its `event_id` from the event",
+		},
+		run:  reserveFromHandler,
+		want: "16 effects, 0 repeated, 0 poisoned",
+	}})
+}
+
+type reserveCommand struct{ RequestID, Order string }
+
+// reservationDesk sends commands to a handler that writes, and then fails its first attempt.
+type reservationDesk struct {
+	bus     *cqrs.CommandBus
+	backend requestreply.Backend[requestreply.NoResult]
+}
+
+func newReservationDesk(t *testing.T, s *shop, ackErrors bool) reservationDesk {
+	t.Helper()
+
+	pubsub := gochannel.NewGoChannel(gochannel.Config{}, nil)
+	wrapped, err := s.ib.Publisher("replies", pubsub)
+	require.OK(t, err)
+
+	replies := &cqrsinbox.Replies{Publisher: pubsub}
+	backendConfig := requestreply.PubSubBackendConfig{
+		Publisher: wrapped,
+		SubscriberConstructor: func(requestreply.PubSubBackendSubscribeParams) (message.Subscriber, error) {
+			return pubsub, nil
+		},
+		GeneratePublishTopic:   func(requestreply.PubSubBackendPublishParams) (string, error) { return "out", nil },
+		GenerateSubscribeTopic: func(requestreply.PubSubBackendSubscribeParams) (string, error) { return "out", nil },
+		AckCommandErrors:       ackErrors,
+	}
+	config := cqrs.CommandProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) {
+			return "in", nil
+		},
+		SubscriberConstructor: func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return pubsub, nil
+		},
+		Marshaler: cqrs.JSONMarshaler{},
+	}
+
+	var processor *cqrs.CommandProcessor
+
+	if s.follows {
+		backendConfig.Publisher = replies
+		s.middlewares = []message.HandlerMiddleware{
+			fixture.PlainOnly(s.poisonQueue), fixture.PlainOnly(s.retry), fixture.PlainOnly(s.timeout),
+		}
+		opts := s.retryOptions(inbox.WithoutOrder())
+		processor, err = cqrsinbox.NewRequestProcessor(s.ib, s.router, config, replies, opts...)
+	} else {
+		processor, err = cqrs.NewCommandProcessorWithConfig(s.router, config)
+	}
+
+	require.OK(t, err)
+
+	marshaler := requestreply.BackendPubsubJSONMarshaler[requestreply.NoResult]{}
+	backend, err := requestreply.NewPubSubBackend(backendConfig, marshaler)
+	require.OK(t, err)
+
+	reserve := func(ctx context.Context, cmd *reserveCommand) error {
+		if err := s.write(ctx, "reserve "+cmd.Order); err != nil {
+			return err
+		}
+
+		return s.failOnce(cqrs.OriginalMessageFromCtx(ctx))
+	}
+	require.OK(t, processor.AddHandlers(requestreply.NewCommandHandler("stock", backend, reserve)))
+
+	bus, err := cqrs.NewCommandBusWithConfig(wrapped, cqrs.CommandBusConfig{
+		GeneratePublishTopic: func(cqrs.CommandBusGeneratePublishTopicParams) (string, error) { return "in", nil },
+		OnSend: func(p cqrs.CommandBusOnSendParams) error {
+			p.Message.Metadata.Set("event_id", p.Command.(*reserveCommand).RequestID)
+
+			return nil
+		},
+		Marshaler: cqrs.JSONMarshaler{},
+	})
+	require.OK(t, err)
+
+	return reservationDesk{bus, backend}
+}
+
+// hearsError sends a command, and reports whether any of its first count replies is an error.
+func (d reservationDesk) hearsError(ctx context.Context, cmd *reserveCommand, count int) (heard bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, require.Patience)
+	defer cancel()
+
+	replies, stop, err := requestreply.SendWithReplies(ctx, d.bus, d.backend, cmd)
+	if err != nil {
+		return false, err
+	}
+
+	for range count {
+		reply := <-replies
+		heard = heard || reply.Error != nil
+	}
+
+	stop()
+
+	for range replies { // lets Watermill's listener end
+		continue
+	}
+
+	return heard, ctx.Err()
+}
+
+func sendReservations(t *testing.T, s *shop, ackErrors bool) string {
+	var failures atomic.Int64
+
+	s.open()
+	desk := newReservationDesk(t, s, ackErrors)
+	s.run()
+
+	replies := 1
+	if !s.follows && !ackErrors {
+		replies = 2
+	}
+
+	require.OK(t, running.Concurrently(orders, func(i int) error {
+		heard, err := desk.hearsError(t.Context(), &reserveCommand{uuid.NewString(), fmt.Sprint(i)}, replies)
+		if heard {
+			failures.Add(1)
+		}
+
+		return err
+	}))
+	require.Eventually(t, "all commits", func() bool { return s.db.Count(t, "inbox") == orders })
+
+	return fmt.Sprintf("%s, %d errors", s.summary(), failures.Load())
+}
+
+func reserveFromHandler(t *testing.T, s *shop) string {
+	s.open()
+	desk := newReservationDesk(t, s, false)
+
+	sub, err := s.ib.Subscriber("billing", s.source, s.retryOptions()...)
+	require.OK(t, err)
+
+	s.router.AddConsumerHandler("billing", "orders", sub, func(msg *message.Message) error {
+		ev, _ := inbox.EventFromContext(msg.Context())
+		id := uuid.NewSHA1(uuid.UUID(inbox.KeyOf(ev)), []byte("reserve")).String()
+
+		_, err := desk.hearsError(inbox.WithoutTx(msg.Context()), &reserveCommand{id, string(msg.Payload)}, 1)
+		if err != nil {
+			return err
+		}
+
+		if err := s.failOnce(msg); err != nil {
+			return err
+		}
+
+		return inbox.InTx(msg.Context(), func(*sql.Tx) error { return s.charge(msg) })
+	}).AddMiddleware(inbox.RecordErrors)
+	s.run()
+	s.day()
+	s.db.AwaitEmptyQueue(t)
+
+	return s.summary()
+}
