@@ -24,12 +24,15 @@ type Hooks struct {
 	// events share an id, and the second is not handled, or the producer changes the payload when it publishes an event
 	// again. See [WithCollisionDeadLetters].
 	Collision func(ctx context.Context, ev Event)
-	// Failed is called when an attempt has failed and the message will be nacked, or becomes a dead letter. The cause
+	// Failed is called when an attempt has failed, even if Watermill's Retry then repeats it. The cause
 	// may be the handler's error or panic, an event in flight elsewhere, or the database. It is not called for
 	// [ErrSkip].
 	Failed func(ctx context.Context, ev Event, err error)
-	// Retried is called before an attempt is repeated in a new transaction, with the serialization failure, deadlock or
-	// "busy" error that ended the previous transaction. That happens up to 10 times.
+	// Retried is called before the inbox repeats a transaction within one attempt, with the error that ended it. That
+	// happens up to 10 times after a deadlock, a serialization failure or a "busy" error. It also happens when a correct
+	// handler needs savepoints, another isolation level, a second connection or more time, mostly after a start.
+	// Retried is not called when a handler runs again after an outage, a failed batch or a failed attempt. For all causes,
+	// see https://github.com/watermill-inbox/inbox/blob/main/docs/how-it-works.md#why-a-handler-runs-again
 	Retried func(ctx context.Context, ev Event, err error)
 	// Dead is called when a message has become a dead letter, with the error of its last attempt. See
 	// [WithMaxAttempts].

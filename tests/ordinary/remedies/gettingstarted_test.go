@@ -2,32 +2,257 @@ package remedies_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
 	"testing"
 
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/components/requeuer"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestGettingStarted(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name:   "passing the context to a statement",
-		page:   "docs/getting-started.md",
-		quotes: []string{"`db.ExecContext`, `db.QueryContext`, `db.BeginTx`"},
-		run: func(_ *testing.T, s *shop) string {
-			s.open()
-			s.start(func(msg *message.Message) error {
-				if s.follows {
-					return s.charge(msg)
-				}
-
-				return s.write(context.Background(), string(msg.Payload))
-			})
-			s.day()
-
-			return s.summary()
-		},
+		name:    "passing the context to a statement",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"`db.ExecContext`, `db.QueryContext`, `db.BeginTx`"},
+		run:     guideStatementContext,
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
+	}, {
+		name: "giving repositories the wrapped pool",
+		page: "docs/getting-started.md",
+		quotes: []string{
+			"Check that no repository keeps `db`",
+			"more connections than messages in flight",
+		},
+		run:     guideWrappedPool,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name: "passing the context to messages",
+		page: "docs/getting-started.md",
+		quotes: []string{
+			"`message.NewMessageWithContext`",
+			"wrap each under its own name",
+		},
+		run:     guideMessageContext,
+		problem: "one message per order: false",
+		want:    "one message per order: true",
+	}, {
+		name: "letting a command processor return errors",
+		page: "docs/getting-started.md",
+		quotes: []string{
+			"Turn off a processor's `AckCommandHandlingErrors`",
+			"Build event buses and command buses on the wrapped publisher",
+			"The poison queue keeps the unwrapped `publisher`.",
+		},
+		run:     guideCommands,
+		problem: "4 effects, 0 repeated, 0 poisoned, 4 sent",
+		want:    "3 effects, 0 repeated, 1 poisoned, 3 sent",
+	}, {
+		name:    "filtering the poison queue",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"shut down by cancelling the `ctx` of `router.Run`, and add this filter"},
+		run:     guideShutdownInOutage,
+		problem: "0 effects, 0 repeated, 4 poisoned",
+		want:    "0 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "giving the requeuer its own router",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"Give Watermill's `requeuer` a router without the inbox"},
+		run:     guideRequeuer,
+		problem: "8 requeued",
+		want:    "16 requeued",
 	}})
+}
+
+// guideDay runs a day with a handler, and returns its summary.
+func guideDay(s *shop, h message.NoPublishHandlerFunc) string {
+	s.start(h)
+	s.day()
+
+	return s.summary()
+}
+
+func guideStatementContext(_ *testing.T, s *shop) string {
+	s.open()
+
+	return guideDay(s, func(msg *message.Message) error {
+		if s.follows {
+			return s.charge(msg)
+		}
+
+		return s.write(context.Background(), string(msg.Payload))
+	})
+}
+
+func guideWrappedPool(_ *testing.T, s *shop) string {
+	s.open()
+
+	repo := s.pool.DB
+	if s.follows {
+		repo = s.ib.DB()
+	}
+
+	return guideDay(s, func(msg *message.Message) error {
+		return s.pool.WriteEffect(msg.Context(), repo, string(msg.Payload))
+	})
+}
+
+func guideMessageContext(t *testing.T, s *shop) string {
+	s.open()
+
+	second := new(broker)
+	mails, err := s.ib.Publisher("mails", second)
+	require.OK(t, err)
+
+	guideDay(s, func(msg *message.Message) error {
+		out := message.NewMessage(watermill.NewUUID(), msg.Payload)
+		if s.follows {
+			out = message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload)
+		}
+
+		return errors.Join(s.events.Publish("invoices", out.CopyWithContext()), mails.Publish("mails", out))
+	})
+
+	once := s.broker.distinct("invoices") == orders && second.distinct("mails") == orders
+
+	return fmt.Sprint("one message per order: ", once)
+}
+
+type guideCommand struct{ Order int }
+
+// guideCommands has a command that always fails after its write and its event.
+func guideCommands(t *testing.T, s *shop) string {
+	s.open()
+
+	bus, err := cqrs.NewEventBusWithConfig(s.events, cqrs.EventBusConfig{
+		GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) { return "charged", nil },
+		Marshaler:            cqrs.JSONMarshaler{},
+	})
+	require.OK(t, err)
+
+	processor, err := cqrs.NewCommandProcessorWithConfig(s.router, cqrs.CommandProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) {
+			return "orders", nil
+		},
+		SubscriberConstructor: func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return s.source, nil
+		},
+		Marshaler:                cqrs.JSONMarshaler{},
+		AckCommandHandlingErrors: !s.follows,
+	})
+	require.OK(t, err)
+
+	handle := func(ctx context.Context, c *guideCommand) error {
+		err := errors.Join(s.write(ctx, strconv.Itoa(c.Order)), bus.Publish(ctx, c))
+		if c.Order == 0 {
+			return errors.New("the card is refused")
+		}
+
+		return err
+	}
+	require.OK(t, processor.AddHandlers(cqrs.NewCommandHandler("billing", handle)))
+	s.run()
+
+	commands := make([]*message.Message, wave)
+	for i := range commands {
+		commands[i], err = cqrs.JSONMarshaler{}.Marshal(guideCommand{i})
+		require.OK(t, err)
+	}
+
+	s.outage.begin()
+	s.deliver(commands...)
+	s.deliver(commands...)
+
+	return fmt.Sprintf("%s, %d sent", s.summary(), s.broker.distinct("charged"))
+}
+
+func guideShutdownInOutage(t *testing.T, s *shop) string {
+	s.open()
+
+	ctx, shutDown := context.WithCancel(t.Context())
+	defer shutDown()
+
+	if s.follows {
+		poisonQueue, err := middleware.PoisonQueueWithFilter(s.broker, "poison", func(error) bool {
+			return ctx.Err() == nil
+		})
+		require.OK(t, err)
+
+		s.middlewares[0] = poisonQueue
+	}
+
+	var arrived atomic.Int64
+
+	s.router.AddMiddleware(func(h message.HandlerFunc) message.HandlerFunc {
+		return func(msg *message.Message) ([]*message.Message, error) {
+			arrived.Add(1)
+
+			return h(msg)
+		}
+	})
+
+	s.router.AddMiddleware(s.middlewares...)
+	s.router.AddConsumerHandler("billing", "orders", s.source, s.charge)
+
+	stopped := make(chan error, 1)
+
+	go func() { stopped <- s.router.Run(ctx) }()
+
+	require.Await(t, "the router to run", s.router.Running())
+
+	plugIn := s.outage.unplug()
+	defer plugIn()
+
+	subscription, cancel := context.WithCancelCause(t.Context())
+
+	for i := range wave {
+		msg := newOrder(i)
+		msg.SetContext(subscription)
+
+		s.source <- msg
+	}
+
+	isOutage := func(line watermill.CapturedMessage) bool { return line.Fields["warning"] == "database-outage" }
+
+	require.Eventually(t, "the messages to wait", func() bool {
+		return arrived.Load() == wave && slices.ContainsFunc(s.log.Errors(), isOutage)
+	})
+	shutDown()
+	cancel(errors.New("the subscriber is closing")) // Retry returns a preset's cause instead of context.Canceled
+	require.OK(t, require.Await(t, "the router to stop", stopped))
+
+	return s.summary()
+}
+
+// guideRequeuer finds each order twice in the poison topic.
+func guideRequeuer(t *testing.T, s *shop) string {
+	s.open()
+
+	if s.follows {
+		s.middlewares = nil
+		s.router = running.NewRouter(t)
+	}
+
+	_, err := requeuer.NewRequeuer(requeuer.Config{
+		Subscriber: s.source, SubscribeTopic: "poison", Publisher: s.broker, Router: s.router,
+		GeneratePublishTopic: func(requeuer.GeneratePublishTopicParams) (string, error) { return "orders", nil },
+	}, watermill.NopLogger{})
+	require.OK(t, err)
+	s.run()
+	s.day()
+
+	return fmt.Sprint(len(s.broker.messages("orders")), " requeued")
 }

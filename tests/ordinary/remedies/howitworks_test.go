@@ -1,0 +1,95 @@
+package remedies_test
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestHowItWorks(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "avoiding a duplicate key",
+		page:    "docs/how-it-works.md",
+		quotes:  []string{"Avoid the failure, for example with `ON CONFLICT DO NOTHING`."},
+		engines: []testdb.Engine{testdb.PQ},
+		run:     guideCaughtDuplicate,
+		problem: "4 calls, 1 retried, 1 logged",
+		want:    "3 calls, 0 retried, 0 logged",
+	}, {
+		name:    "setting the isolation level",
+		page:    "docs/how-it-works.md",
+		quotes:  []string{"Set SERIALIZABLE with `WithConsumerTxOptions`."},
+		engines: []testdb.Engine{testdb.MySQL},
+		run:     guideReadWriteRead,
+		problem: "4 calls, 1 retried, 1 logged",
+		want:    "3 calls, 0 retried, 0 logged",
+	}})
+}
+
+// guideRepetitions delivers three events one after another, and counts the signs of a repetition.
+func guideRepetitions(s *shop, line string, h message.NoPublishHandlerFunc, opts ...inbox.Option) string {
+	var calls, retried atomic.Int64
+
+	hooks := inbox.Hooks{Retried: func(context.Context, inbox.Event, error) { retried.Add(1) }}
+	s.open(append(opts, inbox.WithHooks(hooks))...)
+	s.router.AddConsumerHandler("billing", "orders", s.source, func(msg *message.Message) error {
+		calls.Add(1)
+
+		return h(msg)
+	})
+	s.run()
+
+	for i := range 3 {
+		s.deliver(newOrder(i))
+	}
+
+	s.db.RequireOnce(s.t, "0", "1", "2")
+	logged := s.log.Lines(watermill.InfoLogLevel, line)
+
+	return fmt.Sprintf("%d calls, %d retried, %d logged", calls.Load(), retried.Load(), len(logged))
+}
+
+func guideCaughtDuplicate(t *testing.T, s *shop) string {
+	s.db.Exec(t, "CREATE TABLE "+s.db.Table("customers")+" (id INT PRIMARY KEY)")
+
+	insert := "INSERT INTO " + s.db.Table("customers") + " VALUES (1)"
+	if s.follows {
+		insert += " ON CONFLICT DO NOTHING"
+	}
+
+	return guideRepetitions(s, "Inbox now sets a savepoint for each statement", func(msg *message.Message) error {
+		_, _ = s.repo.ExecContext(msg.Context(), insert)
+
+		return s.charge(msg)
+	})
+}
+
+func guideReadWriteRead(_ *testing.T, s *shop) string {
+	const line = "Inbox repeats a handler and now runs it at this isolation level"
+
+	var opts []inbox.Option
+	if s.follows {
+		opts = append(opts, inbox.WithConsumerTxOptions("billing", &sql.TxOptions{Isolation: sql.LevelSerializable}))
+	}
+
+	read := func(ctx context.Context) error {
+		_, err := guideNumber(ctx, s, "SELECT count(*) FROM "+s.db.Table("effects"))
+
+		return err
+	}
+
+	return guideRepetitions(s, line, func(msg *message.Message) error {
+		return cmp.Or(read(msg.Context()), s.charge(msg), read(msg.Context()))
+	}, opts...)
+}

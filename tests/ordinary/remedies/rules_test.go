@@ -1,0 +1,168 @@
+package remedies_test
+
+import (
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/testdb"
+)
+
+func TestRulesAndLimits(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "passing an idempotency key",
+		page:    "README.md",
+		quotes:  []string{"Calls to other services repeat with the handler. Use idempotency keys."},
+		run:     guideIdempotencyKey,
+		problem: "charged once: false",
+		want:    "charged once: true",
+	}, {
+		name:    "reading a producer's id",
+		page:    "README.md",
+		quotes:  []string{"also pass `WithKnownProducers` before the first deploy"},
+		run:     guideKnownProducers,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "adding a business key",
+		page:    "README.md",
+		quotes:  []string{"Add unique business keys."},
+		run:     guideBusinessKey,
+		problem: "16 charges",
+		want:    "8 charges",
+	}, {
+		name:    "giving each service its own table",
+		page:    "docs/rules.md",
+		quotes:  []string{"its own `WithTable` in a shared database"},
+		run:     guideOwnTable,
+		problem: "8 effects, 0 repeated, 0 poisoned",
+		want:    "16 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "renaming a handler",
+		page:    "docs/rules.md",
+		quotes:  []string{"To change them, follow these steps"},
+		run:     guideRenaming,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}})
+}
+
+func guideIdempotencyKey(_ *testing.T, s *shop) string {
+	var provider sync.Map
+
+	s.open()
+	guideDay(s, func(msg *message.Message) error {
+		key := watermill.NewUUID()
+
+		if s.follows {
+			event, _ := inbox.EventFromContext(msg.Context())
+			key = inbox.KeyOf(event).String()
+		}
+
+		provider.Store(key, true)
+
+		return s.charge(msg)
+	})
+
+	return fmt.Sprint("charged once: ", guideLen(&provider) == orders)
+}
+
+// guideKnownProducers gets each MassTransit event under two transport ids.
+func guideKnownProducers(_ *testing.T, s *shop) string {
+	const envelope = `{"messageId":%q,"messageType":["urn:message:Shop:OrderPlaced"],"message":{}}`
+
+	var opts []inbox.Option
+	if s.follows {
+		opts = append(opts, inbox.WithKnownProducers())
+	}
+
+	s.open(opts...)
+	s.start(func(msg *message.Message) error { return s.write(msg.Context(), msg.Metadata.Get("order")) })
+	s.outage.begin()
+
+	for i := range orders {
+		first := message.NewMessage(watermill.NewUUID(), fmt.Appendf(nil, envelope, watermill.NewUUID()))
+		first.Metadata.Set("order", strconv.Itoa(i))
+
+		second := first.Copy()
+		second.UUID = watermill.NewUUID()
+		s.deliver(first, second)
+	}
+
+	return s.summary()
+}
+
+func guideBusinessKey(t *testing.T, s *shop) string {
+	charges := s.db.Table("charges")
+
+	column := "id INT"
+	if s.follows {
+		column += " UNIQUE"
+	}
+
+	s.db.Exec(t, "CREATE TABLE "+charges+" ("+column+")")
+
+	skip := "ON CONFLICT DO NOTHING"
+	if s.db.Engine == testdb.MySQL {
+		skip = "ON DUPLICATE KEY UPDATE id = id"
+	}
+
+	s.open()
+	guideDay(s, func(msg *message.Message) error {
+		insert := fmt.Sprintf("INSERT INTO %s VALUES (%s) %s", charges, msg.Payload, skip)
+		_, err := s.repo.ExecContext(msg.Context(), insert)
+
+		return err
+	})
+	s.day() // the same orders with new ids
+	require.Equal(t, "poisoned messages", s.broker.distinct("poison"), 0)
+
+	return fmt.Sprint(s.db.Int(t, "SELECT count(*) FROM "+charges), " charges")
+}
+
+func guideOwnTable(t *testing.T, s *shop) string {
+	s.open()
+	s.start(s.charge)
+
+	var opts []inbox.Option
+	if s.follows {
+		opts = append(opts, inbox.WithTable(s.db.Schema+".other_inbox"))
+	}
+
+	other := newShop(t, s.db, s.follows)
+	other.open(opts...)
+	other.start(func(msg *message.Message) error { return other.write(msg.Context(), "other "+string(msg.Payload)) })
+	other.deliver(s.day()...)
+
+	return s.summary()
+}
+
+func guideRenaming(t *testing.T, s *shop) string {
+	s.open()
+	s.start(s.charge)
+
+	var opts []inbox.Option
+	if s.follows {
+		opts = append(opts, inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+			ev.Consumer = "billing"
+
+			return ev, true
+		}))
+	}
+
+	next := newShop(t, s.db, s.follows)
+	next.open(opts...)
+	next.router.AddConsumerHandler("invoicing", "orders", next.source, next.charge)
+	next.run()
+	next.deliver(s.day()...)
+
+	return s.summary()
+}
