@@ -18,7 +18,8 @@ func (a *app) erase() *cobra.Command {
 after an erasure request. The events stay on record as erased, with your login
 and the reason. Unprocessed events are never handled, and redeliveries are
 skipped. The dead letters of duplicates with the same id and another payload are
-erased too. Archives and backups are not changed.
+erased too. Unpublished messages are never sent. Archives, backups and the
+recent errors in heartbeats are not changed.
 
 ` + namesHelp,
 		Args: cobra.MinimumNArgs(1),

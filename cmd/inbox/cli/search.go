@@ -20,8 +20,8 @@ search covers the payloads of unprocessed events and dead letters, the originals
 of edited events, step results, unpublished outputs, replies, and the last
 errors of events that were given up. It reads all of them, so it may take long.
 
-To change the matches, pass them on:
-  inbox search ann@example.com --json | inbox erase - --yes`,
+The text may be part of a longer one: ann@example.com finds joann@example.com.
+Check each match with inbox show KEY --payload before you change or erase it.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if q.Payload = trimLineEnd(args[0]); q.Payload == "" {

@@ -43,7 +43,7 @@ publishing has failed, or has not finished within 30 seconds. A redelivery,
 Inbox.Plugin on the consumer's router, or the subscriber of a stored message
 tries again. The list includes the copies of dead letters for WithPoisonQueue.
 
-To give the messages up, pass the events on:
+To give up all of a consumer's waiting messages, for every topic:
   inbox unpublished --consumer billing --limit 0 --json | inbox discard -`,
 		Args:    cobra.NoArgs,
 		PreRunE: checkListFlags,

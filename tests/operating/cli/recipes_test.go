@@ -66,7 +66,7 @@ var recipes = map[string]recipe{
 			return withHandler(t, db, 3)
 		},
 		told: []string{
-			"no such customer", "secret payload of e1", "1 requeued", "2 dead letters match", "1 requeued", "1 requeued", "state         processed",
+			"no such customer", "secret payload of e1", "1 requeued", "2 dead letters match", "2 requeued", "state         processed",
 		},
 	},
 	"InboxKeysBlocked": {
@@ -99,7 +99,11 @@ var recipes = map[string]recipe{
 
 			return &scene{station: s.station, key: keyOf("e1")}
 		},
-		told: []string{"wait to be published", "KEY", "to topic invoices of publisher events", "1 discarded"},
+		told: []string{"wait to be published", "KEY", "to topic invoices of publisher events"},
+		after: func(t testing.TB, s *scene) {
+			t.Helper()
+			requireHas(t, s.shell(t, "inbox discard KEY"), "1 discarded")
+		},
 	},
 	"InboxConsumerPaused": {
 		happened: func(t testing.TB, db *testdb.DB) *scene {
@@ -112,7 +116,7 @@ var recipes = map[string]recipe{
 		},
 		told: []string{"billing is paused", "resumed"},
 	},
-	"InboxUpkeepNotRunning": {happened: withOldEvent, told: []string{"Upkeep has never run", "1 purged", "0 purged"}},
+	"InboxUpkeepNotRunning": {happened: withOldEvent, told: []string{"Upkeep has never run"}},
 	"InboxUpkeepFailing": {
 		happened: func(t testing.TB, db *testdb.DB) *scene {
 			t.Helper()
@@ -142,8 +146,17 @@ var recipes = map[string]recipe{
 
 			return s
 		},
-		told: []string{"unprocessed", keyOf("e2"), "no such customer", "1 discarded"},
+		told: []string{"unprocessed", keyOf("e2"), "no such customer"},
+		after: func(t testing.TB, s *scene) {
+			t.Helper()
+			requireHas(t, s.shell(t, "inbox discard KEY"), "1 discarded")
+			requireHas(t, s.shell(t, "inbox cancel "+keyOf("e2")), "1 cancelled")
+
+			recent := "SELECT count(*) FROM " + s.Inbox() + " WHERE processed_at > now() - interval '1 hour'"
+			require.Equal(t, "events whose retention begins now", s.Int(t, recent), 2)
+		},
 	},
+	"Running an event again": {happened: withOldEvent, told: []string{"orders", "forgotten"}},
 	"The same event was handled twice": {
 		happened: withOldEvent,
 		archived: func(t testing.TB, s *scene) {
@@ -290,6 +303,8 @@ func withTwoDatabases(t testing.TB, db *testdb.DB) *scene {
 	}
 
 	s := withDeadLetters(t, openPublic(t, db.Engine, dsns[0]))
+	s.Exec(t, "CREATE TYPE status AS ENUM ('paid')") // a dump of single tables would omit the type
+	s.Exec(t, "CREATE TABLE orders AS SELECT 'paid'::status AS status")
 	s.moved = dsns[1]
 	s.broken = false
 	s.deliver(t, "e2")
@@ -315,6 +330,8 @@ func requireReplayed(t testing.TB, s *scene) {
 	s.deliver(t, "e3")
 
 	moved := newStation(t, openPublic(t, s.Engine, s.moved))
+	require.Equal(t, "moved orders", moved.Int(t, "SELECT count(*) FROM orders"), 1)
+
 	handled := make([]string, 0, 1)
 	handler := moved.ib.Middleware(func(msg *message.Message) ([]*message.Message, error) {
 		handled = append(handled, msg.UUID)
