@@ -41,7 +41,7 @@ func TestDeadLetters(t *testing.T) {
 		run: func(_ *testing.T, s *shop) string {
 			s.open()
 			skip := func(context.Context) error { return inbox.ErrSkip }
-			s.startWithShortLease(s.refusingOrderZero(skip), inbox.WithoutOrder())
+			s.startRetried(s.refusingOrderZero(skip), inbox.WithoutOrder())
 			s.day()
 
 			return s.summaryAfterRetries()
@@ -174,7 +174,7 @@ func TestDeadLetters(t *testing.T) {
 			postpone := func(ctx context.Context) error { return inbox.RetryAfter(ctx, time.Hour, errOrderZero) }
 
 			s.open()
-			s.startWithShortLease(s.refusingOrderZero(postpone), inbox.WithoutOrder())
+			s.startRetried(s.refusingOrderZero(postpone), inbox.WithoutOrder())
 			all := s.day()
 			require.Eventually(t, "one waiting event", func() bool { return len(testdb.Unfinished(t, s.ib)) == 1 })
 
@@ -337,7 +337,7 @@ func TestDeadLetters(t *testing.T) {
 		run: func(t *testing.T, s *shop) string {
 			s.open()
 			require.OK(t, s.ib.Pause(t.Context(), "billing"))
-			s.startWithShortLease(s.charge, inbox.WithoutOrder())
+			s.startRetried(s.charge, inbox.WithoutOrder())
 			s.day()
 			require.Equal(t, "waiting events", len(testdb.Unfinished(t, s.ib)), orders)
 			require.OK(t, s.ib.Resume(t.Context(), "billing"))
@@ -358,7 +358,7 @@ func TestDeadLetters(t *testing.T) {
 			}
 
 			s.open()
-			s.startWithShortLease(calls.charge, opts...)
+			s.startRetried(calls.charge, opts...)
 			s.day()
 
 			return calls.summary()
@@ -373,7 +373,7 @@ func TestDeadLetters(t *testing.T) {
 			calls := &callsByKey{shop: s, keyOf: func(*message.Message) string { return "all" }}
 
 			s.open()
-			s.startWithShortLease(calls.charge, inbox.WithStoreOnFailure(), inbox.WithOrderingKey(calls.keyOf))
+			s.startRetried(calls.charge, inbox.WithStoreOnFailure(), inbox.WithOrderingKey(calls.keyOf))
 			s.day()
 
 			return calls.summary()
@@ -416,7 +416,7 @@ func (s *shop) dayWithDeadLetter(refuse func(context.Context) error, opts ...inb
 
 	s.expected = deadLetterLines
 	s.open()
-	s.startWithShortLease(s.refusingOrderZero(refuse), opts...)
+	s.startRetried(s.refusingOrderZero(refuse), opts...)
 	s.deliver(all[:wave]...)
 	letter := testdb.AwaitDead(s.t, s.ib, 1)[0]
 	require.Eventually(s.t, "the poison copy", func() bool { return s.broker.distinct("poison") == 1 })

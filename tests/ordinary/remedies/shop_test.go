@@ -121,6 +121,7 @@ func (s *shop) retryOptions(more ...inbox.SubscriberOption) []inbox.SubscriberOp
 	return append([]inbox.SubscriberOption{
 		inbox.WithPoisonQueue(s.events, "poison"),
 		inbox.WithMaxAttempts(5),
+		inbox.WithLease(shortRemedyLease),
 		inbox.WithBackoff(time.Millisecond, 20*time.Millisecond),
 	}, more...)
 }

@@ -170,7 +170,7 @@ func TestStoreThenProcess(t *testing.T) {
 			delay.Message(reminder, delay.For(24*time.Hour))
 
 			s.open()
-			s.startWithShortLease(s.charge, inbox.WithoutOrder())
+			s.startRetried(s.charge, inbox.WithoutOrder())
 			s.deliver(reminder)
 			s.day()
 			require.Eventually(t, "one waiting event", func() bool { return len(testdb.Unfinished(t, s.ib)) == 1 })
@@ -204,7 +204,7 @@ func TestStoreThenProcess(t *testing.T) {
 			if s.follows {
 				between := newShop(t, s.db, true)
 				between.open()
-				stop = between.startWithShortLease(between.charge, inbox.WithoutOrder())
+				stop = between.startRetried(between.charge, inbox.WithoutOrder())
 				s.db.AwaitEmptyQueue(t)
 				stop()
 			}
@@ -229,12 +229,6 @@ func TestStoreThenProcess(t *testing.T) {
 // shortRemedyLease limits the wait for a message whose lease was taken just as the outage began.
 const shortRemedyLease = 5 * time.Second
 
-func (s *shop) startWithShortLease(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) (stop func()) {
-	s.t.Helper()
-
-	return s.startRetried(h, append(opts, inbox.WithLease(shortRemedyLease))...)
-}
-
 // openForSlowHandler is open with the router of docs/store-then-process.md.
 func (s *shop) openForSlowHandler() {
 	s.t.Helper()
@@ -248,7 +242,7 @@ func (s *shop) openForSlowHandler() {
 func (s *shop) addSlowHandler(h message.NoPublishHandlerFunc, opts ...inbox.SubscriberOption) *message.Handler {
 	s.t.Helper()
 
-	opts = append(s.retryOptions(inbox.WithLease(shortRemedyLease)), opts...)
+	opts = append(s.retryOptions(), opts...)
 	sub, err := s.ib.Subscriber("billing", s.source, opts...)
 	require.OK(s.t, err)
 
