@@ -16,7 +16,7 @@ import (
 
 // Import records events as processed without handling them, for migrating from another inbox. It returns how many were
 // new. Events that are already recorded remain unchanged, including stored messages and dead letters. The retention of
-// an imported event starts now.
+// an imported event starts now. Import only finished events, because every imported event is skipped.
 //
 // Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used only
 // with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or [ErrNoEventID], and so

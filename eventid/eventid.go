@@ -2,6 +2,8 @@
 //
 //	inbox.WithEventID(eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id"))
 //
+// These options replace the default for all handlers of an inbox, so the extractors must cover every producer.
+//
 // An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it is a
 // JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
 package eventid

@@ -27,6 +27,9 @@
 // whether they are instances of the same service. RabbitMQ confirms and drops messages that are published before a
 // queue exists; call SubscribeInitialize to create the queue in advance.
 //
+// To notice a deleted exchange, the user needs the configure permission on it in RabbitMQ 4.2.6, and any permission on
+// it in later versions.
+//
 // # Ordering
 //
 // Messages are unordered by default. With [WithOrderingKey], messages with the same key are handled sequentially.
@@ -89,6 +92,6 @@
 // # Dead letters
 //
 // RabbitMQ keeps the message-id and the headers of a dead-lettered message, but the message arrives under a different
-// topic. The inbox therefore treats it as a new event, unless the event names its source. Set inbox.WithSource if dead
-// letters that were handled before must be recognised as duplicates.
+// topic. The inbox therefore treats it as a new event, unless the event names its source. Move dead letters back to
+// their original queue instead of consuming them under that topic.
 package amqp

@@ -190,7 +190,7 @@ func (q queue) weaknesses(ordered, serverHasDefaultLimit bool) []string {
 
 	if limit := q.dropsAfter(serverHasDefaultLimit); limit != noLimit {
 		found = append(found, fmt.Sprintf("its delivery limit drops a message after %d redeliveries, unless a policy sets "+
-			"delivery-limit or dead-letter-exchange", limit))
+			"dead-letter-exchange; a delivery-limit policy can raise only the server's default", limit))
 	}
 
 	if !q.durable {

@@ -94,7 +94,8 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 	}
 
 	if err := cmp.Or(checkMaxDeliver(former), checkTakeover(info.Config, former, topic)); err != nil {
-		return nil, fmt.Errorf("%w; or create the push consumer %q with a deliver group, the filter %q and the start sequence %d",
+		return nil, fmt.Errorf("%w; or create the push consumer %q with explicit acks, a deliver group, "+
+			"a deliver subject from NewInbox() of nats.go, the filter %q and the start sequence %d",
 			err, s.consumerName(topic), topic, ackFloorOf(former)+1)
 	}
 

@@ -133,10 +133,10 @@ var (
 var (
 	_ = failure("rabbitmq-weak-queue",
 		"Using an existing queue that weakens a guarantee",
-		"set a policy, or stop the producers, then drain and delete the queue so that the preset creates its own")
+		"stop the producers, then drain and delete the queue so that the preset creates its own")
 	_ = failure("rabbitmq-delivery-limit",
 		"RabbitMQ drops a failing message now, unless the queue has a higher delivery limit or a dead-letter exchange",
-		"republish the message, and set a policy")
+		"republish the message, and move to a queue that the preset creates")
 	_ = failure("rabbitmq-requeued",
 		"Requeuing a failing message, which a quorum queue may reorder or drop",
 		"fix the handler, and use NewDurableSubscriber or set x-delivery-limit in Config.Queue.Arguments")
@@ -187,7 +187,7 @@ var (
 		"edit the consumer")
 	_ = failure("nats-shared-order",
 		"The subscriber cannot become the only active instance, so WithOrderingKey keeps the order only while one instance runs",
-		"allow its user to update the consumer (CONSUMER.CREATE), and use a generated deliver subject")
+		"allow its user to update the consumer (CONSUMER.CREATE), and use a deliver subject from NewInbox()")
 	_ = failure("nats-missed-deliveries",
 		"The subscriber missed some deliveries, so WithOrderingKey cannot keep their order",
 		"run one instance at a time")

@@ -104,7 +104,8 @@ func findIDColumn(header []string, name string) (int, error) {
 
 	i := slices.IndexFunc(header, isID)
 	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || name == "" && mayBeRowID(header, i)) {
-		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column", header)
+		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column; "+
+			"that imports all rows, unless you select the consumer's finished events with --where COLUMN=VALUE", header)
 	}
 
 	return i, nil
@@ -224,7 +225,8 @@ func (r *idReader) checkRow(cells []string) error {
 
 	switch {
 	case r.header == nil && (surplus || strings.ContainsAny(cells[0], delimiters+" ")):
-		return errors.New("this is not a single id: put a header such as event_id above the ids (inbox import also takes --column)")
+		return errors.New("this is not a single id: put a header such as event_id above the ids " +
+			"(inbox import also takes --column, and --where to select the finished events)")
 	case surplus || len(cells) <= r.column:
 		return fmt.Errorf("the row has %d cells, but the header has %d", len(cells), len(r.header))
 	}

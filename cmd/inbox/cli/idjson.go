@@ -55,7 +55,8 @@ func (r *idReader) readObject(objects *json.Decoder) error {
 		case err != nil:
 			return err
 		case column < 0:
-			return fmt.Errorf("the id is empty or not among the fields %q (inbox import takes --column)", names)
+			return fmt.Errorf("the id is empty or not among the fields %q "+
+				"(inbox import takes --column, and --where to select the finished events)", names)
 		case r.header != nil && r.selects != nil: // an omitted field may mean that the event is unfinished
 			return fmt.Errorf("it has the fields %q, but the first object has %q", names, r.header)
 		}

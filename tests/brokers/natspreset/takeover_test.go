@@ -5,6 +5,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmnats "github.com/ThreeDotsLabs/watermill-nats/v2/pkg/nats"
+	"github.com/ThreeDotsLabs/watermill/message"
 	natsgo "github.com/nats-io/nats.go"
 
 	"github.com/watermill-inbox/inbox/brokers/nats"
@@ -82,6 +83,7 @@ func TestADurableThatCannotBeAdoptedIsRefusedWithAWayOut(t *testing.T) {
 	v := s.newService(s.url)
 	_, err := v.Subscribe(t.Context(), s.topic)
 	require.ErrorNames(t, err, `consumer "billing"`, s.stream+".>", s.presetConsumer(), "start sequence 21")
+	require.ErrorNames(t, err, "explicit acks", "NewInbox()")
 
 	_, err = s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
 		Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
@@ -209,4 +211,35 @@ func TestAGroupedConsumerThatNobodyReadsIsNotAwaitedForEver(t *testing.T) {
 	v.handle("new")
 	v.awaitLog(watermill.InfoLogLevel, "stops waiting")
 	v.requireNoErrors()
+}
+
+// The consumer is that of "Existing durables" in docs/brokers.md.
+func TestAHandMadeConsumerKeepsTheOrderAcrossInstances(t *testing.T) {
+	t.Parallel()
+
+	s := newScene(t)
+	s.addStream(natsgo.StreamConfig{})
+	s.publish("handled by the old version")
+
+	_, err := s.js.AddConsumer(s.stream, &natsgo.ConsumerConfig{
+		Durable: s.presetConsumer(), DeliverGroup: "billing", DeliverSubject: natsgo.NewInbox(), FilterSubject: s.topic,
+		DeliverPolicy: natsgo.DeliverByStartSequencePolicy, OptStartSeq: 2, AckPolicy: natsgo.AckExplicitPolicy,
+	})
+	require.OK(t, err)
+
+	oneKey := nats.WithOrderingKey(func(*message.Message) string { return "all" })
+	active := s.start(oneKey)
+	s.publish("first")
+	active.handle("first")
+
+	standby := s.start(oneKey)
+	events := running.Numbered("new-%d", 40)
+	s.publish(events...)
+
+	for _, event := range events {
+		active.handle(event)
+	}
+
+	active.requireNoErrors()
+	standby.requireNoErrors()
 }

@@ -227,3 +227,19 @@ func TestImport_compares_with_the_service(t *testing.T) {
 		requireLine(t, warning, "warning", "unchecked")
 	})
 }
+
+func TestTheAdviceForAnUnclearColumnLeavesFailedEventsOut(t *testing.T) {
+	t.Parallel()
+
+	testdb.ForEach(t, []testdb.Engine{testdb.SQLite}, "import", func(t *testing.T, db *testdb.DB) {
+		const failed = "1d2e6679-7425-40de-944b-e07fc1f900bb"
+
+		s := startImportTarget(t, db, nil)
+		file := writeFile(t, "id,event_id,status\n1,"+importedUUID+",done\n2,"+failed+",failed\n")
+
+		s.refuses(t, usage, importing(file), "--column", "--where")
+		s.run(t, done, importing(file, "--column=event_id", "--where=status=done")...)
+		require.Equal(t, "the finished event is skipped", s.skips(t, importedUUID), true)
+		require.Equal(t, "the failed event is skipped", s.skips(t, failed), false)
+	})
+}
