@@ -89,7 +89,8 @@ func EventFromContext(ctx context.Context) (Event, bool) {
 // neither its cancellation nor the transaction. A panic is logged, and the other functions are still called. A function
 // is dropped if the attempt, or the [InTx] in which it was registered, is rolled back.
 //
-// AfterCommit returns false, and registers nothing, if fn is nil or ctx is not the context of a running handler.
+// AfterCommit returns false, and registers nothing, if fn is nil or ctx has no open transaction of the inbox. Under
+// [Inbox.Subscriber] without the middleware, call it inside [InTx].
 func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 	member := openTx(ctx)
 

@@ -212,7 +212,7 @@ func TestDeadLetters(t *testing.T) {
 	}, {
 		name:   "wrapping the handler in a middleware that writes",
 		page:   "docs/dead-letters.md",
-		quotes: []string{"wrap the handler function in it"},
+		quotes: []string{"skip it too, and wrap the handler function in it"},
 		run: func(_ *testing.T, s *shop) string {
 			audit := func(h message.HandlerFunc) message.HandlerFunc {
 				return func(msg *message.Message) ([]*message.Message, error) {
@@ -226,11 +226,11 @@ func TestDeadLetters(t *testing.T) {
 
 			s.open()
 			s.skipRetryingMiddlewares()
+			s.addRetriedBilling(fixture.WithoutOutputs(audit(message.PassthroughHandler)))
 
 			if s.follows {
-				s.addRetriedBilling(fixture.WithoutOutputs(audit(message.PassthroughHandler)))
+				s.middlewares = append(s.middlewares, fixture.PlainOnly(audit))
 			} else {
-				s.addRetriedBilling(fixture.WithoutOutputs(message.PassthroughHandler))
 				s.middlewares = append(s.middlewares, audit)
 			}
 

@@ -24,13 +24,25 @@ func TestGettingStartedChanges(t *testing.T) {
 	t.Parallel()
 
 	follow(t, []remedy{{
-		name: "locking the parent row",
-		page: "docs/getting-started.md",
-		quotes: []string{
-			"lock the parent row in each handler's first statement",
-			"needs no such lock",
+		name:   "locking the parent row at REPEATABLE READ",
+		page:   "docs/getting-started.md",
+		quotes: []string{"UPDATE orders SET done = done"},
+		run: func(t *testing.T, s *shop) string {
+			if s.db.Engine == testdb.SQLite { // has only one level
+				return guideWriteSkew(t, s)
+			}
+
+			s.expected = []string{"persistent-conflicts"}
+			level := &sql.TxOptions{Isolation: sql.LevelRepeatableRead}
+
+			return guideWriteSkew(t, s, inbox.WithConsumerTxOptions("billing", level))
 		},
-		run:     guideWriteSkew,
+		want: "2 of the first 2 complete",
+	}, {
+		name:    "locking the parent row",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"update the parent row in each handler's first statement"},
+		run:     func(t *testing.T, s *shop) string { return guideWriteSkew(t, s) },
 		problem: "0 of the first 2 complete",
 		want:    "2 of the first 2 complete",
 	}, {
@@ -45,7 +57,7 @@ func TestGettingStartedChanges(t *testing.T) {
 		page: "docs/getting-started.md",
 		quotes: []string{
 			"Change it in `AfterCommit`.",
-			"must then call `fn` itself",
+			"so call `fn` yourself",
 		},
 		run:     guideCounter,
 		problem: "correct: false",
@@ -60,7 +72,7 @@ func TestGettingStartedChanges(t *testing.T) {
 	}, {
 		name:    "replacing a mutex",
 		page:    "docs/getting-started.md",
-		quotes:  []string{"Make every writer lock the row instead; on SQLite, with an `UPDATE`."},
+		quotes:  []string{"Make every writer lock the row with an `UPDATE` instead."},
 		run:     guideMutex,
 		problem: "lost updates: true",
 		want:    "lost updates: false",
@@ -130,7 +142,7 @@ func guideOverlap(s *shop) func(msg *message.Message) {
 }
 
 // guideWriteSkew has four orders with two parts each.
-func guideWriteSkew(t *testing.T, s *shop) string {
+func guideWriteSkew(t *testing.T, s *shop, opts ...inbox.Option) string {
 	parents := s.db.Table("parents")
 	parts := s.db.Table("parts")
 
@@ -142,17 +154,16 @@ func guideWriteSkew(t *testing.T, s *shop) string {
 	s.db.Exec(t, "CREATE TABLE "+parents+" (id INT PRIMARY KEY, done INT)")
 	s.db.Exec(t, "CREATE TABLE "+parts+" (parent INT, FOREIGN KEY (parent) REFERENCES "+referenced+" (id))")
 	s.db.Exec(t, "INSERT INTO "+parents+" VALUES (0, 0), (1, 0), (2, 0), (3, 0)")
-	s.open()
+	s.open(opts...)
 
-	s.expected = []string{"serializable-handler"}
 	overlap := guideOverlap(s)
 
 	guideDay(s, func(msg *message.Message) error {
 		ctx := msg.Context()
 		id := strconv.Itoa(numberOf(msg) / 2)
 
-		if s.follows && s.db.Engine != testdb.SQLite {
-			if _, err := guideNumber(ctx, s, "SELECT id FROM "+parents+" WHERE id = "+id+" FOR UPDATE"); err != nil {
+		if s.follows {
+			if _, err := s.repo.ExecContext(ctx, "UPDATE "+parents+" SET done = done WHERE id = "+id); err != nil {
 				return err
 			}
 		}
@@ -261,10 +272,7 @@ func guideMutex(t *testing.T, s *shop) string {
 	s.db.Exec(t, "INSERT INTO "+accounts+" VALUES (1)")
 	s.open()
 
-	lock := "SELECT id FROM " + accounts + " WHERE id = 1 FOR UPDATE"
-	if s.db.Engine == testdb.SQLite {
-		lock = "UPDATE " + accounts + " SET id = id WHERE id = 1"
-	}
+	lock := "UPDATE " + accounts + " SET id = id WHERE id = 1"
 
 	var mu sync.Mutex
 

@@ -78,6 +78,7 @@ func TestOrder(t *testing.T) {
 		page: "docs/order.md",
 		quotes: []string{
 			"Pass both options, as above.",
+			"skip `PoisonQueue`",
 			"stays blocked until you requeue or discard the dead letter",
 		},
 		run: func(t *testing.T, s *shop) string {

@@ -75,7 +75,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "giving the middleware to a handler without InTx",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"add `ib.Middleware` to those handlers that write without `InTx`"},
+		quotes: []string{"add `ib.Middleware` to handlers that write"},
 		run: func(_ *testing.T, s *shop) string {
 			s.openForSlowHandler()
 
@@ -91,6 +91,30 @@ func TestStoreThenProcess(t *testing.T) {
 		},
 		problem: "8 effects, 8 repeated, 0 poisoned",
 		want:    allOnce,
+	}, {
+		name:   "giving the middleware to a handler that only publishes",
+		page:   "docs/store-then-process.md",
+		quotes: []string{"publish or return messages outside `InTx`"},
+		run: func(t *testing.T, s *shop) string {
+			s.openForSlowHandler()
+
+			handler := s.addSlowHandler(s.troubled(func(msg *message.Message) error {
+				receipt := message.NewMessageWithContext(msg.Context(), watermill.NewUUID(), msg.Payload)
+
+				return s.events.Publish("receipts", receipt)
+			}))
+			if s.follows {
+				handler.AddMiddleware(s.ib.Middleware)
+			}
+
+			s.run()
+			s.storedDay()
+			require.Eventually(t, "the receipts", func() bool { return s.broker.distinct("receipts") >= orders })
+
+			return fmt.Sprint("extra receipts: ", s.broker.distinct("receipts") > orders)
+		},
+		problem: "extra receipts: true",
+		want:    "extra receipts: false",
 	}, {
 		name:   "skipping a stored event",
 		page:   "docs/store-then-process.md",
@@ -139,7 +163,7 @@ func TestStoreThenProcess(t *testing.T) {
 	}, {
 		name:   "limiting an attempt",
 		page:   "docs/store-then-process.md",
-		quotes: []string{"`WithHandlerTimeout` limits each attempt"},
+		quotes: []string{"`WithHandlerTimeout` limits each attempt", "Replace `Timeout` with"},
 		run: func(_ *testing.T, s *shop) string {
 			var hung atomic.Bool
 
