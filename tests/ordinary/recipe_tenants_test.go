@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
 
 	"github.com/watermill-inbox/inbox"
 )
@@ -14,11 +16,11 @@ func runTenants(ctx context.Context, router *message.Router, inboxes map[string]
 	router.AddMiddleware(inbox.Pick(func(msg *message.Message) (*inbox.Inbox, error) {
 		ib, ok := inboxes[msg.Metadata["tenant"]]
 		if !ok {
-			return nil, errors.New("no such tenant") // nacks the message
+			return nil, errors.New("no such tenant")
 		}
 
 		return ib, nil
-	}))
+	}), middleware.Timeout(30*time.Second))
 
 	var upkeep sync.WaitGroup
 	defer upkeep.Wait()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -158,6 +159,11 @@ func sendReservations(t *testing.T, s *shop, ackErrors bool) string {
 
 	s.open()
 	desk := newReservationDesk(t, s, ackErrors)
+
+	if s.follows {
+		s.middlewares = slices.Insert(s.middlewares, 2, s.ib.Middleware) // as in docs/dead-letters.md
+	}
+
 	s.run()
 
 	replies := 1
