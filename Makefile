@@ -1,4 +1,4 @@
-# The everyday targets; occasional.mk has the others, and `make help` lists both.
+# The everyday targets; .ci/occasional.mk has the others, and `make help` lists both.
 #
 # `make test` needs only Go. `test_full`, `bench` and `up` also need a JDK 17 and Maven (for Apache
 # Kafka), and install PostgreSQL, MariaDB, RabbitMQ, NATS and Redis from Debian's packages where they are missing.
@@ -118,4 +118,4 @@ $(LINT):
 $(SERVERS) $(REPORT): # always: go's cache knows better than make what is up to date
 	@$(SETTINGS) go build -o $@ ./tests/cmd/$(@F)
 
-include occasional.mk
+include .ci/occasional.mk

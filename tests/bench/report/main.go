@@ -1,4 +1,4 @@
-// Report makes the tables and charts of docs/performance.md from bench/results.json.
+// Report makes the tables and charts of docs/performance.md from tests/bench/results.json.
 //
 //	go run ./bench/report
 package main
@@ -36,7 +36,7 @@ var section = regexp.MustCompile(`(?s)(<!-- (\w+) of (\w+) -->\n).*?(<!-- end --
 
 // publish returns the generated files, by path.
 func publish(root string) (map[string][]byte, error) {
-	measured, err := results.Read(filepath.Join(root, "bench", "results.json"))
+	measured, err := results.Read(filepath.Join(root, "tests", "bench", "results.json"))
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func publish(root string) (map[string][]byte, error) {
 			err = g.err
 
 			for name, chart := range g.charts {
-				files[filepath.Join(root, "bench", name)] = chart
+				files[filepath.Join(root, "docs", name)] = chart
 			}
 
 			return fmt.Appendf(nil, "%s\n%s\n%s", parts[1], text, parts[4])

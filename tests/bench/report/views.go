@@ -141,7 +141,7 @@ func (g *group) picture(title, file string, svg []byte) string {
 
 	g.charts[file] = svg
 
-	return fmt.Sprintf("\n![%s](../bench/%s)\n", title, file)
+	return fmt.Sprintf("\n![%s](%s)\n", title, file)
 }
 
 // short returns a number with two significant digits, or as an integer if it has more digits before the point.

@@ -1,4 +1,4 @@
-// Package results reads and writes bench/results.json, which has the results of the bench.
+// Package results reads and writes tests/bench/results.json, which has the results of the bench.
 package results
 
 import (

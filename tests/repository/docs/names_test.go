@@ -19,7 +19,7 @@ func TestOptionsErrorsAndMethodsExist(t *testing.T) {
 
 	exported := exportedNames(t)
 
-	for _, p := range append(readChapters(t), readPages(t, "DESIGN.md")...) {
+	for _, p := range append(readChapters(t), readPages(t, "docs/dev/design.md")...) {
 		for name, where := range mentionedNames(p) {
 			if !exported[name] {
 				t.Errorf("%s: the library has no %s", where, name)
@@ -89,10 +89,10 @@ func TestTargetsOfMakeExist(t *testing.T) {
 	makefile, err := os.ReadFile(filepath.Join(root, "Makefile"))
 	require.OK(t, err)
 
-	included, err := os.ReadFile(filepath.Join(root, "occasional.mk"))
+	included, err := os.ReadFile(filepath.Join(root, ".ci/occasional.mk"))
 	require.OK(t, err)
 
-	for _, p := range readPages(t, "README.md", "docs/*.md", "AGENTS.md", "CONTRIBUTING.md") {
+	for _, p := range readPages(t, "README.md", "docs/*.md", "AGENTS.md", ".github/*.md", "tests/README.md") {
 		report(t, missingTargets(p, string(makefile)+string(included)))
 	}
 }

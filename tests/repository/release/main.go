@@ -4,7 +4,7 @@
 //	release check             fail if the pins are out of date
 //	release tag v0.1.0        commit and tag a release of all modules
 //
-// RELEASING.md explains when to run each command.
+// docs/dev/releasing.md explains when to run each command.
 package main
 
 import (

@@ -90,7 +90,7 @@ func checkPins(top string) error {
 	}
 
 	if err := errors.Join(problems...); err != nil {
-		return fmt.Errorf("the pins are out of date; run `make pin` on main (see RELEASING.md):\n%w", err)
+		return fmt.Errorf("the pins are out of date; run `make pin` on main (see docs/dev/releasing.md):\n%w", err)
 	}
 
 	return nil

@@ -129,15 +129,15 @@ chaos: ## Inject faults into services, brokers and the database for DURATION (de
 	@cd tests && go run ./endurance -chaos -duration $(or $(DURATION),10m) $(ARGS)
 
 .PHONY: bench_figures
-bench_figures: ## Measure all figures of docs/performance.md into bench/results.json; 8 minutes on an otherwise idle machine
-	@go build -o bin/bench ./tests/bench && rm -f bench/results.json
-	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
-	@bin/bench -json bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
-	@bin/bench -json bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
-	@bin/bench -json bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
+bench_figures: ## Measure all figures of docs/performance.md into tests/bench/results.json; 8 minutes on an otherwise idle machine
+	@go build -o bin/bench ./tests/bench && rm -f tests/bench/results.json
+	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 800ms -drivers pgx,mysql -group adoption,ordering
+	@bin/bench -json tests/bench/results.json -rtt 1ms -rounds 3 -duration 500ms -drivers pgx,mysql -group batching
+	@bin/bench -json tests/bench/results.json -rtt 0s,1ms -rounds 3 -duration 400ms -group pipeline
+	@bin/bench -json tests/bench/results.json -rounds 3 -drivers pgx -brokers kafka -width 1 -group many
 
 .PHONY: bench_report
-bench_report: ## Generate the tables and the chart of docs/performance.md from bench/results.json
+bench_report: ## Generate the tables and the chart of docs/performance.md from tests/bench/results.json
 	@cd tests && go run ./bench/report
 
 .PHONY: docs_options
@@ -156,7 +156,7 @@ tidy: ## Tidy every go.mod
 		.ci/standalone --save $$module go mod tidy || exit 1; done
 
 .PHONY: pin
-pin: ## Make the published modules and the folders in EXAMPLES require HEAD, which must be on main, and commit that; see RELEASING.md
+pin: ## Make the published modules and the folders in EXAMPLES require HEAD, which must be on main, and commit that; see docs/dev/releasing.md
 	@go run ./tests/repository/release pin $(EXAMPLES)
 
 .PHONY: check_pins
@@ -164,7 +164,7 @@ check_pins: ## Fail if a module requires an outdated or unknown commit of anothe
 	@$(SETTINGS) go run ./tests/repository/release check
 
 .PHONY: release
-release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pushing it; see RELEASING.md
+release: ## Commit and tag VERSION, such as v0.1.0, of every module, without pushing it; see docs/dev/releasing.md
 	@go run ./tests/repository/release tag "$(VERSION)"
 
 # Packages instead of calls: that is stricter, and takes a second for a module instead of minutes. The database is also a Go

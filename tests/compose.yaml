@@ -1,4 +1,4 @@
-# Test servers for machines without Debian's packages; see CONTRIBUTING.md. CI does not run this file.
+# Test servers for machines without Debian's packages; see README.md. CI does not run this file.
 # The settings mirror tests/internal/servers. The servers have no real passwords, so keep their ports on loopback.
 name: inbox-tests
 
