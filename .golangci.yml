@@ -91,7 +91,7 @@ linters:
         linters: [gosec, noctx]
       - path: (_test\.go|^tests/|^_examples/)
         linters: [depguard, forbidigo]
-      # The library's tricks: each file, what it does, and what happens if its run-time check fails. See CONTRIBUTING.md.
+      # The library's tricks: each file, what it does, and what happens if its run-time check fails.
       # Recognises drivers without importing them; an unknown driver gets a warning.
       - {path: ^internal/store/driver\.go$, text: reflection is allowed}
       # Reads the transaction's status and calls pgx; otherwise warns, or sends extra statements.

@@ -5,6 +5,8 @@
 // the number of slots and the batch size, and budget.go divides the connection pool among the handlers.
 //
 // Batches.mu guards the queue, the scheduler and the progress of each batch.
+//
+// All user code in a batch must run inside withinLockTimeout.
 package batch
 
 import (

@@ -1,5 +1,7 @@
 // Package claims has the ways to claim an event that only optional features need: under the lease of a stored message, unless an
 // ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses [process.Insert] instead.
+//
+// On MySQL, no handler may run in a transaction that has read the steps, see former.go.
 package claims
 
 import (

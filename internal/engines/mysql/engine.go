@@ -1,4 +1,8 @@
 // Package mysql keeps the inbox in MariaDB, MySQL or Vitess. It has all SQL that the inbox sends there.
+//
+// A statement in a handler's transaction needs a twin in sharded.go. A routed statement may name a new column only in
+// an INSERT's column list, because vtgate's copy of the schema lags. Errors, not row counts, decide a claim, because
+// the counts depend on the driver's settings.
 package mysql
 
 import (

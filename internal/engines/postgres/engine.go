@@ -1,4 +1,7 @@
 // Package postgres keeps the inbox in PostgreSQL. It has all SQL that the inbox sends there.
+//
+// Queries on stored messages must not depend on the planner's statistics, so they use ANY or scalar subqueries instead
+// of joins and EXISTS. TestLookups counts the rows that they read.
 package postgres
 
 import (

@@ -3,6 +3,9 @@
 // from the broker does not pass this package.
 //
 // A stored message is due when a worker may lease it. Its seq is its position in the order of storing.
+//
+// Every write to a stored message is fenced by its lease, in the same statement or under a lock that has checked it,
+// and uses the database's clock. Change tests/storing/leasemodel together with this protocol.
 package queue
 
 import (

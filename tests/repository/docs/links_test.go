@@ -201,3 +201,18 @@ func TestModulesPageListsEveryPackage(t *testing.T) {
 		}
 	}
 }
+
+func TestTheIndexNamesEachPageByItsTitle(t *testing.T) {
+	t.Parallel()
+
+	index := strings.ToLower(string(readPages(t, "docs/README.md")[0].source))
+
+	for _, p := range readPages(t, "docs/[a-z]*.md") {
+		each(p, func(h *ast.Heading) {
+			link := fmt.Sprintf("[%s](%s)", p.text(h), strings.TrimPrefix(p.path, "docs/"))
+			if h.Level == 1 && !strings.Contains(index, strings.ToLower(link)) {
+				t.Errorf("the index lacks the link %s", link)
+			}
+		})
+	}
+}
