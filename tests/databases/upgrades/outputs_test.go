@@ -254,7 +254,25 @@ func TestMigration9(t *testing.T) {
 		script, _, _ = strings.Cut(script, ";\n```")
 
 		// A concurrent build would wait for the transactions of all other tests.
-		db.Exec(t, strings.NewReplacer("inbox_outputs", db.Table("inbox_outputs"), "CONCURRENTLY", "").Replace(script))
+		script = strings.NewReplacer("inbox_outputs", db.Table("inbox_outputs"), "CONCURRENTLY", "").Replace(script)
+
+		// The script must give up behind a long transaction, because all handlers queue behind its lock request.
+		long := lockLikeADump(t, db, "inbox_outputs")
+		prepared := make(chan error, 1)
+		prepare := func() error {
+			_, err := db.ExecContext(t.Context(), script)
+
+			return err
+		}
+
+		go func() { prepared <- prepare() }()
+
+		require.Equal(t, "the script has failed", require.Await(t, "the script", prepared) != nil, true)
+		require.OK(t, long.Rollback())
+		require.Eventually(t, "the script succeeds", func() bool { return prepare() == nil })
+
+		db.Exec(t, "DROP INDEX IF EXISTS "+db.Table("inbox_waiting"))
+		require.Eventually(t, "the script can be repeated", func() bool { return prepare() == nil })
 
 		dump := lockLikeADump(t, db, "inbox_outputs")
 		require.OK(t, require.Await(t, "the migration", migrateFrom(t, db, 8)))

@@ -15,6 +15,7 @@ import (
 	"github.com/sony/gobreaker"
 
 	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/eventid"
 	"github.com/watermill-inbox/inbox/tests/internal/fixture"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
 	"github.com/watermill-inbox/inbox/tests/internal/running"
@@ -31,6 +32,20 @@ func TestWarnings(t *testing.T) {
 		run:     ignoreOneOrdersError,
 		problem: allOnce,
 		want:    "7 effects, 0 repeated, 0 poisoned",
+	}, {
+		name:    "replacing Deduplicator",
+		page:    "docs/warnings.md",
+		quotes:  []string{"It compares payloads by default, so first make producers"},
+		run:     resendOrdersUnderNewUUIDs,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "an id function for one producer",
+		page:    "docs/warnings.md",
+		quotes:  []string{"its first function must return the ids in use, such as `msg.UUID`"},
+		run:     addProducerWithoutUUIDs,
+		problem: "1 effects, 0 repeated, 1 poisoned",
+		want:    "2 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "a new id for a copy",
 		page:    "docs/warnings.md",
@@ -86,6 +101,44 @@ func ignoreOneOrdersError(_ *testing.T, s *shop) string {
 		return err
 	})
 	s.day()
+
+	return s.summary()
+}
+
+func resendOrdersUnderNewUUIDs(_ *testing.T, s *shop) string {
+	s.open()
+	s.start(s.charge)
+
+	for _, order := range s.day() {
+		if s.follows {
+			order.Metadata.Set("event_id", order.UUID)
+		}
+
+		order.UUID = watermill.NewUUID()
+		s.deliver(order)
+	}
+
+	return s.summary()
+}
+
+func addProducerWithoutUUIDs(_ *testing.T, s *shop) string {
+	header := eventid.Header("Idempotency-Key")
+
+	ids := inbox.WithEventID(header)
+	if s.follows {
+		ids = inbox.WithEventID(func(msg *message.Message) string { return msg.UUID }, header)
+	}
+
+	s.open(ids)
+	s.start(s.charge)
+
+	usual := newOrder(0)
+	foreign := newOrder(1)
+	foreign.Metadata.Set("Idempotency-Key", foreign.UUID)
+	foreign.UUID = ""
+
+	s.deliver(usual, foreign)
+	s.deliver(usual, foreign)
 
 	return s.summary()
 }
