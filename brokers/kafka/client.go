@@ -7,7 +7,8 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// newClient returns a client that connects through a handshakeGuard.
+// newClient returns a client that connects through a handshakeGuard. All clients must come from here, or a frozen
+// broker makes them wait without a limit.
 func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	dial := (&net.Dialer{Timeout: config.Net.DialTimeout, KeepAlive: config.Net.KeepAlive, LocalAddr: config.Net.LocalAddr}).Dial
 	if config.Net.Proxy.Enable {

@@ -1,5 +1,5 @@
 // Package cli has the commands of the inbox program. It registers no bucket driver: the caller imports the drivers that
-// the archive commands need.
+// the archive commands need. Commands use only the environment and the streams that Run was given.
 package cli
 
 import (

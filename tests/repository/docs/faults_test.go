@@ -30,7 +30,7 @@ func TestFaultsAreFound(t *testing.T) {
 		{"an unknown function", code("inbox.Nothing()"), brokenCode, "docs/page.md:2: undefined: inbox.Nothing"},
 		{"a wrong type", code("err := ib.Migrate(1)"), brokenCode, "docs/page.md:2: cannot use 1"},
 		{"a wrong field", code("_ = inbox.Event{Name: \"\"}"), brokenCode, "unknown field Name"},
-		{"a package that is not imported", code("strconv.Itoa(1)"), brokenCode, "undefined: strconv"},
+		{"a package that is not imported", code("html.EscapeString(``)"), brokenCode, "undefined: html"},
 		{"a syntax error", code("if true {"), brokenCode, "docs/page.md"},
 		{"a missing return", code("func f() int {\n}"), brokenCode, "missing return"},
 		{"a complete file does not use what it imports", code("package p\n\nimport \"fmt\""), brokenCode, "docs/page.md:4: \"fmt\" imported and not used"},
