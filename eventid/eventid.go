@@ -1,6 +1,7 @@
 // Package eventid has extractors for inbox.WithEventID and inbox.WithSource:
 //
-//	inbox.WithEventID(eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id"))
+//	inbox.WithEventID(eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id"), eventid.Header("event_id"),
+//		func(msg *message.Message) string { return msg.UUID })
 //
 // These options replace the default for all handlers of an inbox, so the extractors must cover every producer.
 //

@@ -2,7 +2,9 @@ package remedies_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -10,6 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 	"github.com/watermill-inbox/inbox/eventid"
 	"github.com/watermill-inbox/inbox/tests/internal/require"
+	"github.com/watermill-inbox/inbox/tests/internal/running"
 )
 
 func TestIdentity(t *testing.T) {
@@ -19,9 +22,9 @@ func TestIdentity(t *testing.T) {
 		name:    "an id function for each producer",
 		page:    "docs/identity.md",
 		quotes:  []string{"`WithEventID` replaces the default for all handlers, so list every producer's id."},
-		run:     identifyTwoProducers,
-		problem: "1 effects, 0 repeated, 8 poisoned",
-		want:    "9 effects, 0 repeated, 0 poisoned",
+		run:     identifyThreeProducers,
+		problem: "1 effects, 0 repeated, 10 poisoned",
+		want:    "10 effects, 0 repeated, 0 poisoned",
 	}, {
 		name:    "a stored id",
 		page:    "docs/identity.md",
@@ -35,13 +38,27 @@ func TestIdentity(t *testing.T) {
 		quotes: []string{"Create each output with `message.NewMessage`, a new UUID and the handler's context."},
 		run:    publishTwoNewParcels,
 		want:   "16 parcels",
+	}, {
+		name:    "a former time",
+		page:    "docs/renaming.md",
+		quotes:  []string{"restore `ev.Source`, `ev.ID` or `ev.Time`, and return true for every affected handler."},
+		run:     addEventTime,
+		problem: "8 effects, 8 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "a split handler",
+		page:    "docs/renaming.md",
+		quotes:  []string{"Create the second part's queue, let the old processes catch up, and stop them"},
+		run:     splitBilling,
+		problem: "9 effects, 0 repeated, 0 poisoned",
+		want:    "10 effects, 0 repeated, 0 poisoned",
 	}})
 }
 
-func identifyTwoProducers(_ *testing.T, s *shop) string {
+func identifyThreeProducers(_ *testing.T, s *shop) string {
 	ids := []func(*message.Message) string{eventid.Header("Idempotency-Key"), eventid.JSON("meta", "id")}
 	if s.follows {
-		ids = append(ids, func(msg *message.Message) string { return msg.UUID })
+		ids = append(ids, eventid.Header("event_id"), func(msg *message.Message) string { return msg.UUID })
 	}
 
 	s.open(inbox.WithEventID(ids...))
@@ -50,6 +67,10 @@ func identifyTwoProducers(_ *testing.T, s *shop) string {
 
 	for range 2 {
 		s.deliver(message.NewMessage(watermill.NewUUID(), []byte(`{"meta":{"id":7}}`)))
+
+		republished := newOrder(orders)
+		republished.Metadata.Set("event_id", "stored")
+		s.deliver(republished)
 	}
 
 	return s.summary()
@@ -90,4 +111,67 @@ func publishTwoNewParcels(t *testing.T, s *shop) string {
 	require.Eventually(t, "the parcels are out", func() bool { return s.broker.distinct("parcels") >= 2*orders })
 
 	return fmt.Sprintf("%d parcels", s.broker.distinct("parcels"))
+}
+
+func addEventTime(t *testing.T, s *shop) string {
+	t.Helper()
+	s.open()
+	s.start(s.charge)
+
+	handled := s.day()
+	placedAt := time.Now()
+
+	next := newShop(t, s.db, s.follows)
+	next.open(
+		inbox.WithEventTime(func(*message.Message) (time.Time, bool) { return placedAt, true }),
+		inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+			ev.Time = time.Time{}
+
+			return ev, s.follows
+		}))
+	next.start(next.charge)
+	next.deliver(handled...)
+
+	return next.summary()
+}
+
+func splitBilling(t *testing.T, s *shop) string {
+	t.Helper()
+	s.open()
+
+	stop := s.start(s.charge)
+	handled := s.day()
+
+	stop()
+
+	// This order is published while no version runs, so only the queues that already exist receive it.
+	between := newOrder(orders)
+
+	queues := map[string][]*message.Message{"invoicing": {between}}
+	if s.follows {
+		queues["shipping"] = slices.Concat(handled, queues["invoicing"])
+	}
+
+	next := newShop(t, s.db, s.follows)
+	next.open(inbox.WithFormerIdentity(func(_ *message.Message, ev inbox.Event) (inbox.Event, bool) {
+		ev.Consumer = "billing"
+
+		return ev, true
+	}))
+
+	sources := map[string]running.Broker{"invoicing": running.NewBroker(), "shipping": running.NewBroker()}
+	for part, source := range sources {
+		next.router.AddConsumerHandler(part, "orders", source, next.troubled(func(msg *message.Message) error {
+			return next.write(msg.Context(), part+string(msg.Payload))
+		}))
+	}
+
+	next.run()
+
+	for part, source := range sources {
+		next.source = source
+		next.deliver(queues[part]...)
+	}
+
+	return next.summary()
 }
