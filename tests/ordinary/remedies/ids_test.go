@@ -1,0 +1,118 @@
+package remedies_test
+
+import (
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/watermill-inbox/inbox"
+	"github.com/watermill-inbox/inbox/tests/internal/require"
+)
+
+func TestIDsAndKeys(t *testing.T) {
+	t.Parallel()
+
+	follow(t, []remedy{{
+		name:    "replacing the id in a delayed copy's metadata",
+		page:    "docs/getting-started.md",
+		quotes:  []string{"If the event's id is in the metadata or the payload, change it there too."},
+		run:     delayEventsWithIDsInMetadata,
+		problem: "0 effects, 0 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "giving each counter its own source",
+		page:    "docs/rules.md",
+		quotes:  []string{"If two producers count from 1, or a counter restarts"},
+		run:     receiveFromTwoCounters,
+		problem: "4 effects, 0 repeated, 0 poisoned",
+		want:    allOnce,
+	}, {
+		name:    "naming each call's idempotency key",
+		page:    "docs/store-then-process.md",
+		quotes:  []string{"If a handler makes several calls, append a name for each."},
+		run:     callAProviderTwice,
+		problem: "8 calls took effect",
+		want:    "16 calls took effect",
+	}})
+}
+
+func delayEventsWithIDsInMetadata(_ *testing.T, s *shop) string {
+	s.open()
+	s.start(func(msg *message.Message) error {
+		if msg.Metadata.Get("postponed") != "" {
+			return s.charge(msg)
+		}
+
+		later := msg.CopyWithContext()
+		later.UUID = watermill.NewUUID()
+		later.Metadata.Set("postponed", "once")
+
+		if s.follows {
+			later.Metadata.Set("event_id", watermill.NewUUID())
+		}
+
+		return s.events.Publish("delayed", later)
+	})
+	s.dayOfEditedOrders(func(order *message.Message) { order.Metadata.Set("event_id", watermill.NewUUID()) })
+	s.deliver(s.broker.messages("delayed")...)
+	s.deliver(s.broker.messages("delayed")...)
+
+	return s.summary()
+}
+
+// dayOfEditedOrders is day with a producer that edits each order before it publishes the order.
+func (s *shop) dayOfEditedOrders(edit func(order *message.Message)) {
+	s.t.Helper()
+
+	all := make([]*message.Message, orders)
+	for i := range all {
+		all[i] = newOrder(i)
+		edit(all[i])
+	}
+
+	s.deliver(all[:wave]...)
+	s.deliver(all[wave:]...)
+	s.outage.await()
+	s.deliver(all...)
+}
+
+func receiveFromTwoCounters(_ *testing.T, s *shop) string {
+	s.open()
+	s.start(s.charge)
+	s.dayOfEditedOrders(func(order *message.Message) {
+		order.Metadata.Set("event_id", strconv.Itoa(1+numberOf(order)%wave))
+
+		if s.follows {
+			order.Metadata.Set("event_source", fmt.Sprint("shop-", numberOf(order)/wave))
+		}
+	})
+
+	return s.summary()
+}
+
+func callAProviderTwice(t *testing.T, s *shop) string {
+	var provider sync.Map
+
+	s.open()
+	summary := guideDay(s, func(msg *message.Message) error {
+		event, _ := inbox.EventFromContext(msg.Context())
+
+		for _, name := range []string{"charge", "payout"} {
+			key := inbox.KeyOf(event).String()
+			if s.follows {
+				key += name
+			}
+
+			provider.Store(key, true)
+		}
+
+		return s.charge(msg)
+	})
+	require.Equal(t, "the day", summary, allOnce)
+
+	return fmt.Sprint(guideLen(&provider), " calls took effect")
+}
