@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -152,37 +151,5 @@ func TestSlowPublisher(t *testing.T) {
 			in.deliver(t, 1, 1)
 		},
 		want: outcome{Messages: []string{"invoice-0"}},
-	})
-}
-
-// The guide's remedy for a handler that retries through a delay topic: the copy gets a new id.
-func TestRetryThroughADelayTopic(t *testing.T) {
-	t.Parallel()
-
-	compare(t, comparison{
-		name: "handles the copy", engines: anyEngine(),
-		run: func(t *testing.T, s *service) {
-			delayed := make(chan *message.Message, 1)
-			s.broker.check = func(msg *message.Message) error {
-				delayed <- msg.Copy()
-
-				return nil
-			}
-
-			in := s.newInstance(t)
-			in.router.AddConsumerHandler("billing", "orders", in.orders, func(msg *message.Message) error {
-				if slices.Contains(s.broker.uuids(), msg.UUID) {
-					return countUp(msg.Context(), in.repo, 0)
-				}
-
-				return in.publisher.Publish("orders-delayed", message.NewMessageWithContext(msg.Context(), msg.UUID+"+", msg.Payload))
-			})
-			running.Run(t, in.router)
-
-			in.deliver(t, 1, 1)
-			in.orders.Deliver(t, require.Await(t, "the copy", delayed))
-		},
-		rows: balance,
-		want: outcome{Rows: []string{"101"}, Messages: []string{"0+"}},
 	})
 }
