@@ -61,7 +61,7 @@ func TestPins_follow_the_code_that_users_compile(t *testing.T) {
 	require.Equal(t, "other pinned files", strings.Fields(unpublished), []string{"_examples/service/go.mod", "_examples/service/go.sum"})
 
 	appendTo(t, repository, "README.md", "\n")
-	appendTo(t, repository, "key_test.go", "\n")
+	appendTo(t, repository, "event_test.go", "\n")
 	appendTo(t, repository, "cmd/inbox/main.go", "\n") // no module requires the command
 	require.OK(t, checkPins(repository))
 
