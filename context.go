@@ -244,7 +244,8 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		db, event, isNew = member.DB(), member.Call.Event, member.AddOnceName(step)
 		ctx = attempt.EnterOnce(ctx)
 
-		if err = member.Scope().Use(ctx, func() error { return nil }); err == nil { // a failed transaction makes no call
+		err = member.Scope().Use(ctx, func() error { return nil })
+		if err == nil { // a failed transaction makes no call
 			kept, err = db.ReadStepsBeside(ctx, event)
 		}
 	} else {
@@ -309,7 +310,8 @@ func stepFields(event store.Event, step string) watermill.LogFields {
 
 // readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a duplicate.
 func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
-	if duplicate, err = a.Source.Reserve(); err != nil {
+	duplicate, err = a.Source.Reserve()
+	if err != nil {
 		return nil, false, err
 	}
 

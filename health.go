@@ -156,7 +156,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	}
 
 	if c.State != HealthOK && c.State != HealthUnknown {
-		switch c.For = max(now.Sub(a.Since.Time()), time.Microsecond); {
+		c.For = max(now.Sub(a.Since.Time()), time.Microsecond)
+		switch {
 		case c.Mark == MarkRetired:
 			c.State = HealthRetired
 		case c.Mark == MarkScalesToZero && c.State == HealthDown:
@@ -179,7 +180,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	if isPaused && c.State == HealthBehind {
 		c.State = HealthPaused
 	} else if isPaused && c.For == 0 {
-		if c.State, c.Cause = HealthPaused, "an operator has paused it"; !h.Stats.Pauses[name].At.IsZero() {
+		c.State, c.Cause = HealthPaused, "an operator has paused it"
+		if !h.Stats.Pauses[name].At.IsZero() {
 			c.For = now.Sub(h.Stats.Pauses[name].At)
 		}
 	}
@@ -227,7 +229,8 @@ func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark Consume
 	}
 
 	decision, err := decisionOf("Attribution", by.By, by.Reason)
-	if err = cmp.Or(checkConsumerName(consumer), err); err != nil {
+	err = cmp.Or(checkConsumerName(consumer), err)
+	if err != nil {
 		return err
 	}
 

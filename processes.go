@@ -98,7 +98,8 @@ func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error)
 }
 
 func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot, processes []Process, err error) {
-	if snapshot, err = heartbeat.Read(ctx, ib.db); err != nil {
+	snapshot, err = heartbeat.Read(ctx, ib.db)
+	if err != nil {
 		return snapshot, nil, fmt.Errorf("inbox: reading heartbeats: %w", err)
 	}
 

@@ -131,7 +131,8 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 	}
 
 	if m.Applied == 0 {
-		if m.Others, err = schema.For(ib.db).InboxNames(ctx); err != nil {
+		m.Others, err = schema.For(ib.db).InboxNames(ctx)
+		if err != nil {
 			return m, fmt.Errorf("inbox: looking for inboxes beside %s: %w", ib.tables.Ledger, err)
 		}
 	}

@@ -107,7 +107,8 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 		}
 	}
 
-	if stats.RecordedRetention, err = ib.registry.LongestRetention(ctx); err != nil {
+	stats.RecordedRetention, err = ib.registry.LongestRetention(ctx)
+	if err != nil {
 		return Stats{}, fmt.Errorf("inbox: reading the recorded retention: %w", err)
 	}
 

@@ -52,7 +52,8 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 			return imported, err
 		}
 
-		if batch = append(batch, ev.withKey()); len(batch) == batchSize {
+		batch = append(batch, ev.withKey())
+		if len(batch) == batchSize {
 			if err := flush(); err != nil {
 				return imported, err
 			}
@@ -92,11 +93,13 @@ func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]
 	var result ImportCheck
 
 	for ev, err := range ib.asImported(events, check) {
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+		err = cmp.Or(err, ctx.Err())
+		if err != nil {
 			return ImportCheck{}, err
 		}
 
-		if result.Events++; result.Events <= shown {
+		result.Events++
+		if result.Events <= shown {
 			result.First = append(result.First, ev)
 		}
 	}
@@ -137,7 +140,8 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 		for ev, err := range events {
 			read++
 
-			if err = cmp.Or(err, ev.validate()); err != nil {
+			err = cmp.Or(err, ev.validate())
+			if err != nil {
 				yield(Event{}, fmt.Errorf("inbox: importing event number %d: %w", read, err))
 
 				return
@@ -207,7 +211,8 @@ func (ib *Inbox) CopyUnfinished(ctx context.Context, to *Inbox) (events int64, e
 		return 0, errShardedCopy
 	}
 
-	if events, err = operator.For(ib.db).CopyUnfinished(ctx, to.db); err != nil {
+	events, err = operator.For(ib.db).CopyUnfinished(ctx, to.db)
+	if err != nil {
 		return 0, fmt.Errorf("inbox: copying unfinished events: %w", err)
 	}
 

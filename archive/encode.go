@@ -135,7 +135,8 @@ func (w lineWriter) time(name string, t time.Time) {
 
 	w.raw(`,"` + name + `":`)
 
-	if t = t.UTC(); t.Year() < 0 || t.Year() > 9999 {
+	t = t.UTC()
+	if t.Year() < 0 || t.Year() > 9999 {
 		w.raw(`{"seconds":` + strconv.FormatInt(t.Unix(), 10) + `,"nanoseconds":` + strconv.Itoa(t.Nanosecond()) + `}`)
 
 		return

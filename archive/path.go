@@ -30,7 +30,8 @@ func timeOf(e *inbox.Entry) time.Time {
 }
 
 func bounded(t time.Time) time.Time {
-	switch t = t.UTC().Truncate(time.Millisecond); {
+	t = t.UTC().Truncate(time.Millisecond)
+	switch {
 	case t.Before(earliest):
 		return earliest
 	case t.After(latest):

@@ -64,7 +64,8 @@ func (a *Archive) put(ctx context.Context, key string, rows []inbox.Entry) error
 		return err
 	}
 
-	if err = a.encode(ctx, w, rows); err == nil {
+	err = a.encode(ctx, w, rows)
+	if err == nil {
 		err = local.sync()
 	}
 

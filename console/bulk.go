@@ -81,7 +81,8 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
 		key, ok := keyOf(text)
-		if keys = append(keys, key); !ok || len(keys) > maxListed {
+		keys = append(keys, key)
+		if !ok || len(keys) > maxListed {
 			return nil, errNoKey
 		}
 	}

@@ -97,7 +97,8 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 			groups[id].add(e)
 		}
 
-		if p.Read++; p.Read == maxRead {
+		p.Read++
+		if p.Read == maxRead {
 			p.Older = e.DeadAt.UnixMicro()
 
 			break

@@ -154,7 +154,8 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", &refusedEdit{http.StatusUnprocessableEntity, p}
 	}
 
-	if err = c.ib.RequeueEditedAs(r.Context(), a, e.Key, e.Revision, payload); errors.Is(err, inbox.ErrChanged) {
+	err = c.ib.RequeueEditedAs(r.Context(), a, e.Key, e.Revision, payload)
+	if errors.Is(err, inbox.ErrChanged) {
 		return "", outdated
 	}
 

@@ -26,7 +26,8 @@ func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filte
 	l := eventList{Consumer: f.Consumer}
 
 	for e, err := range c.ib.Entries(ctx, f) {
-		if l.More = len(l.Events) == maxListed || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded); l.More {
+		l.More = len(l.Events) == maxListed || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		if l.More {
 			break
 		}
 

@@ -55,7 +55,8 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 
 	for began := time.Now(); ; q.Cursor = p.Next {
 		var err error
-		if p.Matches, p.Next, err = c.ib.SearchMessages(ctx, q); err != nil {
+		p.Matches, p.Next, err = c.ib.SearchMessages(ctx, q)
+		if err != nil {
 			return nil, err
 		}
 

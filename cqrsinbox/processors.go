@@ -173,12 +173,14 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 			return nil, err
 		}
 
-		if sub, err = routes.add(p.HandlerName, sub, scratch, p.CommandName); err != nil || worker.IsWrapped(sub) {
+		sub, err = routes.add(p.HandlerName, sub, scratch, p.CommandName)
+		if err != nil || worker.IsWrapped(sub) {
 			return sub, err
 		}
 
 		// An excluded handler acks its failures and sends its replies as it does without the inbox.
-		if scratch, err = registerCommandHandler(config, sub, p.Handler); err != nil {
+		scratch, err = registerCommandHandler(config, sub, p.Handler)
+		if err != nil {
 			return nil, err
 		}
 

@@ -26,7 +26,8 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 
 	err = taken.Raw(func(driverConn any) (err error) {
 		var ok bool
-		if wrapped.inner, ok = driverConn.(innerConn); !ok {
+		wrapped.inner, ok = driverConn.(innerConn)
+		if !ok {
 			err = fmt.Errorf("inboxtest: %T lacks methods that take a context", driverConn)
 		}
 

@@ -79,7 +79,8 @@ func newEnv(t testing.TB, db, pool *sql.DB, dialect inbox.Dialect, opts []inbox.
 	opts = append(slices.Clone(opts), inbox.WithHooks(inbox.Hooks{Duplicate: env.continueHistory}))
 
 	var err error
-	if env.Inbox, err = inbox.New(failing, dialect, opts...); err != nil {
+	env.Inbox, err = inbox.New(failing, dialect, opts...)
+	if err != nil {
 		t.Fatalf("inboxtest: %v", err)
 	}
 

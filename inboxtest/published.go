@@ -10,7 +10,8 @@ import (
 
 // observePublishers makes the Env see the messages of every publisher that the test creates with Inbox.Publisher.
 func (e *Env) observePublishers() (err error) {
-	if e.publisher, err = e.Inbox.Publisher("inboxtest.Env", &sink{}); err != nil {
+	e.publisher, err = e.Inbox.Publisher("inboxtest.Env", &sink{})
+	if err != nil {
 		return err
 	}
 

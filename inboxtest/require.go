@@ -133,7 +133,8 @@ func (r *requirement) failStatements() {
 	for n := 1; n <= maxFaults; n++ {
 		var failed string
 
-		if effect, failed = r.deliverFailing(n); failed == "" {
+		effect, failed = r.deliverFailing(n)
+		if failed == "" {
 			break
 		}
 	}

@@ -25,7 +25,8 @@ func New(opts ...Option) (*Telemetry, error) {
 
 	t := &Telemetry{config: c, tracer: c.tracers.Tracer(scope)}
 
-	if t.instruments, err = newInstruments(c); err != nil {
+	t.instruments, err = newInstruments(c)
+	if err != nil {
 		return nil, fmt.Errorf("otelinbox: creating instruments: %w", err)
 	}
 

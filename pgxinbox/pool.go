@@ -108,7 +108,8 @@ type poolTx struct {
 func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error) (t *poolTx, err error) {
 	t = &poolTx{real: closedTx}
 
-	if t.router, t.savepoint, err = s.router.Begin(ctx, level); err == nil && t.savepoint == nil {
+	t.router, t.savepoint, err = s.router.Begin(ctx, level)
+	if err == nil && t.savepoint == nil {
 		err = beginReal(t)
 	}
 

@@ -116,7 +116,8 @@ func (r *poolRows) Next() (more bool) {
 
 	r.err = r.read(func() error {
 		err := r.onSource(r.fetch)
-		if more = len(r.buffered) > 0; more {
+		more = len(r.buffered) > 0
+		if more {
 			r.current, r.buffered = r.buffered[0], r.buffered[1:]
 		}
 
@@ -262,7 +263,8 @@ func (b *bufferedResults) QueryRow() pgx.Row {
 // Close calls the callbacks of the unread results, up to the statement that failed.
 func (b *bufferedResults) Close() error {
 	for i := b.next; i < len(b.queued) && i <= len(b.received); i++ {
-		if b.next = i; b.queued[i].Fn == nil {
+		b.next = i
+		if b.queued[i].Fn == nil {
 			continue
 		}
 

@@ -114,7 +114,8 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 // representative returns the statement that stands for a batch: the first that may write, if there is any.
 func representative(b *pgx.Batch) (query string) {
 	for _, queued := range b.QueuedQueries {
-		if query = queued.SQL; !bridge.IsPlainRead(query) {
+		query = queued.SQL
+		if !bridge.IsPlainRead(query) {
 			break
 		}
 	}

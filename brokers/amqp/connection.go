@@ -113,7 +113,8 @@ func (c *connection) dial(round *dialing, next int) {
 		next = (next + 1) % len(c.nodes)
 
 		var err error
-		if conn, err = n.dial(c.open, *c.config.AmqpConfig); err != nil {
+		conn, err = n.dial(c.open, *c.config.AmqpConfig)
+		if err != nil {
 			failures = append(failures, err)
 		} else {
 			c.logger.Info("Connected to AMQP", watermill.LogFields{"amqp_node": n.addr})

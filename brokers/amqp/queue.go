@@ -71,7 +71,8 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 			firstRefusal = cmp.Or(firstRefusal, err)
 
 			d, ok := parseDifference(err)
-			if compared = compared || d.property != ""; !ok {
+			compared = compared || d.property != ""
+			if !ok {
 				break
 			}
 

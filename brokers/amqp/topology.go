@@ -65,7 +65,8 @@ func (t *topology) ensure(ctx context.Context) error {
 	}
 
 	t.mayInspect, t.mayBind = true, true
-	if t.checkInterval = conn.Config.Heartbeat; t.checkInterval <= 0 {
+	t.checkInterval = conn.Config.Heartbeat
+	if t.checkInterval <= 0 {
 		t.checkInterval = defaultCheckInterval
 	}
 

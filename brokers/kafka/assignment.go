@@ -189,7 +189,8 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 	var first int64
 
 	if claim.InitialOffset() < 0 {
-		if first, err = a.start(session, claim, offsets); err != nil {
+		first, err = a.start(session, claim, offsets)
+		if err != nil {
 			src.Drop(errRevoked)
 
 			return err

@@ -77,7 +77,8 @@ func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.Con
 	default:
 		if end > 0 {
 			var err error
-			if first, err = a.client.GetOffset(a.topic, partition, sarama.OffsetOldest); err != nil {
+			first, err = a.client.GetOffset(a.topic, partition, sarama.OffsetOldest)
+			if err != nil {
 				return 0, fmt.Errorf("reading the oldest offset: %w", err)
 			}
 		}

@@ -64,7 +64,8 @@ func (u *catchUp) release() []*prefetch.Entry {
 func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap bool) {
 	skipped := meta.Sequence.Consumer > u.last+1
 
-	switch began = u.link != current; {
+	began = u.link != current
+	switch {
 	case began:
 		// After a reconnect, the client first passes on the unread messages of the previous connection.
 		awaitsLoss := current.sub == u.link.sub && !skipped

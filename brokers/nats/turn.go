@@ -43,7 +43,8 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 		return false, nil
 	}
 
-	if c.waiting = err != nil; !errors.Is(err, errContested) {
+	c.waiting = err != nil
+	if !errors.Is(err, errContested) {
 		return true, err
 	}
 

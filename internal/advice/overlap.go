@@ -26,7 +26,8 @@ func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
 	}
 
 	if direct {
-		if o.delivered.Add(1); o.direct.Add(1) > 1 {
+		o.delivered.Add(1)
+		if o.direct.Add(1) > 1 {
 			o.off.Store(true)
 		}
 	}
@@ -42,7 +43,8 @@ func (o *Overlap) End(direct bool) {
 		return
 	}
 
-	if o.running.Add(-1); direct {
+	o.running.Add(-1)
+	if direct {
 		o.direct.Add(-1)
 	}
 }

@@ -45,7 +45,8 @@ func (r *Renames) add(ev identity.Event, role uint32) bool {
 			return false
 		}
 
-		if roles, known = r.roles.LoadOrStore(key, new(atomic.Uint32)); !known {
+		roles, known = r.roles.LoadOrStore(key, new(atomic.Uint32))
+		if !known {
 			r.readers.Add(1)
 		}
 	}

@@ -99,7 +99,8 @@ func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Rout
 		route, err = r.driver.Route(ctx, nil)
 	}
 
-	if err = cmp.Or(err, ctx.Err()); err == nil && route.Scope != nil {
+	err = cmp.Or(err, ctx.Err())
+	if err == nil && route.Scope != nil {
 		route.Scope, err = route.Scope.Begin(context.WithoutCancel(ctx), level)
 		savepoint = &Scope{route.Scope}
 	}

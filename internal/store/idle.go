@@ -57,7 +57,8 @@ func (db *DB) isBusy(driverConn any) (busy, known bool) {
 func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not idle
 		busy, known := tx.db.isBusy(driverConn)
-		if called = !busy && tx.openResults.Load() == 0 && (known || !isExposed()); called {
+		called = !busy && tx.openResults.Load() == 0 && (known || !isExposed())
+		if called {
 			fn(IdleConn{Tx: tx, driverConn: driverConn})
 		}
 

@@ -117,7 +117,8 @@ func ScanStep(rows *sql.Rows, s *Step) error { return rows.Scan(&s.Name, &s.Resu
 
 // SetShardKey puts the event and its former identity on the same shard.
 func (e *Event) SetShardKey(key ShardKey) {
-	if e.ShardKey = key; e.Former != nil {
+	e.ShardKey = key
+	if e.Former != nil {
 		e.Former.ShardKey = key
 	}
 }

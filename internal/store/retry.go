@@ -128,7 +128,8 @@ func (k KeyOutages) Hold(ctx context.Context, work func() error) error {
 			return nil
 		}
 
-		if err = h.handleFailure(ctx, began, err); err != nil {
+		err = h.handleFailure(ctx, began, err)
+		if err != nil {
 			return err
 		}
 	}

@@ -97,7 +97,8 @@ func (c *cluster) readTopology(ctx context.Context, maxAge time.Duration) (*topo
 
 	err := c.root.withConnection(ctx, func(conn Connection) (err error) {
 		names, err = c.sharder.ListShards(ctx, conn)
-		if home = names; err == nil && len(names) > 1 {
+		home = names
+		if err == nil && len(names) > 1 {
 			home, err = c.sharder.LocateKeys(ctx, conn, []ShardKey{c.sharder.HomeKey()})
 		}
 
@@ -209,7 +210,8 @@ func (db *DB) AnyShard(ctx context.Context, fn func(shard *DB) error) error {
 	}
 
 	for _, shard := range append(up, down...) {
-		if err = fn(shard); err == nil {
+		err = fn(shard)
+		if err == nil {
 			break
 		}
 	}
@@ -250,7 +252,8 @@ func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 	located, t := make([]*DB, len(keys)), db.cluster.topology.Load()
 
 	for i, name := range names {
-		if located[i] = t.find(name); located[i] == nil { // Hold probes, which lists the shards again
+		located[i] = t.find(name)
+		if located[i] == nil { // Hold probes, which lists the shards again
 			return nil, fmt.Errorf("%w: shard %q is new", errNoTransaction, name)
 		}
 	}
@@ -325,7 +328,8 @@ func (db *DB) FindOnSeveralShards(ctx context.Context) (doubled []identity.Key, 
 	records := make(map[identity.Key]int)
 
 	for _, key := range recorded {
-		if records[key]++; records[key] == 2 {
+		records[key]++
+		if records[key] == 2 {
 			doubled = append(doubled, key)
 		}
 	}

@@ -141,7 +141,8 @@ func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
 		err = replicator.AwaitStandby(ctx, tx)
 	}
 
-	if err = cmp.Or(ctx.Err(), err); err != nil {
+	err = cmp.Or(ctx.Err(), err)
+	if err != nil {
 		return fmt.Errorf("the commit was interrupted, and a synchronous standby may not have it: %w", err)
 	}
 
@@ -286,7 +287,8 @@ func (tx *Tx) Statements() int64 { return tx.sent.Load() }
 
 // KeepSpare records that the innermost savepoint is a spare. empty says that a rollback to it would undo nothing.
 func (tx *Tx) KeepSpare(empty bool) {
-	if tx.spare = (spare{exists: true}); empty {
+	tx.spare = (spare{exists: true})
+	if empty {
 		tx.spare.emptyAt = tx.sent.Load()
 	}
 }

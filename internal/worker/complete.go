@@ -339,7 +339,8 @@ func (s *subscription) republish(d *delivery) {
 
 	go func() { // the subscription must be able to end while a publisher hangs
 		var err error
-		if outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event); err == nil && len(outputs.Kept) > 0 {
+		outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event)
+		if err == nil && len(outputs.Kept) > 0 {
 			_, err = s.host.Processor.Relay.Publish(d.ctx, relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true})
 		}
 

@@ -90,7 +90,8 @@ type isolation struct {
 
 // takeSlots reserves up to n slots, and none during an isolation.
 func (s *subscription) takeSlots(n int) int {
-	if n = s.slots.take(n); s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
+	n = s.slots.take(n)
+	if s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
 		s.slots.give(n)
 
 		return 0
@@ -101,7 +102,8 @@ func (s *subscription) takeSlots(n int) int {
 
 // tryStartUnstored counts a running handler that has no slot, and returns false during an isolation.
 func (s *subscription) tryStartUnstored() bool {
-	if s.unstored.Add(1); s.workers.isolation.exclusive.Load() {
+	s.unstored.Add(1)
+	if s.workers.isolation.exclusive.Load() {
 		s.unstored.Add(-1)
 
 		return false
@@ -171,7 +173,8 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 			break
 		}
 
-		if finished = d.recorded.Load; !s.awaitBriefly(finished) {
+		finished = d.recorded.Load
+		if !s.awaitBriefly(finished) {
 			break
 		}
 	}
@@ -220,7 +223,8 @@ func (s *subscription) awaitBriefly(condition func() bool) bool {
 // pollUntil reports whether a condition has become true before ctx ended.
 func pollUntil(ctx context.Context, condition func() bool) bool {
 	for !condition() {
-		if store.Sleep(ctx, isolationPoll); ctx.Err() != nil {
+		store.Sleep(ctx, isolationPoll)
+		if ctx.Err() != nil {
 			return false
 		}
 	}

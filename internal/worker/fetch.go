@@ -48,7 +48,8 @@ func (s *subscription) fetchAll(b *backlog) {
 			)
 
 			err := hold(s.life.receiving, s.life.messages, b.shard, nil, func(ctx context.Context, _ *store.DB) (err error) {
-				if slots = s.takeSlots(s.fetchLimit()); slots == 0 {
+				slots = s.takeSlots(s.fetchLimit())
+				if slots == 0 {
 					return nil
 				}
 

@@ -91,7 +91,8 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 	defer l.mu.Unlock()
 
 	for _, key := range shardKeysOf(finished, l.eventOf) {
-		if l.pending[key] = (pendingKey{shard, l.pending[key].items - 1}); l.pending[key].items == 0 {
+		l.pending[key] = (pendingKey{shard, l.pending[key].items - 1})
+		if l.pending[key].items == 0 {
 			delete(l.pending, key)
 		}
 	}
@@ -101,7 +102,8 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 		taken[l.eventOf(waiting[n]).Key] = true
 	}
 
-	if l.queues[shard] = waiting[n:]; n == 0 {
+	l.queues[shard] = waiting[n:]
+	if n == 0 {
 		delete(l.queues, shard)
 	}
 

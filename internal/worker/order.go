@@ -139,7 +139,8 @@ func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 		defer s.noteRedelivery()
 	}
 
-	if err = s.sizeLimit.check(a.Message); err == nil {
+	err = s.sizeLimit.check(a.Message)
+	if err == nil {
 		waiting, cancel := context.WithTimeout(s.life.receiving, store.LongestHold)
 		defer cancel()
 
@@ -198,7 +199,8 @@ func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardK
 
 	switch {
 	case s.settings.OrderingKey != nil:
-		if key = s.settings.OrderingKey(msg); !staysOnShard(key, shardKey) {
+		key = s.settings.OrderingKey(msg)
+		if !staysOnShard(key, shardKey) {
 			return 0, errOrderAcrossShards
 		}
 	case !s.settings.StoreOnFailure || s.settings.Unordered:

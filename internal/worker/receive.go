@@ -32,7 +32,8 @@ func (s *subscription) receiveFromBroker(broker message.Subscriber) (err error) 
 	r := &s.receiver
 	r.arrivals = make(chan *message.Message, maxBatch)
 
-	if r.routed, err = routed.Context(s.consumer, s.topic); err != nil {
+	r.routed, err = routed.Context(s.consumer, s.topic)
+	if err != nil {
 		return err
 	}
 

@@ -64,7 +64,8 @@ func (w *Workers) release(s *subscriber) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.subscribers[s]--; w.subscribers[s] <= 0 {
+	w.subscribers[s]--
+	if w.subscribers[s] <= 0 {
 		delete(w.subscribers, s)
 	}
 }

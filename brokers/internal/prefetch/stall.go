@@ -14,7 +14,8 @@ func (s *Subscription) noteFailure(e *Entry) error {
 		return nil
 	}
 
-	if q.failures++; s.warnedOfStall || len(q.entries) == 1 || s.window.room(len(e.source.entries)) {
+	q.failures++
+	if s.warnedOfStall || len(q.entries) == 1 || s.window.room(len(e.source.entries)) {
 		return nil
 	}
 

@@ -99,7 +99,8 @@ func (s *Subscription) dispatch() {
 
 		if msg == nil && err == nil { // it was dispatched before, or could not be unmarshaled
 			var key string
-			if msg, key, err = e.unmarshal(); err == nil && !e.keyKnown && !s.setKey(e, msg, key) {
+			msg, key, err = e.unmarshal()
+			if err == nil && !e.keyKnown && !s.setKey(e, msg, key) {
 				continue
 			}
 		}

@@ -99,11 +99,13 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 		Long:  "Find events in a bucket." + bucketHelp,
 		Args:  cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if q.From, err = timeOf(from); err != nil {
+			q.From, err = timeOf(from)
+			if err != nil {
 				return err
 			}
 
-			if q.To, err = timeOf(to); err != nil {
+			q.To, err = timeOf(to)
+			if err != nil {
 				return err
 			}
 
@@ -128,7 +130,8 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 				if err != nil { // what is asked for may be in another object
 					unread = cmp.Or(unread, err)
 
-					if failures++; failures == maxFailures || c.Context().Err() != nil {
+					failures++
+					if failures == maxFailures || c.Context().Err() != nil {
 						break
 					}
 
@@ -137,7 +140,8 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 
 				found = true
 
-				if page = append(page, withoutPayload(e)); a.flags.json || len(page) == 200 {
+				page = append(page, withoutPayload(e))
+				if a.flags.json || len(page) == 200 {
 					if err := a.printList(page); err != nil {
 						return err
 					}
@@ -179,7 +183,8 @@ func searchInAnyCase(ctx context.Context, store *archive.Archive, q archive.Quer
 			q.ID = id
 
 			for e, err := range store.Search(ctx, q) {
-				if found = found || err == nil; !yield(e, err) {
+				found = found || err == nil
+				if !yield(e, err) {
 					return
 				}
 			}
@@ -197,7 +202,8 @@ func timeOf(text string) (t time.Time, err error) {
 	}
 
 	for _, layout := range []string{time.RFC3339Nano, time.DateOnly} {
-		if t, err = time.Parse(layout, text); err == nil {
+		t, err = time.Parse(layout, text)
+		if err == nil {
 			return t, nil
 		}
 	}

@@ -32,7 +32,8 @@ func Run(ctx context.Context, args []string, getenv func(name string) string, st
 	root.SetErr(stderr)
 
 	command, err := root.ExecuteContextC(ctx)
-	if code, err = a.classify(ctx, command.CommandPath(), err); err != nil {
+	code, err = a.classify(ctx, command.CommandPath(), err)
+	if err != nil {
 		a.printError(err)
 	}
 

@@ -33,7 +33,8 @@ func (a *app) dsn() (string, error) {
 		dsn = strings.TrimSpace(string(text))
 	}
 
-	if dsn = cmp.Or(dsn, a.getenv("INBOX_DSN")); dsn == "" {
+	dsn = cmp.Or(dsn, a.getenv("INBOX_DSN"))
+	if dsn == "" {
 		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
 	}
 
@@ -108,7 +109,8 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 	a.closers = append(a.closers, db)
 	db.SetMaxOpenConns(4)
 
-	if ib, err = inbox.New(db, dialect, append([]inbox.Option{inbox.WithTable(table)}, opts...)...); err != nil {
+	ib, err = inbox.New(db, dialect, append([]inbox.Option{inbox.WithTable(table)}, opts...)...)
+	if err != nil {
 		return nil, nil, usageError{err}
 	}
 

@@ -40,7 +40,8 @@ func (a *app) dead() *cobra.Command {
 
 				found++
 
-				if page = append(page, e); len(page) == 200 {
+				page = append(page, e)
+				if len(page) == 200 {
 					if err := a.printDead(ctx, ib, page); err != nil {
 						return err
 					}

@@ -274,7 +274,8 @@ func inBatches(events iter.Seq2[inbox.Entry, error], total int64, newest time.Ti
 
 		batch = append(batch, e)
 
-		if total--; total == 0 {
+		total--
+		if total == 0 {
 			break
 		}
 
@@ -301,7 +302,8 @@ func count(events iter.Seq2[inbox.Entry, error], limit int64) (n int64, newest t
 			newest = e.DeadAt
 		}
 
-		if n++; n == limit {
+		n++
+		if n == limit {
 			break
 		}
 	}

@@ -70,11 +70,13 @@ func parseDuration(text string) (time.Duration, error) {
 		}
 
 		n, err := strconv.ParseFloat(term[1], 64)
-		if total += n * float64(unit); err != nil || total >= math.MaxInt64 {
+		total += n * float64(unit)
+		if err != nil || total >= math.MaxInt64 {
 			return 0, fmt.Errorf("must not exceed %d days", int64(math.MaxInt64/day))
 		}
 
-		if text = text[len(term[0]):]; text == "" {
+		text = text[len(term[0]):]
+		if text == "" {
 			return time.Duration(math.Round(total)), nil
 		}
 	}

@@ -203,7 +203,8 @@ func (a *app) editInteractively(payload []byte, save func(edited []byte) error) 
 
 	edited, err := a.runEditor(draft, payload)
 	if err == nil {
-		if err = save(edited); err != nil && !errors.Is(err, errUnchanged) {
+		err = save(edited)
+		if err != nil && !errors.Is(err, errUnchanged) {
 			return partlyDone{fmt.Errorf("%w; your version is in %s", err, draft.Name())}
 		}
 	}

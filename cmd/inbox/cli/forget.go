@@ -30,7 +30,8 @@ func (a *app) forget() *cobra.Command {
 
 			found, err := byKey(c.Context(), ib, inbox.KeyOf(ev))
 			if err == nil && len(found) == 0 {
-				if found, err = byKey(c.Context(), ib, keysInOtherCase(ev)...); len(found) > 0 {
+				found, err = byKey(c.Context(), ib, keysInOtherCase(ev)...)
+				if len(found) > 0 {
 					ev.ID = found[0].Event.ID
 				}
 			}

@@ -57,7 +57,8 @@ func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, l
 	}
 
 	err = searchAll(ctx, ib, q, func(m inbox.Match) {
-		if latest = append(latest, m.Entry); limit > 0 && len(latest)/2 > limit {
+		latest = append(latest, m.Entry)
+		if limit > 0 && len(latest)/2 > limit {
 			trim()
 		}
 	})

@@ -68,7 +68,8 @@ func (r *idReader) read(file io.Reader) error {
 // peekText decodes a file according to its byte order mark, and returns its beginning without consuming it.
 func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 	text = bufio.NewReaderSize(transform.NewReader(file, textunicode.BOMOverride(transform.Nop)), headBytes)
-	if head, err = text.Peek(headBytes); err == io.EOF {
+	head, err = text.Peek(headBytes)
+	if err == io.EOF {
 		err = nil
 	}
 

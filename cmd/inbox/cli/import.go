@@ -107,12 +107,14 @@ func (im importer) run(ctx context.Context) error {
 		fmt.Fprintf(im.err, "warning: ignoring the columns %q\n", im.rows.unnamed)
 	}
 
-	if in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read)); err != nil {
+	in.First, err = im.check(ctx, ib, im.events(spool, "compared", in.Read))
+	if err != nil {
 		return err
 	}
 
 	if !im.dryRun {
-		if in.Imported, err = ib.Import(ctx, im.events(spool, "imported", in.Read)); err != nil {
+		in.Imported, err = ib.Import(ctx, im.events(spool, "imported", in.Read))
+		if err != nil {
 			return partlyDone{fmt.Errorf("stopped after %d new ids; run the command again: %w", in.Imported, err)}
 		}
 	}

@@ -32,7 +32,8 @@ func (f *rowFilter) selects(header []string, idIndex int, cells []string) (bool,
 		name, wanted, found := strings.Cut(condition, "=")
 		i := slices.IndexFunc(header, func(cell string) bool { return sameName(cell, name) })
 
-		switch wanted = strings.TrimSpace(wanted); {
+		wanted = strings.TrimSpace(wanted)
+		switch {
 		case !found:
 			return false, fmt.Errorf("--where %q: want COLUMN=VALUE", condition)
 		case i < 0:

@@ -133,7 +133,8 @@ func (t *tableFlags) addTo(c *cobra.Command) {
 	c.Flags().Var((*durationFlag)(&t.period), "partitioning", "partition the inbox table by this `period`, such as 24h")
 	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
 	c.Flags().Func("shard-key", "give the tables a shard key of this `type`, for Vitess: integer or text", func(name string) error {
-		if t.shardKey = shardKeyOptions[name]; t.shardKey == nil {
+		t.shardKey = shardKeyOptions[name]
+		if t.shardKey == nil {
 			return errors.New("want integer or text")
 		}
 

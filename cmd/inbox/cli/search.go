@@ -24,7 +24,8 @@ The text may be part of a longer one: ann@example.com finds joann@example.com.
 Check each match with inbox show KEY --payload before you change or erase it.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if q.Payload = trimLineEnd(args[0]); q.Payload == "" {
+			q.Payload = trimLineEnd(args[0])
+			if q.Payload == "" {
 				return usage("the text is empty")
 			}
 
@@ -68,7 +69,8 @@ func searchAll(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, found
 			}
 		}
 
-		if q.Cursor = next; err != nil || next == "" {
+		q.Cursor = next
+		if err != nil || next == "" {
 			return err
 		}
 	}

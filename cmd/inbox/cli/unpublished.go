@@ -68,7 +68,8 @@ func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filt
 			return err
 		}
 
-		if found++; limit > 0 && found > limit {
+		found++
+		if limit > 0 && found > limit {
 			fmt.Fprintln(a.err, "there are more: --limit 0 lists all")
 
 			break

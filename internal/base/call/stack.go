@@ -43,7 +43,8 @@ func panicStack() string {
 	for more := true; more; {
 		var frame runtime.Frame
 
-		if frame, more = frames.Next(); frame.Function == "runtime.gopanic" {
+		frame, more = frames.Next()
+		if frame.Function == "runtime.gopanic" {
 			stack = stack[:0]
 		} else if len(stack) < maxBytes {
 			stack = fmt.Appendf(stack, "%s\n\t%s:%d\n", frame.Function, frame.File, frame.Line)

@@ -77,7 +77,8 @@ func (p *Probe) Refresh(ctx context.Context, maxAge, timeout time.Duration) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 
-		if p.asking = false; ctx.Err() == nil { // an interrupted question says nothing about the broker
+		p.asking = false
+		if ctx.Err() == nil { // an interrupted question says nothing about the broker
 			p.answer, p.answered = answer, time.Now()
 		}
 	}()

@@ -155,7 +155,8 @@ var errOutputsVersion = errors.New("outputs were written by a newer version of t
 // AppendOutputs appends the encoding of outputs. Without publications it begins with that of [AppendMessages], which every
 // version reads. The stamp and its fields come last, where earlier versions ignore them.
 func AppendOutputs(b []byte, o Outputs) []byte {
-	if b = appendOutputMessages(b, o); o.Stamp == 0 {
+	b = appendOutputMessages(b, o)
+	if o.Stamp == 0 {
 		return b
 	}
 
@@ -217,7 +218,8 @@ func DecodeOutputs(b []byte) (o Outputs, err error) {
 		}
 	}
 
-	if o.Returned = d.messages(); hasKept {
+	o.Returned = d.messages()
+	if hasKept {
 		for n := d.number(); n > 0 && !d.failed; n-- {
 			o.Kept = append(o.Kept, d.publication())
 		}

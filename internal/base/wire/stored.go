@@ -47,7 +47,8 @@ func AppendStored(b []byte, s Stored) []byte {
 	at, _ := s.Event.Time.UTC().MarshalBinary() // in UTC it has no offset to fail on
 	b = identity.AppendPrefixed(b, at)
 
-	if b = AppendMessages(b, s.Message); len(s.BrokerData) > 0 {
+	b = AppendMessages(b, s.Message)
+	if len(s.BrokerData) > 0 {
 		b = identity.AppendPrefixed(b, brokerDataMarker+string(s.BrokerData))
 	}
 

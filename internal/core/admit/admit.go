@@ -57,7 +57,8 @@ func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
 		return nil, err
 	}
 
-	if c.Attempt = attempt.NewPlain(a.DB, event); !c.Scheduler.AwaitTurn(c) {
+	c.Attempt = attempt.NewPlain(a.DB, event)
+	if !c.Scheduler.AwaitTurn(c) {
 		return nil, nil
 	}
 

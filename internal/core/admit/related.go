@@ -18,7 +18,8 @@ import (
 func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_ *process.Call, err error) {
 	c.Nested = isNested(position)
 
-	if c.Attempt, err = a.findAttempt(c, position); err != nil {
+	c.Attempt, err = a.findAttempt(c, position)
+	if err != nil {
 		return nil, err
 	}
 

@@ -215,7 +215,8 @@ func (s *State) close(r *Result) {
 	case Refused, Held:
 		return
 	case Failed:
-		if s.noteError(r.Err); by != InTx { // after InTx, the handler may still recover
+		s.noteError(r.Err)
+		if by != InTx { // after InTx, the handler may still recover
 			s.Call.Failed, s.Reported = true, true
 		}
 
@@ -260,7 +261,8 @@ func (a *Attempt) NoteError(err error) { a.update(func(s *State) { s.noteError(e
 
 func (s *State) noteError(err error) {
 	// An open circuit breaker does not excuse the failure of an earlier call, which may have opened it.
-	if err = identity.Usable(err); err != nil && (s.Err == nil || !store.IsBreakerOpen(err)) {
+	err = identity.Usable(err)
+	if err != nil && (s.Err == nil || !store.IsBreakerOpen(err)) {
 		s.Err = err
 	}
 }

@@ -47,7 +47,8 @@ func (w *Watchdog) Pause() (left time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if w.pauses++; w.pauses == 1 {
+	w.pauses++
+	if w.pauses == 1 {
 		w.left -= time.Since(w.resumed)
 
 		if !w.timer.Stop() {
@@ -68,7 +69,8 @@ func (w *Watchdog) ResumeWith(left time.Duration) {
 
 	w.left = max(w.left, left)
 
-	if w.pauses--; w.pauses == 0 {
+	w.pauses--
+	if w.pauses == 0 {
 		w.resumed, w.timer = time.Now(), time.AfterFunc(w.left, w.expire)
 	}
 }

@@ -65,7 +65,8 @@ func (c *connectionBudget) acquire(held int) {
 		c.handlers++
 	}
 
-	if c.inUse++; c.inUse >= c.limit {
+	c.inUse++
+	if c.inUse >= c.limit {
 		c.quiet = min(c.quiet+1, quietTransactions)
 	}
 }
@@ -79,7 +80,8 @@ func (c *connectionBudget) release(held int) {
 		c.handlers--
 	}
 
-	if c.inUse--; c.inUse == 0 {
+	c.inUse--
+	if c.inUse == 0 {
 		c.quiet = 0
 	}
 }

@@ -104,7 +104,8 @@ func ReportCalls(h message.HandlerFunc) message.HandlerFunc {
 			return h(msg)
 		}
 
-		if a.NoteEntry(); a.Source.IsSampled() {
+		a.NoteEntry()
+		if a.Source.IsSampled() {
 			a.Source.NoteMiddlewares(Outside() | attempt.Inspected)
 		}
 

@@ -131,7 +131,8 @@ func (t *Ticket) AwaitPredecessor() {
 
 // AwaitTurn waits for the previous message. If that has failed, AwaitTurn nacks this message and returns false.
 func (t *Ticket) AwaitTurn() bool {
-	if t.AwaitPredecessor(); t.predecessor.failed {
+	t.AwaitPredecessor()
+	if t.predecessor.failed {
 		t.NackAfterPredecessor()
 	}
 

@@ -100,7 +100,8 @@ func (r *router) begin() *subscription {
 	r.all.mu.Lock()
 	defer r.all.mu.Unlock()
 
-	if r.begun++; len(r.subscriptions) == 0 {
+	r.begun++
+	if len(r.subscriptions) == 0 {
 		r.startWork()
 	}
 

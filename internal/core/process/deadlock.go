@@ -55,7 +55,8 @@ func (t *Transaction) checkForDeadlock() bool {
 		return false
 	}
 
-	if w.checks++; w.checks == 1 {
+	w.checks++
+	if w.checks == 1 {
 		w.since = time.Now()
 	}
 

@@ -29,7 +29,8 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 		}
 
 		level, err := keeper.DefaultIsolation(ctx, tx)
-		if tx.End(err); err != nil {
+		tx.End(err)
+		if err != nil {
 			return err
 		}
 

@@ -125,7 +125,8 @@ func (m *Member) takeBack(l *loan) {
 		l.cancel()
 	}
 
-	if c.handlerContext = nil; msg.Context() != l.ctx {
+	c.handlerContext = nil
+	if msg.Context() != l.ctx {
 		c.handlerContext = msg.Context()
 	}
 

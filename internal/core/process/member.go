@@ -70,7 +70,8 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 	c.Bind(c.Context, m)
 	defer m.Revoke()
 
-	if m.outputs.Returned, err = m.runUserCode(ctx); err == nil {
+	m.outputs.Returned, err = m.runUserCode(ctx)
+	if err == nil {
 		t.unfinished = nil
 		m.succeeded.Store(true)
 		c.consumer.learnSavepoints(t.Session.SavepointUse(), t.Store.Batch)
@@ -289,7 +290,8 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 	endMessages := m.scopeMessages()
 
 	defer func() {
-		if endMessages(kept); kept {
+		endMessages(kept)
+		if kept {
 			return
 		}
 
@@ -302,7 +304,8 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 		}
 	}()
 
-	if err = fn(m.SQL()); err == nil {
+	err = fn(m.SQL())
+	if err == nil {
 		err = savepoint.Commit()
 	}
 

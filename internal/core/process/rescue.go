@@ -35,7 +35,8 @@ func (t *Transaction) RescueOutputs() {
 		db, event, committed := t.p.DB, m.Call.Event, false
 
 		err := db.Within(ctx, store.Limits{ShardKey: event.ShardKey}, func(own *store.Tx) (err error) {
-			if committed, err = detector.IsClaimedBy(ctx, own, t.Store.Stamp, event.Key); err != nil || !committed {
+			committed, err = detector.IsClaimedBy(ctx, own, t.Store.Stamp, event.Key)
+			if err != nil || !committed {
 				return err
 			}
 

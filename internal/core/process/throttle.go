@@ -110,7 +110,8 @@ func (t *throttle) isRevoked(p permit) bool { return p.revocable && !t.isOpen() 
 
 // release follows the end of a transaction, and reports whether the transaction's conflict has outlasted several serial phases.
 func (t *throttle) release(p permit, conflict bool) (persistent bool) {
-	if p.running.Add(-1); !conflict && t.debt.Load() == 0 {
+	p.running.Add(-1)
+	if !conflict && t.debt.Load() == 0 {
 		return false
 	}
 
@@ -148,7 +149,8 @@ func (t *throttle) repay() {
 }
 
 func (t *throttle) repayLocked() {
-	if t.debt.Store(max(0, t.debt.Load()-1)); t.debt.Load() == 0 {
+	t.debt.Store(max(0, t.debt.Load()-1))
+	if t.debt.Load() == 0 {
 		t.phase.Store(0)
 		t.admit(len(t.waiting))
 	}
@@ -178,7 +180,8 @@ func (t *throttle) enqueue() chan permit {
 	defer t.mu.Unlock()
 
 	granted := make(chan permit, 1)
-	if t.waiting = append(t.waiting, granted); len(t.waiting) == 1 {
+	t.waiting = append(t.waiting, granted)
+	if len(t.waiting) == 1 {
 		t.admit(1)
 	}
 

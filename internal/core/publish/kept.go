@@ -38,7 +38,8 @@ func (ps *Publishers) PublishKept(
 		return &p, nil
 	}
 
-	switch p.Messages, err = ps.publish(ctx, p, limit); {
+	p.Messages, err = ps.publish(ctx, p, limit)
+	switch {
 	case err != nil:
 		failed[to] = err
 
@@ -80,7 +81,8 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit tim
 		err = limitError(limit)
 	}
 
-	if err = markRefusal(identity.Usable(err)); err != nil {
+	err = markRefusal(identity.Usable(err))
+	if err != nil {
 		return WithAddedMetadata(p.Messages, given), err
 	}
 

@@ -61,7 +61,8 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 
 	for p = r.events[d.Event.Key]; p != nil && p.left.Stamp == d.Outputs.Stamp; p = r.events[d.Event.Key] {
 		// Retry may be calling the middleware again.
-		if p.readAnswer(); p.handover != nil && (p.handover.msg == d.Message || p.handover.withError) {
+		p.readAnswer()
+		if p.handover != nil && (p.handover.msg == d.Message || p.handover.withError) {
 			p.endHandover()
 		}
 
@@ -143,7 +144,8 @@ func (r *Relay) update(p *progress, change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if change(); r.events[p.event.Key] == nil || r.events[p.event.Key] == p {
+	change()
+	if r.events[p.event.Key] == nil || r.events[p.event.Key] == p {
 		r.remember(p)
 	}
 }
@@ -177,7 +179,8 @@ func (p *progress) noteKept(left []wire.Publication) {
 	if len(left) != len(p.left.Kept) {
 		p.changes++
 
-		if p.lastError = ""; p.left.ReturnedFailed && len(p.left.Returned) > 0 {
+		p.lastError = ""
+		if p.left.ReturnedFailed && len(p.left.Returned) > 0 {
 			p.lastError = errNotReturned
 		}
 	}
@@ -196,7 +199,8 @@ func (p *progress) noteFailure(text string, isRouted bool) {
 
 // noteResult records what the router's publisher has reported about the returned messages.
 func (p *progress) noteResult(result publish.Result) {
-	if p.endHandover(); len(p.left.Returned) == 0 {
+	p.endHandover()
+	if len(p.left.Returned) == 0 {
 		return
 	}
 
@@ -246,7 +250,8 @@ func (p *progress) readAnswer() {
 		p.withheld = true
 		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
 	case unproven:
-		if p.withheld = true; p.left.ReturnedFailed && p.left.Routed == nil { // they may be out now, so they no longer wait
+		p.withheld = true
+		if p.left.ReturnedFailed && p.left.Routed == nil { // they may be out now, so they no longer wait
 			p.left.ReturnedFailed = false
 			p.changes++
 		}

@@ -126,7 +126,8 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		store.Sleep(ctx, p.backoff)
 	}
 
-	if returned = d.Outputs.Returned; !isFirst || !d.ranHandler() {
+	returned = d.Outputs.Returned
+	if !isFirst || !d.ranHandler() {
 		returned = r.Publishers.Detach(ctx, left.Returned)
 	}
 
@@ -163,7 +164,8 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 	}
 
 	r.update(p, func() {
-		if p.noteKept(staying); err != nil {
+		p.noteKept(staying)
+		if err != nil {
 			p.noteFailure(identity.LastError(err), d.routerTopic() != "")
 		}
 	})

@@ -34,7 +34,8 @@ func (r *Relay) Run(ctx context.Context) {
 	owner, failing, blockingSince := identity.Key(uuid.New()), false, time.Now()
 
 	for {
-		if store.Sleep(ctx, r.DB.Timing.Resend/passesPerDelay); ctx.Err() != nil {
+		store.Sleep(ctx, r.DB.Timing.Resend/passesPerDelay)
+		if ctx.Err() != nil {
 			return
 		}
 
@@ -109,7 +110,8 @@ func (p *pass) resendShard(ctx context.Context, shard *store.DB) error {
 			return nil
 		}
 
-		if after = page[len(page)-1].Position(); len(p.blocks) > 0 {
+		after = page[len(page)-1].Position()
+		if len(p.blocks) > 0 {
 			store.Sleep(ctx, min(restPerWork*time.Since(start), time.Second))
 		}
 	}

@@ -58,7 +58,8 @@ func (r *Relay) saveAndRepeat() {
 		}
 	}
 
-	if r.scheduled = len(r.events) > 0; r.scheduled {
+	r.scheduled = len(r.events) > 0
+	if r.scheduled {
 		time.AfterFunc(r.DB.Timing.Forget, r.saveAndRepeat)
 	} else {
 		r.events = nil
@@ -111,7 +112,8 @@ func (r *Relay) unsaved() (changes []change) {
 	r.mu.Lock()
 
 	for _, p := range r.events {
-		if p.readAnswer(); p.leased && p.left.IsEmpty() {
+		p.readAnswer()
+		if p.leased && p.left.IsEmpty() {
 			p.saved = p.changes
 		}
 

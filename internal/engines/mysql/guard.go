@@ -158,7 +158,8 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 		return err == nil, err
 	}
 
-	if err = checkStamp(ctx, tx, claimed); err == nil { // the claim is committed, so the rest of the handler's writes must follow
+	err = checkStamp(ctx, tx, claimed)
+	if err == nil { // the claim is committed, so the rest of the handler's writes must follow
 		err = tx.Run(ctx, `COMMIT`)
 	}
 

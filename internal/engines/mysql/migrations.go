@@ -61,7 +61,8 @@ func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []stri
 	}
 
 	for _, statement := range statements {
-		if statement = adaptToVitess(statement); statement != "" {
+		statement = adaptToVitess(statement)
+		if statement != "" {
 			adapted = append(adapted, statement)
 		}
 	}

@@ -92,7 +92,8 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 		return tx.Exec(ctx, `DELETE FROM `+table+` WHERE "key" = ?`, key[:])
 	}
 
-	if _, err = remove(`{payloads}`); err == nil && steps {
+	_, err = remove(`{payloads}`)
+	if err == nil && steps {
 		_, err = remove(`{steps}`)
 	}
 

@@ -98,7 +98,8 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	for _, h := range first {
 		busy := h.due || h.blocked
 		if !busy && h.requeued { // a later message may have been leased before this message was requeued
-			if busy, err = store.Get[bool](ctx, tx, hasDue, h.key); err != nil {
+			busy, err = store.Get[bool](ctx, tx, hasDue, h.key)
+			if err != nil {
 				return nil, err
 			}
 		}

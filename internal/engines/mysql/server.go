@@ -36,7 +36,8 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 	found = server{} // without the expired keyspace
 
 	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") { // vtgate's version can be configured
-		if found.keyspace, err = inspectKeyspace(ctx, conn); err != nil {
+		found.keyspace, err = inspectKeyspace(ctx, conn)
+		if err != nil {
 			return found, err
 		}
 	}

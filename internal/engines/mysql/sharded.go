@@ -134,7 +134,8 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 
 	err := tx.Run(ctx, routedOutputs, args...)
 	if number(err) == duplicate { // Vitess has no REPLACE for sharded tables
-		if err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...); err == nil {
+		err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...)
+		if err == nil {
 			err = tx.Run(ctx, routedOutputs, args...)
 		}
 	}
@@ -280,7 +281,8 @@ func (e Sharded) checkKeyType(ctx context.Context, tx *store.Tx, table store.Tab
 	defer rows.Close()
 
 	types, err := rows.ColumnTypes()
-	if err = errors.Join(err, rows.Err()); err != nil {
+	err = errors.Join(err, rows.Err())
+	if err != nil {
 		return err
 	}
 

@@ -158,7 +158,8 @@ func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []sto
 
 	names := make([]string, len(keys))
 	for i, key := range keys {
-		if names[i] = shards[fmt.Sprint(key)]; names[i] == "" {
+		names[i] = shards[fmt.Sprint(key)]
+		if names[i] == "" {
 			return nil, unsafeSetup("the vindex %q maps a shard key of type %T to no shard", k.vindex, key)
 		}
 	}

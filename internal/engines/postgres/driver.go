@@ -86,7 +86,8 @@ func (Engine) LacksCode(error) bool { return false }
 func (Engine) Interrupter(driverConn any) io.Closer {
 	v := reflect.ValueOf(driverConn)
 	if store.PackageOf(driverConn) != libPQ {
-		if v = pgConnOf(v); v.IsValid() {
+		v = pgConnOf(v)
+		if v.IsValid() {
 			v = call(v.MethodByName("Conn"))
 		}
 	}
@@ -143,7 +144,8 @@ func statusOf(driverConn any) func() byte {
 		return nil
 	}
 
-	if v = pgConnOf(v); v.IsValid() {
+	v = pgConnOf(v)
+	if v.IsValid() {
 		if conn, ok := v.Interface().(interface{ TxStatus() byte }); ok {
 			return conn.TxStatus
 		}
@@ -293,7 +295,8 @@ func sendWithSpare(ctx context.Context, driverConn any, statement string, args [
 	answer := results.MethodByName("Exec").Call(nil)
 
 	err, _ = answer[1].Interface().(error)
-	if err = cmp.Or(err, results.Interface().(io.Closer).Close()); err != nil {
+	err = cmp.Or(err, results.Interface().(io.Closer).Close())
+	if err != nil {
 		return 0, err
 	}
 

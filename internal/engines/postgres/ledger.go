@@ -82,12 +82,14 @@ func runBatchClaim(ctx context.Context, tx *store.Tx, statement string, args []a
 			stamp, timeout string
 		)
 
-		if err = rows.Scan(&keys, &stamp, &timeout); err != nil {
+		err = rows.Scan(&keys, &stamp, &timeout)
+		if err != nil {
 			return err
 		}
 
 		tx.Stamp = cmp.Or(stamp, tx.Stamp)
-		if tx.LockTimeout, err = time.ParseDuration(timeout); err != nil {
+		tx.LockTimeout, err = time.ParseDuration(timeout)
+		if err != nil {
 			return err
 		}
 

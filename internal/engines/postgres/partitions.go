@@ -76,7 +76,8 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, 
 		var from, to sql.NullString
 
 		err := rows.Scan(&p.Name, &from, &to, &p.Rows, &p.Bytes)
-		if p.Bounded = from.Valid && to.Valid; p.Bounded && err == nil {
+		p.Bounded = from.Valid && to.Valid
+		if p.Bounded && err == nil {
 			err = errors.Join(p.From.Scan(from.String), p.To.Scan(to.String))
 		}
 
@@ -432,7 +433,8 @@ func onceDue(
 		return err
 	}
 
-	if err = run(ctx, store.Limits{}, look); err != nil || !due {
+	err = run(ctx, store.Limits{}, look)
+	if err != nil || !due {
 		return false, err
 	}
 

@@ -34,7 +34,8 @@ func (Engine) ReleaseSpare() string { return releaseSpare }
 // than the round trip does. A wrapper around the driver expects to see each statement.
 func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (inserted int64, err error) {
 	wanted := tx.WantsSpare
-	if tx.WantsSpare = false; !wanted || !hasPipeline(tx) {
+	tx.WantsSpare = false
+	if !wanted || !hasPipeline(tx) {
 		return tx.Exec(ctx, insert, args...)
 	}
 

@@ -91,7 +91,8 @@ func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partiti
 	var empty bool
 
 	emptied, err = onceDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
-		if err = do(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`); err == nil {
+		err = do(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`)
+		if err == nil {
 			empty, err = is(ctx, tx, p.Range, isEmpty)
 		}
 
@@ -143,7 +144,8 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 		err := run(ctx, unhurried, func(tx *store.Tx) error {
 			found, err := tx.Keys(ctx, fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
 				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
-			if done = len(found) == 0; err != nil || done {
+			done = len(found) == 0
+			if err != nil || done {
 				return err
 			}
 

@@ -16,7 +16,8 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 		return err
 	}
 
-	if err = setBusyTimeout(ctx, tx, d.Milliseconds()); err == nil {
+	err = setBusyTimeout(ctx, tx, d.Milliseconds())
+	if err == nil {
 		err = fn()
 	}
 

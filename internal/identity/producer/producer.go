@@ -53,7 +53,8 @@ func Find(metadata map[string]string, body []byte) Match {
 		m = Match{Format: "MassTransit", ID: h.value}
 	}
 
-	if m.ID = NormalizeID(m.ID); identity.IsPlaceholder(m.ID) {
+	m.ID = NormalizeID(m.ID)
+	if identity.IsPlaceholder(m.ID) {
 		return Match{}
 	}
 

@@ -107,7 +107,8 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess, s.LastFailure, s.FailingSince = previous.LastSuccess, previous.LastFailure, previous.FailingSince
 
-	if s.FirstFailure = previous.FirstFailure; between(s.LastFailure, now) > maxRepeatPause {
+	s.FirstFailure = previous.FirstFailure
+	if between(s.LastFailure, now) > maxRepeatPause {
 		s.FailingSince = 0
 	}
 

@@ -113,11 +113,13 @@ const keepRetired = 7 * 24 * time.Hour
 // WriteMark replaces a consumer's mark, and dates it.
 func WriteMark(ctx context.Context, db *store.DB, m Mark) error {
 	return db.Write(ctx, func(tx *store.Tx) (err error) {
-		if err = lockDocuments(ctx, db, tx); err != nil {
+		err = lockDocuments(ctx, db, tx)
+		if err != nil {
 			return err
 		}
 
-		if m.At, err = db.Upkeep.Clock(ctx, tx); err != nil {
+		m.At, err = db.Upkeep.Clock(ctx, tx)
+		if err != nil {
 			return err
 		}
 

@@ -244,7 +244,8 @@ func (c *Consumer) observe() (s ConsumerState) {
 		s.Topic = identity.Printable(p.Topic)
 	}
 
-	if s.Running = len(c.running); s.Running > 0 {
+	s.Running = len(c.running)
+	if s.Running > 0 {
 		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int { return cmp.Compare(a.number, b.number) })
 		s.LongestAttempt, s.LongestEventID = time.Since(oldest.began), identity.Printable(oldest.eventID)
 	}

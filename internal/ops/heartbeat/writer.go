@@ -134,7 +134,8 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 		var rows []store.Note
 
 		if mayLock && len(next.Recent) > 0 && (stopped || hasEndedMinute(next.Recent, minuteOf(now))) {
-			if rows, err = addToHistories(ctx, w.db, tx, next.Recent, minuteOf(now)); err != nil {
+			rows, err = addToHistories(ctx, w.db, tx, next.Recent, minuteOf(now))
+			if err != nil {
 				return err
 			}
 
@@ -264,7 +265,8 @@ func (w *Writer) recordBacklog(ctx context.Context, backlog func(ctx context.Con
 	}
 
 	for { // a measurement is too costly to lose to another process's lock
-		if err = w.writeBacklog(ctx, counts); w.db.Engine.ClassifyError(err) != store.Locked || ctx.Err() != nil {
+		err = w.writeBacklog(ctx, counts)
+		if w.db.Engine.ClassifyError(err) != store.Locked || ctx.Err() != nil {
 			return err
 		}
 

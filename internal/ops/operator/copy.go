@@ -128,7 +128,8 @@ func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk
 	c := o.CopyStatements(part)
 
 	for _, end := range c.Ends {
-		if n, err = tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+end), r.values...); err != nil {
+		n, err = tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+end), r.values...)
+		if err != nil {
 			return 0, err
 		}
 	}

@@ -206,7 +206,8 @@ func (p *pager) fill(ctx context.Context) error {
 		)
 
 		err := p.shard.Read(ctx, func(tx *store.Tx) (err error) {
-			if page, err = p.readPage(ctx, tx, size); err == nil {
+			page, err = p.readPage(ctx, tx, size)
+			if err == nil {
 				entries, err = For(p.shard).entriesOf(ctx, tx, KeysOf(page), !p.brief)
 			}
 
@@ -217,7 +218,8 @@ func (p *pager) fill(ctx context.Context) error {
 		}
 
 		for _, position := range page {
-			if p.after = position; len(entries) > 0 && entries[0].Key == position.Key { // unless the event was deleted meanwhile
+			p.after = position
+			if len(entries) > 0 && entries[0].Key == position.Key { // unless the event was deleted meanwhile
 				entries[0].position = position
 				p.unread, entries = append(p.unread, entries[0]), entries[1:]
 			}

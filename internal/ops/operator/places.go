@@ -96,7 +96,8 @@ func (o *Operator) SearchPlaces(ctx context.Context, s Search, from Bookmark) (f
 		var more []Match
 
 		s.Limit = wanted - len(found)
-		if more, next.Position, err = o.searchPlace(ctx, s, next, &left); err != nil {
+		more, next.Position, err = o.searchPlace(ctx, s, next, &left)
+		if err != nil {
 			return nil, next, err
 		}
 
@@ -165,13 +166,15 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 
 	return func(after store.Position) (page []Candidate, err error) {
 		if !listed {
-			if unread, err = o.NewestUnfinished(ctx, tx, after.Seq, maxScanned); err != nil {
+			unread, err = o.NewestUnfinished(ctx, tx, after.Seq, maxScanned)
+			if err != nil {
 				return nil, err
 			}
 		}
 
 		positions := unread[:min(len(unread), scanPage)]
-		if unread, listed = unread[len(positions):], true; len(positions) == 0 {
+		unread, listed = unread[len(positions):], true
+		if len(positions) == 0 {
 			return nil, nil
 		}
 

@@ -269,24 +269,29 @@ func (r *Report) add(part Report) {
 
 func (o *Operator) reportShard(ctx context.Context) (Report, error) {
 	return store.Query(ctx, o.db, func(tx *store.Tx) (r Report, err error) {
-		if r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue); err != nil {
+		r.Consumers, err = o.Stats(ctx, tx, maxCounted, maxCountedOfQueue)
+		if err != nil {
 			return r, err
 		}
 
-		if err = o.countBlockedKeys(ctx, tx, r.Consumers); err != nil {
+		err = o.countBlockedKeys(ctx, tx, r.Consumers)
+		if err != nil {
 			return r, err
 		}
 
-		if r.Duties, err = o.db.Upkeep.Duties(ctx, tx); err != nil {
+		r.Duties, err = o.db.Upkeep.Duties(ctx, tx)
+		if err != nil {
 			return r, err
 		}
 
-		if r.Paused, err = o.Paused(ctx, tx); err != nil {
+		r.Paused, err = o.Paused(ctx, tx)
+		if err != nil {
 			return r, err
 		}
 
 		if len(r.Paused) > 0 {
-			if r.Pauses, err = o.readPauses(ctx, tx); err != nil {
+			r.Pauses, err = o.readPauses(ctx, tx)
+			if err != nil {
 				return r, err
 			}
 		}

@@ -168,7 +168,8 @@ func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visi
 			erased, left, err = o.eraseWithLinks(ctx, []identity.Key{key}, visited, d)
 		}
 
-		if n += erased; err != nil {
+		n += erased
+		if err != nil {
 			return n, busy, err
 		}
 

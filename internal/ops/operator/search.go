@@ -70,7 +70,8 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
 		more, reached, rest, err := For(shard).searchShard(ctx, s, from, initial)
-		if matches = append(matches, more...); comparePositions(reached, next) > 0 {
+		matches = append(matches, more...)
+		if comparePositions(reached, next) > 0 {
 			next = reached // all shards are scanned down to here
 		}
 
@@ -81,7 +82,8 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 
 	slices.SortFunc(matches, func(a, b Match) int { return comparePositions(b.position, a.position) })
 
-	if matches = slices.DeleteFunc(matches, func(m Match) bool { return comparePositions(m.position, next) < 0 }); len(matches) > s.Limit {
+	matches = slices.DeleteFunc(matches, func(m Match) bool { return comparePositions(m.position, next) < 0 })
+	if len(matches) > s.Limit {
 		matches, next = matches[:s.Limit], matches[s.Limit-1].position
 	}
 
@@ -171,7 +173,8 @@ func (o *Operator) readMatches(
 				break
 			}
 
-			if read++; !filter.matches(e) || !isMessage && !hasError(e.LastError) {
+			read++
+			if !filter.matches(e) || !isMessage && !hasError(e.LastError) {
 				continue
 			}
 

@@ -148,7 +148,8 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 			Recorded: now, Conflict: stored[s.consumer].Conflict, Sample: &s.sample,
 		}
 
-		if found = r.findConflict(s.consumer, current, stored); found.Problem != "" {
+		found = r.findConflict(s.consumer, current, stored)
+		if found.Problem != "" {
 			found.Noticed = now
 			current.Conflict = found
 		}

@@ -62,13 +62,15 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 	c.columns = make(map[string][]string)
 
 	for _, shape := range shapes {
-		if c.columns[shape.Name], err = e.Columns(ctx, tx, tx.Tables.Named(shape.Name)); err != nil {
+		c.columns[shape.Name], err = e.Columns(ctx, tx, tx.Tables.Named(shape.Name))
+		if err != nil {
 			return c, err
 		}
 	}
 
 	if c.isLegacy() {
-		if c.columns["passes"], err = e.Columns(ctx, tx, tx.Tables.Side("passes")); err != nil {
+		c.columns["passes"], err = e.Columns(ctx, tx, tx.Tables.Side("passes"))
+		if err != nil {
 			return c, err
 		}
 	}
@@ -102,7 +104,8 @@ func (c *Catalog) readAdditions(ctx context.Context, tx *store.Tx, e Migrator) (
 		}
 
 		if _, isRead := c.columns[a.Name]; !isRead {
-			if c.columns[a.Name], err = e.Columns(ctx, tx, tx.Tables.Named(a.Name)); err != nil {
+			c.columns[a.Name], err = e.Columns(ctx, tx, tx.Tables.Named(a.Name))
+			if err != nil {
 				return err
 			}
 		}

@@ -98,7 +98,8 @@ type migrationPlan struct {
 
 // planMigration inspects the tables, and changes nothing. If a table was dropped, the plan repeats all migrations.
 func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout) (p migrationPlan, err error) {
-	if p.found, err = s.inspectTables(ctx, tx); err != nil {
+	p.found, err = s.inspectTables(ctx, tx)
+	if err != nil {
 		return p, err
 	}
 
@@ -158,7 +159,8 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 	}
 
 	// Another program's table may have the same columns.
-	if err = s.ProbeTable(ctx, tx, shapes[0]); errors.Is(err, store.ErrNotMigrated) {
+	err = s.ProbeTable(ctx, tx, shapes[0])
+	if errors.Is(err, store.ErrNotMigrated) {
 		err = foreignTableError(s.db.Tables.Ledger, "its primary key or its columns differ")
 	}
 

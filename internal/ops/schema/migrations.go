@@ -35,7 +35,8 @@ func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) 
 
 	for i, entry := range entries {
 		number, _, _ := strings.Cut(entry.Name(), "_")
-		if migrations[i].Version, err = strconv.Atoi(number); err != nil {
+		migrations[i].Version, err = strconv.Atoi(number)
+		if err != nil {
 			return nil, err
 		}
 

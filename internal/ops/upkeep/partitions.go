@@ -95,7 +95,8 @@ func (u *Upkeep) dropOld(ctx context.Context) error {
 
 		if failed == nil && !busy {
 			failed = engine.DropPartition(ctx, u.patiently, p)
-			if busy = u.DB.Engine.ClassifyError(failed) == store.Locked; busy {
+			busy = u.DB.Engine.ClassifyError(failed) == store.Locked
+			if busy {
 				failed = nil
 			}
 		}
@@ -123,7 +124,8 @@ func (u *Upkeep) IsFlat(ctx context.Context) (bool, error) {
 // partitions returns the database's time and the existing partitions.
 func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []store.Partition, err error) {
 	err = u.inTx(ctx, store.Limits{}, func(tx *store.Tx) (err error) {
-		if now, err = u.DB.Upkeep.Clock(ctx, tx); err == nil {
+		now, err = u.DB.Upkeep.Clock(ctx, tx)
+		if err == nil {
 			partitions, err = u.DB.Engine.(store.Partitioner).Partitions(ctx, tx)
 		}
 
@@ -148,7 +150,8 @@ func (u *Upkeep) tables(ctx context.Context, tx *store.Tx, now time.Time, droppi
 	var partitions []store.Partition
 
 	if engine, ok := u.DB.Engine.(store.Partitioner); ok {
-		if partitions, err = engine.Partitions(ctx, tx); err != nil {
+		partitions, err = engine.Partitions(ctx, tx)
+		if err != nil {
 			return nil, err
 		}
 	}

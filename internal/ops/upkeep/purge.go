@@ -98,7 +98,8 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 
 	err = group.Wait()
 
-	if rows = deleted.Load(); rows > 0 {
+	rows = deleted.Load()
+	if rows > 0 {
 		u.Purged(context.WithoutCancel(ctx), rows)
 	}
 
@@ -264,7 +265,8 @@ func (u *Upkeep) archiveAndDelete(
 		if u.Archive == nil {
 			n, err = remove(tx, keys)
 		} else {
-			if entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true); err == nil {
+			entries, err = operator.For(u.DB).Entries(ctx, tx, keys, true)
+			if err == nil {
 				err = operator.For(u.DB).AddResolutions(ctx, tx, entries)
 			}
 

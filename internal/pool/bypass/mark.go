@@ -120,7 +120,8 @@ func (m *marks) numbersOnStack() (numbers []int, current int) {
 				numbers[last] = numbers[last]*base + digit
 			}
 
-			if unwinding = unwinding || slices.Contains(m.unwinds[:], address); !unwinding {
+			unwinding = unwinding || slices.Contains(m.unwinds[:], address)
+			if !unwinding {
 				current = len(numbers)
 			}
 		}

@@ -207,7 +207,8 @@ func (s *Statement) Watch(backend int64, send func() error) error {
 
 	err := send()
 
-	if stop(); w.problem != "" {
+	stop()
+	if w.problem != "" {
 		err = s.fail(w.problem, lockAdvice)
 	}
 
@@ -268,7 +269,8 @@ func (w *lockWatch) inspect(conn store.IdleConn) {
 		w.blocker, w.seen = blocker, 0
 	}
 
-	switch w.seen++; {
+	w.seen++
+	switch {
 	case blocker == store.OwnBlocker && w.seen >= ownChecks:
 		w.problem = "waits for a lock that this transaction holds"
 	case blocker == store.UnknownBlocker && w.seen >= unknownChecks:

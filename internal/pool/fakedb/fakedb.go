@@ -146,7 +146,8 @@ func (c connector) Connect(context.Context) (driver.Conn, error) {
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
 
-	if c.server.conns++; c.server.conns > 1 {
+	c.server.conns++
+	if c.server.conns > 1 {
 		return &conn{server: c.server, prefix: "pool: "}, nil
 	}
 

@@ -62,7 +62,8 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	}
 
 	route, err := c.driver.Route(ctx, nil)
-	if c.session.noteResult(err); err != nil {
+	c.session.noteResult(err)
+	if err != nil {
 		return route, err
 	}
 
@@ -76,7 +77,8 @@ func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 		return false
 	}
 
-	if mayUndo = c.session.changed; !mayUndo && !query.PlainRead {
+	mayUndo = c.session.changed
+	if !mayUndo && !query.PlainRead {
 		c.session.noteChange()
 	}
 
@@ -90,7 +92,8 @@ func (c *conn) onReal(ctx context.Context, route Route, fn func() error) (err er
 	}
 
 	for idle := c.driver.pool.Stats().Idle; ; idle-- {
-		if err = c.takeReal(ctx, route.Bypass); c.real == nil {
+		err = c.takeReal(ctx, route.Bypass)
+		if c.real == nil {
 			return err
 		}
 
@@ -119,7 +122,8 @@ func (c *conn) takeReal(ctx context.Context, borrower *bypass.Statement) (err er
 	}
 
 	pool := bypass.Pool{Size: c.driver.pool.Stats().MaxOpenConnections, Connect: connect}
-	if c.giveBack, err = borrower.Borrow(ctx, pool); err == nil {
+	c.giveBack, err = borrower.Borrow(ctx, pool)
+	if err == nil {
 		c.backend, err = borrower.BackendID(ctx, c.real)
 	}
 

@@ -109,7 +109,8 @@ func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err erro
 		route.OnWrite = outer.OnWrite
 	}
 
-	if route.Bypass = nil; route.Scope == nil {
+	route.Bypass = nil
+	if route.Scope == nil {
 		route.Bypass = d.findBypass(route, outer)
 	}
 

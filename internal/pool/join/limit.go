@@ -33,7 +33,8 @@ func (m *limitMover) moveOnce() (limit int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if limit = m.virtual.Stats().MaxOpenConnections; limit == 0 {
+	limit = m.virtual.Stats().MaxOpenConnections
+	if limit == 0 {
 		return 0
 	}
 

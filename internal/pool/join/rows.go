@@ -34,7 +34,8 @@ type resultSet struct {
 
 // open runs the query.
 func (r *rows) open(ctx context.Context, on runner, query string, args []any) (err error) {
-	if r.source, err = on.QueryContext(ctx, query, args...); err != nil { //nolint:rowserrcheck // Discard checks it
+	r.source, err = on.QueryContext(ctx, query, args...)
+	if err != nil { //nolint:rowserrcheck // Discard checks it
 		return err
 	}
 
@@ -45,7 +46,8 @@ func (r *rows) open(ctx context.Context, on runner, query string, args []any) (e
 
 // enter reads the columns of the result set that the source has reached.
 func (r *rows) enter(set *resultSet) (err error) {
-	if set.columns, err = r.source.ColumnTypes(); err != nil {
+	set.columns, err = r.source.ColumnTypes()
+	if err != nil {
 		return cmp.Or(r.Discard(), err)
 	}
 

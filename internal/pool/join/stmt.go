@@ -107,7 +107,8 @@ func (d *Driver) unshare(query string, shared *poolStmt) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if shared.users--; shared.users > 0 {
+	shared.users--
+	if shared.users > 0 {
 		return
 	}
 
@@ -263,7 +264,8 @@ func arguments(named []driver.NamedValue) []any {
 	args := make([]any, len(named))
 
 	for i, arg := range named {
-		if args[i] = arg.Value; arg.Name != "" {
+		args[i] = arg.Value
+		if arg.Name != "" {
 			args[i] = sql.Named(arg.Name, arg.Value)
 		}
 	}

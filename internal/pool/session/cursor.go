@@ -137,7 +137,8 @@ func (c *Cursor) finish(err error) error {
 		c.interrupt()
 	}
 
-	if err = c.statement.finish(err); c.err == nil {
+	err = c.statement.finish(err)
+	if c.err == nil {
 		c.err = err
 	}
 

@@ -73,7 +73,8 @@ func (s *Session) GiveWay(reason error) { s.Fail(gaveWay{reason}) }
 
 // GiveWayNow is [Session.GiveWay] that also ends the transaction, without waiting for the handler.
 func (s *Session) GiveWayNow(reason error) {
-	if s.GiveWay(reason); s.MayHaveCommitted() { // only the open connection can tell
+	s.GiveWay(reason)
+	if s.MayHaveCommitted() { // only the open connection can tell
 		s.mayHaveCommitted.Store(true)
 	}
 

@@ -87,7 +87,8 @@ func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
 
 // set sets a savepoint on the server, unless it can be omitted or is already there.
 func (s *Session) set(sp *savepoint) error {
-	if sp.omitted = s.reuse.omits && sp.ofBeginTx && s.knowsSavepoints(); sp.omitted {
+	sp.omitted = s.reuse.omits && sp.ofBeginTx && s.knowsSavepoints()
+	if sp.omitted {
 		return nil
 	}
 
@@ -151,7 +152,8 @@ func (s *Session) checkRollback(sp *savepoint) error {
 		return nil
 	}
 
-	if s.reuse.use.Needed = true; !sp.omitted {
+	s.reuse.use.Needed = true
+	if !sp.omitted {
 		return nil
 	}
 

@@ -216,7 +216,8 @@ func (s *Session) Explain(returned error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	switch s.takeReported(); {
+	s.takeReported()
+	switch {
 	case !s.mustRetry:
 		return returned
 	case returned == nil || errors.Is(s.failure, returned):

@@ -49,7 +49,8 @@ func IsPlainRead(text string) bool {
 	var read readCheck
 
 	for t := range tokens(text) {
-		if read.add(t); read.refuted {
+		read.add(t)
+		if read.refuted {
 			break
 		}
 	}

@@ -46,7 +46,8 @@ func measure(text string) (length int, skip bool) {
 	case strings.HasPrefix(text, "/*"):
 		return enclosed(text, "/*", "*/"), true
 	case first == '\'', first == '"', first == '`':
-		if length = enclosed(text, text[:1], text[:1]); length > 0 && text[length-2] == '\\' { // an escape, or not
+		length = enclosed(text, text[:1], text[:1])
+		if length > 0 && text[length-2] == '\\' { // an escape, or not
 			return -1, false
 		}
 

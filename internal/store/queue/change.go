@@ -45,11 +45,13 @@ func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change 
 			return err
 		}
 
-		if order, err = q.lockOrderingKeys(ctx, tx, order); err != nil {
+		order, err = q.lockOrderingKeys(ctx, tx, order)
+		if err != nil {
 			return err
 		}
 
-		if changed, err = change(&Change{Tx: tx, queue: q, keys: keys, order: order}); err != nil {
+		changed, err = change(&Change{Tx: tx, queue: q, keys: keys, order: order})
+		if err != nil {
 			return err
 		}
 
@@ -130,11 +132,13 @@ func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err e
 			return err
 		}
 
-		if known, err = q.statements.Forget(ctx, tx, key, true); err != nil {
+		known, err = q.statements.Forget(ctx, tx, key, true)
+		if err != nil {
 			return err
 		}
 
-		if order, err = q.lockOrderingKeys(ctx, tx, order); err != nil {
+		order, err = q.lockOrderingKeys(ctx, tx, order)
+		if err != nil {
 			return err
 		}
 

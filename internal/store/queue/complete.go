@@ -107,7 +107,8 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 		var committed store.Sightings // by a transaction whose answer was lost
 
 		if len(forgotten) > 0 {
-			if committed, err = q.db.Ledger.Processed(ctx, tx, forgotten); err != nil {
+			committed, err = q.db.Ledger.Processed(ctx, tx, forgotten)
+			if err != nil {
 				return err
 			}
 		}

@@ -90,7 +90,8 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 		var leased store.Keys // by an earlier try
 		if again {
-			if leased, err = q.Renew(ctx, tx, tokens, lease.Duration); err != nil {
+			leased, err = q.Renew(ctx, tx, tokens, lease.Duration)
+			if err != nil {
 				return err
 			}
 		}
@@ -164,7 +165,8 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 	if errors.Is(err, errNumbering) {
 		q.bounds.reset()
 
-		if err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) }); err == nil {
+		err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) })
+		if err == nil {
 			err = q.inOrder(ctx, write)
 		}
 	}
@@ -205,7 +207,8 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store
 		return fresh, nil, nil
 	}
 
-	if unfinished, err = q.statements.Unfinished(ctx, tx, known); err == nil {
+	unfinished, err = q.statements.Unfinished(ctx, tx, known)
+	if err == nil {
 		err = tx.ConfirmRecord(ctx, known[0])
 	}
 
@@ -258,7 +261,8 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrival
 		return nil, nil, err
 	}
 
-	if resolved = arrivals; len(formers) > 0 {
+	resolved = arrivals
+	if len(formers) > 0 {
 		resolved = slices.Clone(arrivals) // the transaction may be repeated
 	}
 
