@@ -139,7 +139,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 
 	switch {
 	case a.Since == 0:
-		c.State, c.Cause = HealthUnknown, "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
+		c.State = HealthUnknown
+		c.Cause = "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
 	case a.Restarts > 0:
 		c.State, c.Cause = HealthRestarting, fmt.Sprintf("%d processes in a row have ended soon after their start, and reported no success; "+
 			"a message may kill them, or they exit without closing a router that has Inbox.Plugin", a.Restarts)
@@ -148,7 +149,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	case len(a.Unready) > 0:
 		c.State, c.Cause = HealthUnready, a.Unready[0].Name()+" cannot receive its messages: "+a.Unready[0].State.NotReady()
 	case len(a.Ended) == 0:
-		c.State, c.Cause = HealthDown, "no process runs it"
+		c.State = HealthDown
+		c.Cause = "no process runs it"
 	case a.Ended[0].Stopped:
 		c.State, c.Cause = HealthDown, "no process runs it; "+a.Ended[0].Name()+" has stopped"
 	default:
@@ -180,7 +182,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	if isPaused && c.State == HealthBehind {
 		c.State = HealthPaused
 	} else if isPaused && c.For == 0 {
-		c.State, c.Cause = HealthPaused, "an operator has paused it"
+		c.State = HealthPaused
+		c.Cause = "an operator has paused it"
 		if !h.Stats.Pauses[name].At.IsZero() {
 			c.For = now.Sub(h.Stats.Pauses[name].At)
 		}

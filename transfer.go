@@ -42,7 +42,8 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 			return fmt.Errorf("inbox: importing into %s: %w", ib.tables.Ledger, err)
 		}
 
-		imported, batch = imported+n, batch[:0]
+		imported = imported + n
+		batch = batch[:0]
 
 		return nil
 	}

@@ -79,7 +79,8 @@ func (q Query) matcher() (*matcher, error) {
 
 	// The key of an event without Time only contains a time if the id does.
 	if t := inbox.KeyOf(inbox.Event{ID: q.ID}).Time(); !t.IsZero() {
-		m.times, m.timesKnown = []time.Time{t}, true
+		m.times = []time.Time{t}
+		m.timesKnown = true
 	}
 
 	slices.SortFunc(m.times, time.Time.Compare)
@@ -146,7 +147,8 @@ func hashIn(key inbox.Key) [10]byte {
 // hasLegacyKey reports whether a row's key may contain a time that no longer counts: an implausible time, or the start of a
 // 26-digit number.
 func hasLegacyKey(e *inbox.Entry) bool {
-	at, id := e.Key.Time(), e.Event.ID
+	at := e.Key.Time()
+	id := e.Event.ID
 
 	return !at.IsZero() && (inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero() || len(id) == 26 && strings.Trim(id, "0123456789") == "")
 }

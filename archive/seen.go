@@ -16,7 +16,8 @@ func hourOf(t time.Time) int64 { return t.Unix() / int64(time.Hour/time.Second) 
 
 // add returns false for a row that was returned before.
 func (s seen) add(e *inbox.Entry) bool {
-	hour, id := hourOf(timeOf(e)), identify(e)
+	hour := hourOf(timeOf(e))
+	id := identify(e)
 
 	if s[hour] == nil {
 		s[hour] = make(map[[16]byte]struct{})

@@ -177,7 +177,8 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 // keysOfGroup returns the dead letters that the page of a group has counted, at most. Nobody has seen older ones, nor those that were
 // given up later, and some of those that were requeued may be dead again.
 func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
-	id, since := r.PostFormValue("group"), timeOf(r.PostFormValue("since"))
+	id := r.PostFormValue("group")
+	since := timeOf(r.PostFormValue("since"))
 	count, _ := strconv.Atoi(r.PostFormValue("count"))
 
 	if id == "" || since.IsZero() || until.IsZero() || count <= 0 {

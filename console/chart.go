@@ -118,7 +118,8 @@ func newLineChart(s series, measured []bool) *chart {
 			continue
 		}
 
-		x, y := i*columnWidth+columnWidth/2, chartHeight-c.heightOf(n)
+		x := i*columnWidth + columnWidth/2
+		y := chartHeight - c.heightOf(n)
 		if afterGap {
 			fmt.Fprintf(&path, "M%d %.1f", x, y) // the empty line that follows shows a single measurement as a dot
 		}

@@ -147,7 +147,8 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 	case bridge.EscapeLines(text) != text:
 		p.Refusal = "your text contained invisible characters, which now appear below as escape sequences"
 	case mistake != nil && r.PostFormValue("force") == "":
-		p.Refusal, p.CanForce = mistake.Error(), true
+		p.Refusal = mistake.Error()
+		p.CanForce = true
 	}
 
 	if p.Refusal != "" {

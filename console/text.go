@@ -128,9 +128,11 @@ func events(n int64) string {
 }
 
 func size(bytes int64) string {
-	value, units := float64(bytes), "BkMGTP"
+	value := float64(bytes)
+	units := "BkMGTP"
 	for value >= 1000 && len(units) > 1 {
-		value, units = value/1000, units[1:]
+		value = value / 1000
+		units = units[1:]
 	}
 
 	if units[0] == 'B' {

@@ -45,7 +45,8 @@ func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Even
 			return nil, err
 		}
 
-		back, scratch := config, message.NewDefaultRouter(nil)
+		back := config
+		scratch := message.NewDefaultRouter(nil)
 		back.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
 
 		processor, err := cqrs.NewEventProcessorWithConfig(scratch, back)
@@ -85,7 +86,8 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 			return nil, err
 		}
 
-		back, scratch := config, message.NewDefaultRouter(nil)
+		back := config
+		scratch := message.NewDefaultRouter(nil)
 		back.SubscriberConstructor = func(cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
 
 		processor, err := cqrs.NewEventGroupProcessorWithConfig(scratch, back)

@@ -95,7 +95,9 @@ func (f *faults) enter(c *conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	f.working, f.run, c.ranHandler = c, handlerRun{}, true
+	f.working = c
+	f.run = handlerRun{}
+	c.ranHandler = true
 }
 
 // leave is called when the handler has finished its work, or has returned.

@@ -32,7 +32,8 @@ func (h *history) endDelivery(returned []*message.Message, err error) []*message
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	recent, earlier := h.recent, uuidsOf(h.kept)
+	recent := h.recent
+	earlier := uuidsOf(h.kept)
 	h.recent = nil
 
 	for _, msg := range recent {

@@ -45,7 +45,8 @@ func newCounters(c config) counters {
 		steps.Buckets = nil // with them, there would be a series for each bucket and consumer
 
 		for _, h := range []*prometheus.HistogramOpts{&steps, &lag} {
-			h.NativeHistogramBucketFactor, h.NativeHistogramMaxBucketNumber = nativeFactor, 160
+			h.NativeHistogramBucketFactor = nativeFactor
+			h.NativeHistogramMaxBucketNumber = 160
 			h.NativeHistogramMinResetDuration = time.Hour
 		}
 	}

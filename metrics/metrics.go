@@ -67,7 +67,8 @@ func (m *Metrics) Watch(ib *inbox.Inbox) {
 
 // Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
 func (m *Metrics) Hooks() inbox.Hooks {
-	c, label := &m.counters, m.labels.of
+	c := &m.counters
+	label := m.labels.of
 	count := func(vec *prometheus.CounterVec) func(context.Context, inbox.Event) {
 		return func(_ context.Context, ev inbox.Event) { vec.WithLabelValues(label(ev.Consumer)).Inc() }
 	}

@@ -32,7 +32,8 @@ func (s *states) collect(ch chan<- prometheus.Metric, h inbox.Health) {
 	}
 
 	series := make(map[[2]string]bool) // consumers may share a label
-	own, allMarked := ownConsumers(h), true
+	own := ownConsumers(h)
+	allMarked := true
 
 	for _, c := range h.Consumers {
 		label := s.labels.of(c.Consumer)

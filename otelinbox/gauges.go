@@ -41,7 +41,8 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		errs  []error
 		gauge = func(name, unit, description string) metric.Int64ObservableGauge {
 			i, err := t.instruments.meter.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(description))
-			all, errs = append(all, i), append(errs, err)
+			all = append(all, i)
+			errs = append(errs, err)
 
 			return i
 		}
@@ -86,7 +87,8 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 
 func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox) {
 	health, err := g.queryHealth(ctx, ib)
-	stats, one := health.Stats, metric.WithAttributes(g.name)
+	stats := health.Stats
+	one := metric.WithAttributes(g.name)
 
 	o.ObserveInt64(g.up, oneIf(err == nil && !stats.Outage), one)
 

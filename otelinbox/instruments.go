@@ -108,7 +108,8 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 
 func (in *instruments) timed(s inbox.Step) {
 	// Without the consumer: each has up to ten of these histograms, with twenty buckets. The spans of steps tell it.
-	ctx, step := s.Contexts[0], attribute.String("inbox.step", string(s.Name))
+	ctx := s.Contexts[0]
+	step := attribute.String("inbox.step", string(s.Name))
 	in.step.Record(ctx, s.Took.Seconds(), metric.WithAttributes(in.name, step, attribute.Bool("inbox.success", s.Err == nil)))
 
 	if s.Name != inbox.StepHandler {

@@ -45,7 +45,8 @@ func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
 	handedOut := pool.Stat().AcquireCount()
 
 	return func() bool {
-		stat, before := pool.Stat(), handedOut
+		stat := pool.Stat()
+		before := handedOut
 		handedOut = stat.AcquireCount()
 
 		return stat.AcquiredConns() >= stat.MaxConns() && handedOut == before

@@ -118,7 +118,8 @@ func (r *poolRows) Next() (more bool) {
 		err := r.onSource(r.fetch)
 		more = len(r.buffered) > 0
 		if more {
-			r.current, r.buffered = r.buffered[0], r.buffered[1:]
+			r.current = r.buffered[0]
+			r.buffered = r.buffered[1:]
 		}
 
 		return err
@@ -164,7 +165,8 @@ func (r *poolRows) Values() ([]any, error) {
 
 	return values, r.decode(func() (err error) {
 		for i := 0; i < len(values) && err == nil; i++ {
-			raw, field := r.current[i], r.fields[i]
+			raw := r.current[i]
+			field := r.fields[i]
 
 			switch known, ok := r.types.TypeForOID(field.DataTypeOID); {
 			case raw == nil:

@@ -64,7 +64,8 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
-	t.mayInspect, t.mayBind = true, true
+	t.mayInspect = true
+	t.mayBind = true
 	t.checkInterval = conn.Config.Heartbeat
 	if t.checkInterval <= 0 {
 		t.checkInterval = defaultCheckInterval

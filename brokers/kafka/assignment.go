@@ -70,7 +70,8 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 		return fmt.Errorf("reading the topic's id: %w", err)
 	}
 
-	a.stamp, a.previousStamp = state.stamp, a.lastStamp
+	a.stamp = state.stamp
+	a.previousStamp = a.lastStamp
 	a.background.Go(func() { a.watch(session) })
 
 	a.offsets, err = a.loadOffsets(session, partitions...)
@@ -206,7 +207,8 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 // release waits for the partition's running handlers. They keep their contexts for a third of that time, because the group
 // gives the partition to no other member meanwhile, unless it has already removed this member.
 func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.Source, partition int32) {
-	why, grace := errRevoked, a.handlerTimeout()/3
+	why := errRevoked
+	grace := a.handlerTimeout() / 3
 
 	switch {
 	case a.subscribed.Err() != nil:

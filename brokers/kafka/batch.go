@@ -14,7 +14,10 @@ func isBatchRefusal(err error) bool {
 func withoutBatching(client sarama.Client) sarama.Client {
 	config := *client.Config()
 	flush := &config.Producer.Flush
-	flush.Bytes, flush.Messages, flush.Frequency, flush.MaxMessages = 0, 0, 0, 1
+	flush.Bytes = 0
+	flush.Messages = 0
+	flush.Frequency = 0
+	flush.MaxMessages = 1
 
 	return reconfigured{client, &config}
 }

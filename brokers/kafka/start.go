@@ -64,7 +64,8 @@ func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
 // Consumer.Offsets.Initial without a word, so start logs which records are skipped or repeated. It returns the first offset
 // to deliver.
 func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
-	partition, end := claim.Partition(), claim.HighWaterMarkOffset()
+	partition := claim.Partition()
+	end := claim.HighWaterMarkOffset()
 	committed := offsets[partition]
 
 	var first int64

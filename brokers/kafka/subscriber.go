@@ -245,7 +245,8 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 
 func (s *Subscriber) ping() error {
 	config := *s.config.OverwriteSaramaConfig
-	config.Metadata.Full, config.Metadata.Retry.Max = true, 0
+	config.Metadata.Full = true
+	config.Metadata.Retry.Max = 0
 
 	client, err := newClient(s.config.Brokers, &config)
 	if err != nil {

@@ -64,7 +64,9 @@ func createTopic(ctx context.Context, client sarama.Client, topic string) error 
 // topicExists needs only the Describe permission, which Read and Write imply. It returns false if it cannot tell.
 func topicExists(brokers []string, config *sarama.Config, topic string) bool {
 	lookup := *config
-	lookup.Metadata.Full, lookup.Metadata.AllowAutoTopicCreation, lookup.Metadata.Retry.Max = false, false, 0
+	lookup.Metadata.Full = false
+	lookup.Metadata.AllowAutoTopicCreation = false
+	lookup.Metadata.Retry.Max = 0
 
 	client, err := newClient(brokers, &lookup)
 	if err != nil {

@@ -64,7 +64,8 @@ func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unf
 }
 
 func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
-	config, hazards := consumer.Config, []error{checkMaxDeliver(consumer)}
+	config := consumer.Config
+	hazards := []error{checkMaxDeliver(consumer)}
 
 	if config.HeadersOnly {
 		hazards = append(hazards, errors.New("HeadersOnly is set, so handlers get no payloads"))

@@ -54,7 +54,9 @@ func (u *catchUp) release() []*prefetch.Entry {
 	entries := u.withheld
 	slices.SortStableFunc(entries, func(a, b *prefetch.Entry) int { return cmp.Compare(a.ID(), b.ID()) })
 
-	u.began, u.awaitsLoss, u.withheld = time.Time{}, false, nil
+	u.began = time.Time{}
+	u.awaitsLoss = false
+	u.withheld = nil
 
 	return entries
 }
@@ -73,10 +75,12 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 			link: current, stream: meta.Stream, name: meta.Consumer, began: time.Now(), awaitsLoss: awaitsLoss, withheld: u.withheld,
 		}
 	case skipped:
-		gap, u.awaitsLoss = !u.awaitsLoss, false
+		gap = !u.awaitsLoss
+		u.awaitsLoss = false
 	}
 
-	u.last, u.arriving = meta.Sequence.Consumer, meta.Sequence.Stream
+	u.last = meta.Sequence.Consumer
+	u.arriving = meta.Sequence.Stream
 
 	return began, gap
 }

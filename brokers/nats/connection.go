@@ -83,7 +83,8 @@ func newClientEvents(logger watermill.LoggerAdapter) *clientEvents {
 
 // install must run after the user's options.
 func (e *clientEvents) install(o *nats.Options) {
-	onDisconnect, onError := o.DisconnectedErrCB, o.AsyncErrorCB
+	onDisconnect := o.DisconnectedErrCB
+	onError := o.AsyncErrorCB
 	deprecated := o.DisconnectedCB // the client ignores it once DisconnectedErrCB is set
 
 	o.DisconnectedErrCB = func(conn *nats.Conn, err error) {

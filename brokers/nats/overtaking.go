@@ -26,7 +26,8 @@ func (f *frontier) advance(sub *nats.Subscription, sequence uint64, afterGap boo
 
 	if sequence > f.newest {
 		overtakes = f.hadGap && sequence > f.newest+1
-		f.newest, f.hadGap = sequence, false
+		f.newest = sequence
+		f.hadGap = false
 	}
 
 	return overtakes

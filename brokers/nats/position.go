@@ -57,7 +57,8 @@ func (p *position) ack(sequence nats.SequencePair) {
 	}
 
 	if len(p.early) >= maxEarlyAcks {
-		p.next, p.early = 0, nil
+		p.next = 0
+		p.early = nil
 
 		return
 	}
@@ -91,7 +92,9 @@ func (c *consumer) knownFloor() uint64 {
 func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamInfo) nats.ConsumerConfig {
 	config := deleted.Config
 	start := func(policy nats.DeliverPolicy, sequence uint64, at *time.Time) {
-		config.DeliverPolicy, config.OptStartSeq, config.OptStartTime = policy, sequence, at
+		config.DeliverPolicy = policy
+		config.OptStartSeq = sequence
+		config.OptStartTime = at
 	}
 
 	switch {

@@ -100,7 +100,8 @@ func (p *Publisher) connection() (*nats.Conn, nats.JetStreamContext, error) {
 		return nil, nil, err
 	}
 
-	p.conn, p.js = conn, js
+	p.conn = conn
+	p.js = js
 
 	return conn, js, nil
 }

@@ -33,8 +33,10 @@ type standby struct {
 
 // observe takes the report that the server has sent at the given time.
 func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
-	before, current := *s, holderOf(info)
-	s.last, s.lastAt = info, now
+	before := *s
+	current := holderOf(info)
+	s.last = info
+	s.lastAt = now
 
 	// After a break in the reports, redeliveries may be due to an outage of the server.
 	if before.last == nil || now.Sub(before.lastAt) > requestTimeout ||

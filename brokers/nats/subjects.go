@@ -13,7 +13,8 @@ const allSubjects = ">"
 
 // intersect returns the pattern of the subjects that match both patterns, or "" if there are none.
 func intersect(a, b string) string {
-	left, right := strings.Split(a, "."), strings.Split(b, ".")
+	left := strings.Split(a, ".")
+	right := strings.Split(b, ".")
 	common := make([]string, 0, len(left))
 
 	for i := range min(len(left), len(right)) {

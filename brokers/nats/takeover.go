@@ -110,7 +110,8 @@ func checkTakeover(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic 
 	}
 
 	stored := storedSubjects(stream)
-	delivered, wanted := selectSubjects(stored, filtersOf(consumer.Config)), selectSubjects(stored, []string{topic})
+	delivered := selectSubjects(stored, filtersOf(consumer.Config))
+	wanted := selectSubjects(stored, []string{topic})
 
 	if !coversAll(wanted, delivered) || !coversAll(delivered, wanted) {
 		return fmt.Errorf("it delivers %q, but the topic is %q: change the topic or the consumer's filter so that they match",

@@ -35,7 +35,8 @@ func KeyOf(ev Event) Key {
 }
 
 func timedKey(ev Event, at time.Time) Key {
-	key, hashed := FirstKeyAt(at), hash(ev)
+	key := FirstKeyAt(at)
+	hashed := hash(ev)
 	copy(key[6:], hashed[:])
 
 	return key

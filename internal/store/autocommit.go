@@ -28,7 +28,8 @@ func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ct
 
 // mayAutocommit is false without prepared statements, where only a transaction keeps a pooler from changing the server's connection.
 func (db *DB) mayAutocommit() bool {
-	driver, failed := db.driver.Load(), time.Unix(0, db.autocommitFailed.Load())
+	driver := db.driver.Load()
+	failed := time.Unix(0, db.autocommitFailed.Load())
 
 	return driver != nil && driver.Autocommits && !db.Settings.Unprepared && time.Since(failed) >= db.Timing.AutocommitPause
 }

@@ -43,7 +43,8 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 
 	db.prepare(ctx)
 
-	pool, connect := db.Pool.Stats(), db.connect
+	pool := db.Pool.Stats()
+	connect := db.connect
 	if limits != nil {
 		connect = db.connectForInbox
 	}
@@ -66,7 +67,8 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		}
 
 		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 { // only this call has waited, perhaps for a heartbeat
-			waits, firstInQueue = waits+1, false
+			waits = waits + 1
+			firstInQueue = false
 		}
 
 		tx, err := db.beginOn(ctx, conn, shard, opts, limits)
@@ -116,7 +118,8 @@ func (db *DB) beginOn(
 
 // abandon gives up the connection of a transaction that could not be begun or set up, and explains the error.
 func (tx *Tx) abandon(ctx context.Context, err error) error {
-	db, conn := tx.db, tx.Conn
+	db := tx.db
+	conn := tx.Conn
 	cancelledInMemory := tx.inMemory && ctx.Err() != nil
 
 	switch meaning := db.Engine.ClassifyError(err); {
@@ -296,7 +299,8 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 		return func() {}
 	}
 
-	interrupted, returned := make(chan struct{}), make(chan struct{})
+	interrupted := make(chan struct{})
+	returned := make(chan struct{})
 	forget := context.AfterFunc(ctx, func() {
 		defer close(interrupted)
 

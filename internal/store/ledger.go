@@ -100,7 +100,8 @@ type Records map[identity.Key]Record
 // ProcessedRecords runs a statement that returns the columns key, fingerprint and outputs of processed events.
 func (tx *Tx) ProcessedRecords(ctx context.Context, statement string, args ...any) (Records, error) {
 	return ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *Record) error {
-		r.Known, r.Processed = true, true
+		r.Known = true
+		r.Processed = true
 
 		return rows.Scan(key, &r.Fingerprint, &r.Outputs)
 	}, statement, args...)

@@ -139,7 +139,8 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 		return true
 	}
 
-	start, kind := time.Now(), writeProbe
+	start := time.Now()
+	kind := writeProbe
 	if o.needsSpace.Swap(false) {
 		kind = spaceProbe
 	}
@@ -160,14 +161,17 @@ func (o *Outages) probeSince(ctx context.Context, t time.Time) bool {
 
 func (o *Outages) markAvailable(probed time.Time) {
 	if !o.outageStart.IsZero() {
-		o.recovered, o.lastLogged = time.Now(), time.Time{}
+		o.recovered = time.Now()
+		o.lastLogged = time.Time{}
 		o.recoveredMilli.Store(o.recovered.UnixMilli())
 		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", o.db.logFields().Add(watermill.LogFields{
 			"away": o.recovered.Sub(o.outageStart).Round(time.Millisecond).String(),
 		}))
 	}
 
-	o.lastSuccess, o.outageStart, o.backoff = probed, time.Time{}, firstProbeBackoff
+	o.lastSuccess = probed
+	o.outageStart = time.Time{}
+	o.backoff = firstProbeBackoff
 	o.timedOut.Store(false)
 	o.needsProbe.Store(false)
 	o.unavailable.Store(false)
@@ -175,7 +179,8 @@ func (o *Outages) markAvailable(probed time.Time) {
 
 func (o *Outages) markUnavailable(err error) {
 	if o.outageStart.IsZero() {
-		o.outageStart, o.lastLogged = time.Now(), time.Time{}
+		o.outageStart = time.Now()
+		o.lastLogged = time.Time{}
 	}
 
 	o.needsProbe.Store(true)

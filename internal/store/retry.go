@@ -182,7 +182,8 @@ type holdState struct {
 // handleFailure classifies a failure of work that started at began, and waits if the verdict requires it. It returns
 // nil if the work should be repeated.
 func (h *holdState) handleFailure(ctx context.Context, began time.Time, err error) error {
-	db, f := h.outages.db, &Failure{Err: err}
+	db := h.outages.db
+	f := &Failure{Err: err}
 	errors.As(err, &f)
 
 	e := db.gatherEvidence(*f)

@@ -249,7 +249,8 @@ func (db *DB) Locate(ctx context.Context, keys []ShardKey) ([]*DB, error) {
 		return nil, err
 	}
 
-	located, t := make([]*DB, len(keys)), db.cluster.topology.Load()
+	located := make([]*DB, len(keys))
+	t := db.cluster.topology.Load()
 
 	for i, name := range names {
 		located[i] = t.find(name)

@@ -71,7 +71,8 @@ func ParseTables(name string) (Tables, error) {
 			"not starting with a digit, at most 50 bytes each", identity.Printable(name))
 	}
 
-	schema, base := parts[1], parts[2]
+	schema := parts[1]
+	base := parts[2]
 
 	for _, suffix := range suffixes {
 		if strings.HasSuffix(strings.ToLower(base), "_"+suffix) {

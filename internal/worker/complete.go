@@ -46,7 +46,9 @@ func (s *subscription) complete(c completion) {
 		return
 	}
 
-	c.Token, c.OrderingKey, c.Seq = d.claim().Token, d.row.orderingKey, d.row.seq
+	c.Token = d.claim().Token
+	c.OrderingKey = d.row.orderingKey
+	c.Seq = d.row.seq
 	c.Blocks = s.settings.StrictOrder && c.OrderingKey != 0
 	c.Published = c.Outcome == queue.Done && c.stage == attempt.Publishing && !identity.IsRequest(d.Message.Metadata) &&
 		!s.host.Processor.Relay.IsWithheld(d.Event.Key)
@@ -151,7 +153,8 @@ func (s *subscription) completeAll() {
 	}
 
 	for first := range s.completions {
-		batch, seen := []completion{first}, map[identity.Key]bool{first.Key: true}
+		batch := []completion{first}
+		seen := map[identity.Key]bool{first.Key: true}
 
 		for len(batch) < maxBatch && len(s.completions) > 0 {
 			c := <-s.completions
@@ -288,7 +291,8 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 
 // historyWrite returns the records that a completion adds to its message's history.
 func (c completion) historyWrite() queue.HistoryWrite {
-	row, number := c.delivery.row, c.delivery.claim().Number()
+	row := c.delivery.row
+	number := c.delivery.claim().Number()
 	if c.Outcome == queue.Done || row.unreadable {
 		return queue.HistoryWrite{}
 	}
@@ -297,14 +301,16 @@ func (c completion) historyWrite() queue.HistoryWrite {
 
 	if n := row.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
 		r := queue.FailureRecord(wire.LeaseExpired, fmt.Errorf("attempts without an outcome, as when the process dies: %d", n))
-		r.At, r.Attempt = r.At.Add(-c.took), number-1
+		r.At = r.At.Add(-c.took)
+		r.Attempt = number - 1
 		records = append(records, r)
 	}
 
 	if kind, ok := historyKinds[c.Outcome]; ok && !errors.Is(c.err, errSuspect) {
 		r := queue.FailureRecord(kind, c.err)
 		if c.took > 0 {
-			r.Attempt, r.Duration = number, c.took
+			r.Attempt = number
+			r.Duration = c.took
 		}
 
 		records = append(records, r)

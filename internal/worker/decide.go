@@ -48,30 +48,38 @@ const (
 // decide returns the completion of an attempt that has ended in state s.
 func decide(s attempt.State, a answer, maxAttempts int) completion {
 	if a.Timeout != nil {
-		s.Err, s.Reported, s.Call.Verdict = a.Timeout, false, attempt.Verdict{}
-		a.Acked, a.Interrupted = false, false
+		s.Err = a.Timeout
+		s.Reported = false
+		s.Call.Verdict = attempt.Verdict{}
+		a.Acked = false
+		a.Interrupted = false
 	}
 
 	c := completion{stage: s.Stage, err: s.Err, reported: s.Reported}
-	unpublished, verdict := s.Claim.Unpublished, s.Call.Verdict
+	unpublished := s.Claim.Unpublished
+	verdict := s.Call.Verdict
 
 	switch {
 	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
-		c.Outcome, c.err = queue.Rejected, s.Partial
+		c.Outcome = queue.Rejected
+		c.err = s.Partial
 	case s.Held:
 		c.Outcome = queue.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
 	case a.Acked && s.Call.Failed && (s.Stage == attempt.Handling || s.Stage == attempt.Lost) && !unpublished: // as a poison queue does
-		c.Outcome, c.Forgets = queue.Done, true
+		c.Outcome = queue.Done
+		c.Forgets = true
 	case a.Acked, s.Stage == attempt.Skipped, s.Stage == attempt.Deleted, s.Stage == attempt.Processed && !unpublished:
 		c.Outcome = queue.Done
 	case s.Stage == attempt.Publishing, unpublished:
-		c.Outcome, c.err = judgePublishing(s.Claim, maxAttempts, s.Err), cmp.Or(s.Err, errNotPublished)
+		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
+		c.err = cmp.Or(s.Err, errNotPublished)
 	case verdict.Reject:
 		c.Outcome = queue.Rejected
 	case verdict.Postpone:
-		c.Outcome, c.Delay = queue.Postponed, verdict.Delay
+		c.Outcome = queue.Postponed
+		c.Delay = verdict.Delay
 	case a.Interrupted, s.Stage == attempt.Lost: // not the message's fault
 		c.Outcome = queue.Returned
 	case a.Excused:

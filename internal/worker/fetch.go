@@ -283,7 +283,8 @@ func (bs *backlogs) wakeAll() {
 
 // wakeBehind wakes the backlogs that may have due messages. They compete for slots, so the order is random.
 func (bs *backlogs) wakeBehind(except *backlog) {
-	list, offset := bs.all(), rand.IntN(1<<20)
+	list := bs.all()
+	offset := rand.IntN(1 << 20)
 
 	for i := range list {
 		if b := list[(offset+i)%len(list)]; b != except && b.behind.Load() {
@@ -372,7 +373,8 @@ func (c *cursor) advance(from queue.Cursor, f queue.Fetched, limit int, took tim
 	}
 
 	if back {
-		c.backAt, c.widerAt = now.Add(soonCommit), c.wholeAt
+		c.backAt = now.Add(soonCommit)
+		c.widerAt = c.wholeAt
 	} else {
 		c.widerAt = c.backAt
 	}

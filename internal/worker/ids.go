@@ -171,7 +171,8 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 	}
 
 	// Only a requeued dead letter goes before the messages that wait for this delivery.
-	a.Refused, a.DiesInTurn = errReidentified, false
+	a.Refused = errReidentified
+	a.DiesInTurn = false
 	if _, err := s.storeDead(a); err != nil {
 		return err
 	}

@@ -97,7 +97,9 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 		}
 	}
 
-	waiting, taken, n := l.queues[shard], make(store.Keys), 0
+	waiting := l.queues[shard]
+	taken := make(store.Keys)
+	n := 0
 	for ; n < min(len(waiting), maxBatch) && !taken[l.eventOf(waiting[n]).Key]; n++ {
 		taken[l.eventOf(waiting[n]).Key] = true
 	}

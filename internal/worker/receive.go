@@ -121,7 +121,8 @@ func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 		return nil
 	}
 
-	bytes, over := sizeOf(batch[0]), time.After(p.wait)
+	bytes := sizeOf(batch[0])
+	over := time.After(p.wait)
 
 	for len(batch) < maxBatch && bytes < maxBatchBytes && (len(arrivals) > 0 || len(batch) < p.size) {
 		select {

@@ -23,9 +23,12 @@ type sizeLimit struct {
 
 // check returns an [oversizeError] if a message cannot be stored.
 func (l sizeLimit) check(msg *message.Message) error {
-	size, most, reason := sizeOf(msg), MaxStoredBytes, ""
+	size := sizeOf(msg)
+	most := MaxStoredBytes
+	reason := ""
 	if l.bytes > 0 && l.bytes < most {
-		most, reason = l.bytes, "; the limit is the server's "+l.setting
+		most = l.bytes
+		reason = "; the limit is the server's " + l.setting
 	}
 
 	if size <= most {
@@ -75,7 +78,8 @@ func (s *subscription) noteUnstorable(arrived *message.Message, cause error) tim
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy())
 	ev.Time = time.Time{} // which == cannot compare
 
-	earlier, isOversize := s.unstorable.count(unstorableID{ev, sizeOf(arrived)}), errors.As(cause, new(oversizeError))
+	earlier := s.unstorable.count(unstorableID{ev, sizeOf(arrived)})
+	isOversize := errors.As(cause, new(oversizeError))
 	if isOversize || earlier > 0 {
 		s.host.Activity.Of(s.consumer).NoteStuck(ev.ID, cause)
 	}

@@ -143,7 +143,8 @@ func (s *Subscription) Abort(cause error) {
 	defer s.monitor.mu.Unlock()
 
 	if !s.ended {
-		s.ended, s.failure = true, cause
+		s.ended = true
+		s.failure = cause
 	}
 }
 

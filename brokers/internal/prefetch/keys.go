@@ -87,7 +87,8 @@ func (k keys) endLine(e *Entry) *Entry {
 		return e
 	}
 
-	q.last, q.inInbox = nil, false
+	q.last = nil
+	q.inInbox = false
 
 	return k.advance(e.key, q)
 }
@@ -169,7 +170,8 @@ func (q *keyQueue) release() *Entry {
 
 	e.ticket = q.last.Next()
 	q.released++
-	q.last, q.inInbox = e.ticket, false
+	q.last = e.ticket
+	q.inInbox = false
 
 	return e
 }

@@ -68,7 +68,8 @@ func (s *Subscription) queueAgain(e *Entry, pause time.Duration) (stall error) {
 
 	e.state = waiting
 
-	e.failed, e.pause = !e.ticket.WasRefused() && !e.interrupted, pause
+	e.failed = !e.ticket.WasRefused() && !e.interrupted
+	e.pause = pause
 	if e.failed {
 		stall = s.noteFailure(e)
 	}

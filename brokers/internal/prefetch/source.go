@@ -73,10 +73,12 @@ func (src *Source) Prepare(d Delivery) *Entry {
 	e := &Entry{source: src, delivery: d, key: d.Key, ticket: ordering.Unordered, keyKnown: src.s.opts.OrderingKey == nil}
 
 	msg, key, err := e.unmarshal()
-	e.message, e.err = msg, err
+	e.message = msg
+	e.err = err
 
 	if !e.keyKnown { // "" if it cannot be unmarshaled
-		e.key, e.keyKnown = key, err == nil
+		e.key = key
+		e.keyKnown = err == nil
 	}
 
 	return e

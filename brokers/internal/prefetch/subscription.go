@@ -94,8 +94,10 @@ func (s *Subscription) dispatch() {
 			return
 		}
 
-		msg, err := e.message, e.err
-		e.message, e.err = nil, nil
+		msg := e.message
+		err := e.err
+		e.message = nil
+		e.err = nil
 
 		if msg == nil && err == nil { // it was dispatched before, or could not be unmarshaled
 			var key string

@@ -179,7 +179,8 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 func searchInAnyCase(ctx context.Context, store *archive.Archive, q archive.Query) iter.Seq2[inbox.Entry, error] {
 	return func(yield func(inbox.Entry, error) bool) {
 		for _, id := range bridge.Spellings(q.ID) {
-			q, found := q, false
+			q := q
+			found := false
 			q.ID = id
 
 			for e, err := range store.Search(ctx, q) {

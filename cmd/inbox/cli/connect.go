@@ -78,7 +78,8 @@ func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbo
 func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Option) (db *sql.DB, ib *inbox.Inbox, err error) {
 	a.hide(dsn)
 
-	driver, dialect := "pgx", inbox.Postgres
+	driver := "pgx"
+	dialect := inbox.Postgres
 	if rest, ok := strings.CutPrefix(dsn, "sqlite:"); ok {
 		driver, dialect, dsn = "sqlite", inbox.SQLite, withBusyTimeout(rest)
 

@@ -234,7 +234,9 @@ func (a *app) runEditor(draft *os.File, payload []byte) ([]byte, error) {
 
 	words := a.editorCommand()
 	c := exec.Command(words[0], append(words[1:], draft.Name())...)
-	c.Stdin, c.Stdout, c.Stderr = a.in, a.err, a.err
+	c.Stdin = a.in
+	c.Stdout = a.err
+	c.Stderr = a.err
 
 	if err := c.Run(); err != nil {
 		return nil, answerNo("the editor failed, so nothing was requeued: %w", err)

@@ -52,7 +52,8 @@ func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, l
 		slices.SortStableFunc(latest, func(a, b inbox.Entry) int { return b.Resolution.At.Compare(a.Resolution.At) })
 
 		if limit > 0 && len(latest) > limit {
-			latest, more = latest[:limit], true
+			latest = latest[:limit]
+			more = true
 		}
 	}
 

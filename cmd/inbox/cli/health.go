@@ -67,7 +67,9 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	for _, consumer := range activity {
 		var sum inbox.ActivityMinute
 		for _, m := range consumer.Minutes {
-			sum.Succeeded, sum.Failed, sum.Duplicates = sum.Succeeded+m.Succeeded, sum.Failed+m.Failed, sum.Duplicates+m.Duplicates
+			sum.Succeeded = sum.Succeeded + m.Succeeded
+			sum.Failed = sum.Failed + m.Failed
+			sum.Duplicates = sum.Duplicates + m.Duplicates
 		}
 
 		counts[consumer.Consumer] = sum
@@ -80,7 +82,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 			continue
 		}
 
-		n, mark := counts[c.Consumer], ""
+		n := counts[c.Consumer]
+		mark := ""
 		if c.Mark != inbox.MarkNone && !c.Alarm {
 			mark = fmt.Sprintf("marked as %s %s%s", c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
 		}

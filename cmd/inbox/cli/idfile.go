@@ -78,7 +78,9 @@ func peekText(file io.Reader) (text *bufio.Reader, head []byte, err error) {
 
 func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
 	r := csv.NewReader(text)
-	r.Comma, r.FieldsPerRecord, r.TrimLeadingSpace = delimiter, -1, delimiter != '\t'
+	r.Comma = delimiter
+	r.FieldsPerRecord = -1
+	r.TrimLeadingSpace = delimiter != '\t'
 
 	return r
 }
@@ -122,7 +124,8 @@ func (r *idReader) findHeader(lines []string) (int, rune, error) {
 		if column, err := r.findColumn(cells); err != nil {
 			return 0, 0, fmt.Errorf("line %d: %w", n+1, err)
 		} else if column >= 0 {
-			r.header, r.column = cells, column
+			r.header = cells
+			r.column = column
 
 			return n + 1, delimiter, r.skipTitles(lines[:n])
 		}
@@ -153,7 +156,8 @@ func (r *idReader) skipTitles(lines []string) error {
 func splitHeader(line string) (cells []string, delimiter rune) {
 	for _, d := range delimiters {
 		if split, err := newCSVReader(strings.NewReader(line), d).Read(); err == nil && len(split) > len(cells) {
-			cells, delimiter = split, d
+			cells = split
+			delimiter = d
 		}
 	}
 

@@ -61,7 +61,8 @@ func (r *idReader) readObject(objects *json.Decoder) error {
 			return fmt.Errorf("it has the fields %q, but the first object has %q", names, r.header)
 		}
 
-		r.header, r.column = names, column
+		r.header = names
+		r.column = column
 	}
 
 	if jsonStart.MatchString(cells[r.column]) {
@@ -90,7 +91,8 @@ func decodeFields(objects *json.Decoder) (names, cells []string, ok bool) {
 			cell = string(value)
 		}
 
-		names, cells = append(names, fmt.Sprint(name)), append(cells, cell)
+		names = append(names, fmt.Sprint(name))
+		cells = append(cells, cell)
 	}
 
 	return names, cells, nextIs(objects, '}')

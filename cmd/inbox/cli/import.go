@@ -133,7 +133,8 @@ type importResult struct {
 
 // collect checks the ids, and writes one per line.
 func (im importer) collect(ctx context.Context, spool io.Writer) (in importResult, err error) {
-	lines, bar := bufio.NewWriter(spool), im.progress("checked", 0)
+	lines := bufio.NewWriter(spool)
+	bar := im.progress("checked", 0)
 	defer bar.end()
 
 	add := func(id string) error {
@@ -320,7 +321,8 @@ func (im importer) events(spool io.ReaderAt, doing string, total int64) iter.Seq
 
 func (im importer) report(r importResult) error {
 	if !im.dryRun {
-		r.Column, r.First = "", nil
+		r.Column = ""
+		r.First = nil
 	}
 
 	var lines []string

@@ -20,7 +20,8 @@ A mark does not affect the handling of events. Stored events that wait for too
 long still raise an alarm.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			consumer, name := trimLineEnd(args[0]), trimLineEnd(args[1])
+			consumer := trimLineEnd(args[0])
+			name := trimLineEnd(args[1])
 
 			mark, ok := marks[name]
 			if !ok {

@@ -215,9 +215,11 @@ func short(d time.Duration) string {
 func size(bytes int64) string {
 	const unit = 1000
 
-	value, units := float64(bytes), "BkMGTP"
+	value := float64(bytes)
+	units := "BkMGTP"
 	for value >= unit && len(units) > 1 {
-		value, units = value/unit, units[1:]
+		value = value / unit
+		units = units[1:]
 	}
 
 	if units[0] == 'B' {
@@ -278,7 +280,8 @@ func entryOf(e inbox.Entry, payload bool) entry {
 	if e.Message != nil {
 		j.MessageUUID = e.Message.UUID
 		if payload {
-			j.Metadata, j.Payload = e.Message.Metadata, e.Message.Payload
+			j.Metadata = e.Message.Metadata
+			j.Payload = e.Message.Payload
 		}
 	}
 
@@ -305,7 +308,11 @@ func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox
 		}
 
 		e := incomplete[found.Key] // it keeps the state in which it was listed
-		e.Event, e.Topic, e.Message, e.OrderingKey, e.Behind = found.Event, found.Topic, found.Message, found.OrderingKey, found.Behind
+		e.Event = found.Event
+		e.Topic = found.Topic
+		e.Message = found.Message
+		e.OrderingKey = found.OrderingKey
+		e.Behind = found.Behind
 
 		if found.Message == nil && found.State == e.State {
 			e.LastError = found.LastError // which says why the message is unreadable

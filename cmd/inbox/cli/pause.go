@@ -139,7 +139,8 @@ func suggest(name string, known []string) (question string) {
 
 	for _, candidate := range known {
 		if distance := editDistance(typed, []rune(bridge.FoldName(candidate))); distance <= limit {
-			question, limit = fmt.Sprintf("; did you mean %q?", candidate), distance-1
+			question = fmt.Sprintf("; did you mean %q?", candidate)
+			limit = distance - 1
 		}
 	}
 

@@ -133,7 +133,9 @@ func activityStatusOf(a inbox.Activity) activityStatus {
 	s := activityStatus{Consumer: a.Consumer, From: a.Minutes[0].Start, Backlog: make([]*int64, len(a.Minutes))}
 
 	for i, m := range a.Minutes {
-		s.Succeeded, s.Failed, s.Duplicates = append(s.Succeeded, m.Succeeded), append(s.Failed, m.Failed), append(s.Duplicates, m.Duplicates)
+		s.Succeeded = append(s.Succeeded, m.Succeeded)
+		s.Failed = append(s.Failed, m.Failed)
+		s.Duplicates = append(s.Duplicates, m.Duplicates)
 
 		if m.HasBacklog {
 			s.Backlog[i] = &m.Backlog

@@ -37,7 +37,8 @@ func (p *progress) show(done int64, share float64) {
 	p.shown = time.Now()
 	took := time.Since(p.began)
 	rate := float64(done) / max(took.Seconds(), 0.001)
-	of, left := "", ""
+	of := ""
+	left := ""
 
 	if p.total > 0 {
 		of = fmt.Sprintf(" of %d", p.total)

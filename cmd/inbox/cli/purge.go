@@ -112,7 +112,8 @@ func partitionObject(p inbox.Partition) any {
 }
 
 func partitionRow(p inbox.Partition) []string {
-	until, state := "", "processed "+ago(p.NewestProcessed)
+	until := ""
+	state := "processed " + ago(p.NewestProcessed)
 	if !p.To.IsZero() {
 		until = p.To.UTC().Format("01-02 15:04")
 	}

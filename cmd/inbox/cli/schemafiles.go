@@ -96,7 +96,8 @@ func readMigrationDir(path string) (migrationDir, error) {
 			dir.names[name] = true
 
 			if number > dir.last {
-				dir.last, dir.digits = number, len(digits)
+				dir.last = number
+				dir.digits = len(digits)
 			}
 		}
 	}

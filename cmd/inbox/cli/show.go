@@ -140,7 +140,8 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		return entries, err
 	}
 
-	search, within := ctx, scope{}
+	search := ctx
+	within := scope{}
 
 	if !scan {
 		var cancel context.CancelFunc

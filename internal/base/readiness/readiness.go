@@ -79,7 +79,8 @@ func (p *Probe) Refresh(ctx context.Context, maxAge, timeout time.Duration) {
 
 		p.asking = false
 		if ctx.Err() == nil { // an interrupted question says nothing about the broker
-			p.answer, p.answered = answer, time.Now()
+			p.answer = answer
+			p.answered = time.Now()
 		}
 	}()
 }

@@ -88,7 +88,8 @@ type decoder struct {
 
 func (d *decoder) take(n uint32) []byte {
 	if uint64(n) > uint64(len(d.rest)) {
-		d.rest, d.failed = nil, true
+		d.rest = nil
+		d.failed = true
 
 		return nil
 	}

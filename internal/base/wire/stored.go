@@ -84,7 +84,8 @@ func DecodeHead(b []byte) (Stored, error) {
 		return s, err
 	}
 
-	count, uuid := d.number(), d.text()
+	count := d.number()
+	uuid := d.text()
 	if d.failed || count != 1 {
 		return s, ErrTruncated
 	}
@@ -110,7 +111,8 @@ func DecodeStored(b []byte) (Stored, error) {
 
 	ahead := d
 	if data, ok := bytes.CutPrefix(ahead.take(ahead.number()), []byte(brokerDataMarker)); ok {
-		s.BrokerData, d = bytes.Clone(data), ahead
+		s.BrokerData = bytes.Clone(data)
+		d = ahead
 	}
 
 	if len(d.rest) > 0 || s.BrokerData != nil {

@@ -45,7 +45,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 		origin = p.Attempt
 	}
 
-	setup, isOwn := attempt.Setup{DB: a.DB}, origin != nil && origin.DB.Same(a.DB)
+	setup := attempt.Setup{DB: a.DB}
+	isOwn := origin != nil && origin.DB.Same(a.DB)
 
 	if isOwn && origin.Source.HasMessage(c.Message) {
 		setup.Event = origin.Event
@@ -122,7 +123,8 @@ type watched struct{ process.Scheduler }
 
 // Run implements [process.Scheduler].
 func (w watched) Run(c *process.Call) attempt.Result {
-	dog, run := c.Watchdog, c.Run
+	dog := c.Watchdog
+	run := c.Run
 
 	left := dog.Pause()
 	defer dog.Resume()

@@ -132,7 +132,8 @@ func EnterOnce(ctx context.Context) context.Context {
 // join or decide the attempt through it, and it does not end with ctx.
 func Leave(ctx context.Context) context.Context {
 	p := *From(ctx)
-	p.Detached, p.left = true, true
+	p.Detached = true
+	p.left = true
 
 	return p.into(context.WithoutCancel(ctx))
 }

@@ -184,7 +184,8 @@ func (s *State) open(by Opener) error {
 	case by == Middleware && s.CommittedBy == InTx:
 		return ErrPreempted
 	case by == Middleware:
-		s.UnderMiddleware, s.Call = true, Call{}
+		s.UnderMiddleware = true
+		s.Call = Call{}
 	}
 
 	s.Open = by
@@ -200,7 +201,8 @@ func (a *Attempt) End(r *Result) (claim Claim, err error) {
 	}
 
 	err = a.updateIf("End", func(s *State) bool { return s.Open != Nobody }, func(s *State) {
-		a.member, claim = nil, s.Claim
+		a.member = nil
+		claim = s.Claim
 		s.close(r)
 	})
 
@@ -217,7 +219,8 @@ func (s *State) close(r *Result) {
 	case Failed:
 		s.noteError(r.Err)
 		if by != InTx { // after InTx, the handler may still recover
-			s.Call.Failed, s.Reported = true, true
+			s.Call.Failed = true
+			s.Reported = true
 		}
 
 		return
@@ -225,7 +228,8 @@ func (s *State) close(r *Result) {
 		s.CommittedBy = by
 	}
 
-	s.Call.Completed, s.Collides = r.Outcome != Ignored, r.Collides
+	s.Call.Completed = r.Outcome != Ignored
+	s.Collides = r.Collides
 
 	switch {
 	case s.Stage == Deleted, s.Stage == Settled:
@@ -312,7 +316,10 @@ func (a *Attempt) DropOutputs() error {
 // NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still unstored if the
 // event was on record.
 func (a *Attempt) NoteStored(claim Claim, collides bool) error {
-	return a.updateIf("NoteStored", func(s *State) bool { return s.Claim.Kind == Unstored }, func(s *State) { s.Claim, s.Collides = claim, collides })
+	return a.updateIf("NoteStored", func(s *State) bool { return s.Claim.Kind == Unstored }, func(s *State) {
+		s.Claim = claim
+		s.Collides = collides
+	})
 }
 
 // LoseLease records that another worker may have the message. An event that is complete cannot be lost.

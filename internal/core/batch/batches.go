@@ -348,7 +348,8 @@ func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignore
 
 	o := observation{size: 1, finished: 1, inFlight: b.inFlight()}
 	if w := b.forgetRunning(c); w != nil {
-		o.usage, o.repeated = used, w.repeated
+		o.usage = used
+		o.repeated = w.repeated
 	}
 
 	if err != nil || ignored {
@@ -356,7 +357,8 @@ func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignore
 	}
 
 	if b.collects.Load() { // a batch would share this time
-		o.inHandlers, o.fastestCall = 0, 0
+		o.inHandlers = 0
+		o.fastestCall = 0
 	}
 
 	b.releaseLocked(s, o)

@@ -31,7 +31,8 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	size, reserve := pool.MaxOpenConnections, 0
+	size := pool.MaxOpenConnections
+	reserve := 0
 	if size == 0 {
 		size = assumedPoolSize
 	} else if size > 2 {
@@ -41,7 +42,8 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 	c.limit = size - reserve
 
 	if pool.WaitCount != c.waits {
-		c.waits, c.quiet = pool.WaitCount, 0
+		c.waits = pool.WaitCount
+		c.quiet = 0
 	}
 
 	if c.quiet >= quietTransactions && c.inUse == held {

@@ -73,7 +73,8 @@ func (r *batch) claim(ctx context.Context) error {
 
 	for _, m := range byKey {
 		if record, ok := duplicates[m.Call.Event.Key]; ok {
-			m.Record, m.Outcome = record, attempt.Duplicate
+			m.Record = record
+			m.Outcome = attempt.Duplicate
 		}
 	}
 

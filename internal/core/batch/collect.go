@@ -47,7 +47,8 @@ func (r *batch) Collect(m *process.Member, fn *process.BatchFunc, msg *message.M
 	}
 
 	c := r.collections[i]
-	c.members, c.messages = append(c.members, m), append(c.messages, copied)
+	c.members = append(c.members, m)
+	c.messages = append(c.messages, copied)
 
 	return true
 }

@@ -35,7 +35,8 @@ type usage struct {
 
 // measure calls run, which runs one handler in the session s, and adds the call to u.
 func (b *Batches) measure(u *usage, s *session.Session, run func() error) error {
-	savepoints, start := s.SavepointCount(), time.Now()
+	savepoints := s.SavepointCount()
+	start := time.Now()
 
 	u.calls++
 	err := run()
@@ -55,7 +56,8 @@ func (b *Batches) measure(u *usage, s *session.Session, run func() error) error 
 
 // meterAlone makes a call measure its handler whenever it runs alone. The result has the usage of the latest such run.
 func (b *Batches) meterAlone(c *process.Call) *usage {
-	used, run := new(usage), c.Run
+	used := new(usage)
+	run := c.Run
 
 	c.Run = func(ctx context.Context, m *process.Member) (outputs []*message.Message, err error) {
 		if m.StoreTx().Batch { // the batch measures its members
@@ -125,7 +127,10 @@ func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
 }
 
 // noteConflict records an error of the server about a lock.
-func (c *contention) noteConflict(now time.Time) { c.lastConflict, c.floor = now, minLockTimeout }
+func (c *contention) noteConflict(now time.Time) {
+	c.lastConflict = now
+	c.floor = minLockTimeout
+}
 
 // noteOutlasted records that a call has outlasted a timeout without an error. That says nothing about the timeout if
 // another batch has had a conflict since this batch began.
@@ -146,7 +151,8 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 		return b.contention.forBatchFunc(expected)
 	}
 
-	otherEvents, otherTransactions := len(b.running)-size, b.slotsInUse-1
+	otherEvents := len(b.running) - size
+	otherTransactions := b.slotsInUse - 1
 
 	return b.contention.forHandlers(expected, otherEvents > otherTransactions)
 }

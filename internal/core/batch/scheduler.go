@@ -195,7 +195,8 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 		s.period.add(o)
 	}
 
-	elapsed, ended := s.busyTime-s.periodStart, s.period.transactions
+	elapsed := s.busyTime - s.periodStart
+	ended := s.period.transactions
 
 	switch {
 	case s.settling && (s.runningUnder[s.active] == s.running && ended > s.running || elapsed > maxSettling):
@@ -207,7 +208,9 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 		return
 	}
 
-	s.period, s.periodStart, s.round = tally{}, s.busyTime, s.running+1
+	s.period = tally{}
+	s.periodStart = s.busyTime
+	s.round = s.running + 1
 }
 
 // learn updates the batch size. It also serves for a transaction that finishes after end has written it off.
@@ -229,7 +232,8 @@ func (s *scheduler) endPeriod() {
 
 	switch {
 	case s.active != s.incumbent:
-		s.records[s.active].rate, s.trialDuration = s.period.rate(), s.busyTime-s.trialStart
+		s.records[s.active].rate = s.period.rate()
+		s.trialDuration = s.busyTime - s.trialStart
 		s.activate(s.incumbent)
 	case s.challenger != s.incumbent:
 		s.adopt(s.judgeTrial())
@@ -241,7 +245,8 @@ func (s *scheduler) endPeriod() {
 }
 
 func (s *scheduler) adopt(winner strategy) {
-	s.incumbent, s.challenger = winner, winner
+	s.incumbent = winner
+	s.challenger = winner
 	s.activate(winner)
 }
 
@@ -252,7 +257,8 @@ func (s *scheduler) activate(next strategy) {
 // isPromising reports whether a strategy could be the best for the load of the last period.
 func (s *scheduler) isPromising(candidate strategy) bool {
 	p := s.period
-	rate, hasBatches := p.rate(), 20*p.batches > p.transactions
+	rate := p.rate()
+	hasBatches := 20*p.batches > p.transactions
 
 	switch candidate {
 	case narrow:
@@ -279,7 +285,8 @@ func (s *scheduler) startDueTrial() {
 
 	for _, candidate := range [...]strategy{wide, single, narrow} {
 		if candidate != s.incumbent && s.isPromising(candidate) && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
-			s.records[s.incumbent].rate, s.trialStart = s.period.rate(), s.busyTime
+			s.records[s.incumbent].rate = s.period.rate()
+			s.trialStart = s.busyTime
 			s.challenger = candidate
 			s.activate(candidate)
 
@@ -290,10 +297,12 @@ func (s *scheduler) startDueTrial() {
 
 // judgeTrial returns the faster strategy, and schedules the next trial of the slower strategy.
 func (s *scheduler) judgeTrial() strategy {
-	incumbent, challenger := &s.records[s.incumbent], &s.records[s.challenger]
+	incumbent := &s.records[s.incumbent]
+	challenger := &s.records[s.challenger]
 	incumbent.rate = (incumbent.rate + s.period.rate()) / 2
 
-	toBeat, score := s.score(s.incumbent), s.score(s.challenger)
+	toBeat := s.score(s.incumbent)
+	score := s.score(s.challenger)
 	if score >= toBeat {
 		*incumbent = record{due: s.busyTime + minTrialPause} // soon, because the result may be noise
 
@@ -306,7 +315,8 @@ func (s *scheduler) judgeTrial() strategy {
 	challenger.due = s.busyTime + challenger.pause
 
 	if s.challenger != single { // a wrong verdict must not keep batching slower than no batching for long
-		challenger.repaid, challenger.lostTo = s.busyTime+min(affordable, maxCostlyTrialPause), toBeat
+		challenger.repaid = s.busyTime + min(affordable, maxCostlyTrialPause)
+		challenger.lostTo = toBeat
 	}
 
 	return s.incumbent

@@ -58,7 +58,8 @@ func (s *sizer) observe(under strategy, o observation) {
 		s.failureRate += 1.0 / failureWindow
 	case oversized: // earlier timings are obsolete
 		s.timings = max(s.timings, timingWindow)
-		s.handlerTime, s.narrowTime = perCall, perCall
+		s.handlerTime = perCall
+		s.narrowTime = perCall
 		s.fastestCall = o.fastestCall.Seconds()
 	case committed:
 		s.timings++

@@ -145,7 +145,8 @@ func readStack() (s stack) {
 			s.parts |= poisoning
 		}
 
-		s.parts, callee = s.parts|part, part
+		s.parts = s.parts | part
+		callee = part
 	}
 
 	return s

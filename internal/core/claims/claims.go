@@ -44,7 +44,9 @@ type Leased struct {
 
 // Claim implements [process.Claimer].
 func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, error) {
-	ledger, event, tokens := m.DB().Ledger, m.Call.Event, []store.Token{l.Token}
+	ledger := m.DB().Ledger
+	event := m.Call.Event
+	tokens := []store.Token{l.Token}
 
 	m.BeforeCommit = func(ctx context.Context) error {
 		if !l.IsFinishedBy(m) {
@@ -84,7 +86,8 @@ func (l Leased) IsFinishedBy(m *process.Member) bool { return !l.Ordered && !m.P
 
 // DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the ack.
 func DeleteMessages(ctx context.Context, finished []*process.Member) error {
-	first, t := finished[0], finished[0].Transaction()
+	first := finished[0]
+	t := finished[0].Transaction()
 
 	keys := make([]identity.Key, len(finished))
 	for i, m := range finished {

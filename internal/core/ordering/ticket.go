@@ -73,7 +73,8 @@ type contextKey struct{}
 // NewContext assigns the ticket to a message, and returns the message's context. dispatchNext is called when the
 // following message may be dispatched.
 func (t *Ticket) NewContext(ctx context.Context, msg *message.Message, dispatchNext func()) context.Context {
-	t.msg, t.dispatchNext = msg, dispatchNext
+	t.msg = msg
+	t.dispatchNext = dispatchNext
 
 	return context.WithValue(ctx, contextKey{}, t)
 }

@@ -180,7 +180,8 @@ func (r *router) end(s *subscription, messages inFlight) {
 		return
 	}
 
-	unanswered, stopWork := r.unanswered, r.stopWork
+	unanswered := r.unanswered
+	stopWork := r.stopWork
 	r.unanswered = nil
 	delete(r.all.running, r)
 	r.all.mu.Unlock()

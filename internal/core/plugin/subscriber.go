@@ -23,7 +23,8 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 		return nil, err
 	}
 
-	out, subscription := make(chan *message.Message), s.router.begin()
+	out := make(chan *message.Message)
+	subscription := s.router.begin()
 
 	go func() {
 		defer close(out)

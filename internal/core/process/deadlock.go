@@ -40,15 +40,18 @@ type lastRollback struct{ at atomic.Pointer[time.Time] }
 
 // checkForDeadlock follows a ping, and reports whether it has rolled the transaction back.
 func (t *Transaction) checkForDeadlock() bool {
-	w, db := &t.watch, t.p.DB
+	w := &t.watch
+	db := t.p.DB
 
-	m, demand := t.running.Load(), session.NoDemand
+	m := t.running.Load()
+	demand := session.NoDemand
 	if t.mayRollBack(m) {
 		demand = t.Session.FindDemand(db.Timing.Bypass, db.Settings.Idle)
 	}
 
 	if statements := t.Store.Statements(); demand == session.NoDemand || statements != w.statements {
-		w.statements, w.checks = statements, 0
+		w.statements = statements
+		w.checks = 0
 	}
 
 	if demand == session.NoDemand {
@@ -113,7 +116,8 @@ func (t *Transaction) judgeRollback() {
 	// slow, but its attempt fails if it returns at once after a further rollback.
 	if !t.deadlocked || t.Session.IsExposed() {
 		c.consumer.mayBlockFor.Store(int64(slowMargin * time.Since(t.began)))
-		t.deadlocked, c.settings.rolledBack = t.deadlocked && c.settings.rolledBack, true
+		t.deadlocked = t.deadlocked && c.settings.rolledBack
+		c.settings.rolledBack = true
 	}
 }
 

@@ -61,7 +61,8 @@ func (t *Transaction) learnForBatches() {
 		return
 	}
 
-	c, logger := m.Call, t.p.DB.Settings.Logger
+	c := m.Call
+	logger := t.p.DB.Settings.Logger
 
 	needsGapLocks, hasRead := t.Session.LocksAndReads()
 	if needsGapLocks && !c.consumer.needsGapLocks.Load() {

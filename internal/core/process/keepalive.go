@@ -56,9 +56,11 @@ func pingInterval(idleLimit time.Duration) time.Duration {
 
 // ping restarts the server's idle limit, and warns of a handler that outlasts the limit.
 func (t *Transaction) ping() {
-	limit, warning := t.p.DB.Settings.Idle, advice.SlowHandler
+	limit := t.p.DB.Settings.Idle
+	warning := advice.SlowHandler
 	if prevented := t.Session.KeepAlive(limit); prevented || t.missedPing {
-		warning, t.missedPing = advice.UnpingedHandler, true
+		warning = advice.UnpingedHandler
+		t.missedPing = true
 	}
 
 	if m := t.running.Load(); m != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate

@@ -15,7 +15,8 @@ import (
 // CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the transaction's
 // context.
 func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
-	c, start := m.Call, m.transaction.p.Timed.Now()
+	c := m.Call
+	start := m.transaction.p.Timed.Now()
 
 	nesting := c.BeginNesting(c.Context, c.Message)
 	if nesting != nil { // the handler also runs in another inbox
@@ -60,7 +61,8 @@ type loan struct {
 
 // lend puts the transaction into the context of the call's message.
 func (m *Member) lend(ctx context.Context) loan {
-	c, msg := m.Call, m.Call.Message
+	c := m.Call
+	msg := m.Call.Message
 	l := loan{original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload}
 
 	parent := l.original
@@ -117,7 +119,8 @@ func (m *Member) detach(outputs []*message.Message) []*message.Message {
 
 // takeBack revokes the transaction and restores the message.
 func (m *Member) takeBack(l *loan) {
-	c, msg := m.Call, m.Call.Message
+	c := m.Call
+	msg := m.Call.Message
 
 	m.Revoke()
 
@@ -131,7 +134,8 @@ func (m *Member) takeBack(l *loan) {
 	}
 
 	msg.SetContext(l.original)
-	msg.Metadata, msg.Payload = l.metadata, l.payload
+	msg.Metadata = l.metadata
+	msg.Payload = l.payload
 
 	if msg.UUID != l.uuid { // a subscriber may be reading the UUID, to log its wait for the ack
 		msg.UUID = l.uuid

@@ -59,7 +59,8 @@ func MemberAt(p *attempt.Position) *Member {
 
 // RunHandler runs the user's code for a claimed event.
 func (m *Member) RunHandler(ctx context.Context) (err error) {
-	t, c := m.transaction, m.Call
+	t := m.transaction
+	c := m.Call
 
 	m.ran, m.steps = true, t.p.Timed.stopwatch(c)
 	t.unfinished = m
@@ -111,7 +112,9 @@ func (m *Member) Result() attempt.Result {
 
 	switch m.Outcome {
 	case attempt.Committed:
-		r.Member, r.Outputs, r.Saved = m, m.outputs.Returned, m.outputs
+		r.Member = m
+		r.Outputs = m.outputs.Returned
+		r.Saved = m.outputs
 	case attempt.Held:
 		r.Err = ErrHeld
 	case attempt.Stored:
@@ -122,7 +125,8 @@ func (m *Member) Result() attempt.Result {
 			return attempt.Failure(fmt.Errorf("inbox: decoding the outputs of event %s: %w", m.Call.Event.Event, err))
 		}
 
-		r.Collides, r.Saved = m.collides(), outputs
+		r.Collides = m.collides()
+		r.Saved = outputs
 		if m.Call.MayHaveOutputs { // otherwise an earlier version of the handler has returned them
 			r.Outputs = outputs.Returned
 		}
@@ -237,7 +241,8 @@ func (m *Member) AfterRollback(fn func()) {
 func (m *Member) runAfterRollback() {
 	m.mu.Lock()
 	due := m.afterRollback
-	m.afterRollback, m.rolledBack = nil, true
+	m.afterRollback = nil
+	m.rolledBack = true
 	m.mu.Unlock()
 
 	for _, fn := range due {
@@ -286,7 +291,8 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 		return fmt.Errorf("inbox: InTx: %w", err)
 	}
 
-	registered, kept := len(m.afterCommitFuncs()), false
+	registered := len(m.afterCommitFuncs())
+	kept := false
 	endMessages := m.scopeMessages()
 
 	defer func() {
@@ -327,7 +333,9 @@ func (m *Member) Checkpoint(level int) (restore func() error, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	registered, published, onceNames := len(m.afterCommit), len(m.kept.publications), maps.Clone(m.onceNames)
+	registered := len(m.afterCommit)
+	published := len(m.kept.publications)
+	onceNames := maps.Clone(m.onceNames)
 
 	return func() error {
 		if err := rollBack(); err != nil {
@@ -337,7 +345,8 @@ func (m *Member) Checkpoint(level int) (restore func() error, err error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 
-		m.afterCommit, m.onceNames = m.afterCommit[:min(registered, len(m.afterCommit))], onceNames
+		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
+		m.onceNames = onceNames
 		m.kept.truncate(published)
 
 		return nil

@@ -32,7 +32,9 @@ func (t *Transaction) RescueOutputs() {
 
 		relay.Stamp(&outputs)
 
-		db, event, committed := t.p.DB, m.Call.Event, false
+		db := t.p.DB
+		event := m.Call.Event
+		committed := false
 
 		err := db.Within(ctx, store.Limits{ShardKey: event.ShardKey}, func(own *store.Tx) (err error) {
 			committed, err = detector.IsClaimedBy(ctx, own, t.Store.Stamp, event.Key)

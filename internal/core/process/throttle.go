@@ -166,7 +166,8 @@ func (t *throttle) beginLongestPhase() {
 }
 
 func (t *throttle) beginPhase() {
-	t.left, t.deadline = min(max(firstPhase, 2*t.phase.Load()), longestPhase), time.Time{}
+	t.left = min(max(firstPhase, 2*t.phase.Load()), longestPhase)
+	t.deadline = time.Time{}
 	t.phase.Store(t.left)
 	t.debt.Store(maxDebt)
 }
@@ -215,7 +216,8 @@ func (t *throttle) grant(i int) {
 	}
 
 	t.waiting[i] <- t.newPermit(t.isOpen())
-	t.waiting, t.left = slices.Delete(t.waiting, i, i+1), max(0, t.left-1)
+	t.waiting = slices.Delete(t.waiting, i, i+1)
+	t.left = max(0, t.left-1)
 }
 
 func (t *throttle) newPermit(revocable bool) permit {

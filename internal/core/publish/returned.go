@@ -47,7 +47,8 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 		return broker.Publish(topic, messages...)
 	}
 
-	report, result := watcherOf(messages[i]), Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
+	report := watcherOf(messages[i])
+	result := Result{Publication: wire.Publication{Publisher: name, Topic: topic, Messages: Copy(messages)}}
 
 	err := broker.Publish(topic, messages...)
 	if err != nil {

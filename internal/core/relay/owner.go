@@ -40,7 +40,8 @@ func (p *pass) readProcesses(ctx context.Context) error {
 
 	snapshot, err := heartbeat.Read(ctx, p.DB)
 	if err == nil {
-		p.processes, p.processesAt = snapshot.Processes(), time.Now()
+		p.processes = snapshot.Processes()
+		p.processesAt = time.Now()
 	}
 
 	return err

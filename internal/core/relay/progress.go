@@ -80,17 +80,22 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 
 	switch {
 	case p == nil || p.left.Stamp != d.Outputs.Stamp:
-		p, isFirst = newProgress(d.Outputs), true
+		p = newProgress(d.Outputs)
+		isFirst = true
 	case isAhead(d.Outputs, p.left): // another process has published more than this process knows
 		known := p.left
 
-		p, isFirst = newProgress(d.Outputs), true
+		p = newProgress(d.Outputs)
+		isFirst = true
 		p.dropPublished(known)
 	case p.left.Routed == nil && len(p.left.Returned) > 0:
 		p.left.Routed = d.Outputs.Routed
 	}
 
-	p.event, p.shard, p.turn, p.withheld = d.Event, d.shard, make(chan struct{}), false
+	p.event = d.Event
+	p.shard = d.shard
+	p.turn = make(chan struct{})
+	p.withheld = false
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
 	p.noteCall(r.DB.Timing.Send)
 	p.turnAt, p.isResending = p.calledAt, d.isResend()
@@ -165,7 +170,10 @@ func (r *Relay) remember(p *progress) {
 }
 
 // noteCall records that a call of a publisher begins.
-func (p *progress) noteCall(limit time.Duration) { p.calledAt, p.callLimit = time.Now(), limit }
+func (p *progress) noteCall(limit time.Duration) {
+	p.calledAt = time.Now()
+	p.callLimit = limit
+}
 
 // isPublishing reports whether a delivery is publishing the outputs. A publisher that ignores its limit does not count.
 func (p *progress) isPublishing() bool {
@@ -194,7 +202,8 @@ func (p *progress) noteFailure(text string, isRouted bool) {
 		p.changes++
 	}
 
-	p.lastError, p.left.ReturnedFailed = text, p.left.ReturnedFailed || isRouted
+	p.lastError = text
+	p.left.ReturnedFailed = p.left.ReturnedFailed || isRouted
 }
 
 // noteResult records what the router's publisher has reported about the returned messages.
@@ -261,7 +270,8 @@ func (p *progress) readAnswer() {
 }
 
 func (p *progress) dropReturned() {
-	p.left.Returned, p.left.Routed = nil, nil
+	p.left.Returned = nil
+	p.left.Routed = nil
 	p.changes++
 }
 

@@ -31,7 +31,9 @@ const (
 func (r *Relay) Run(ctx context.Context) {
 	defer r.Save()
 
-	owner, failing, blockingSince := identity.Key(uuid.New()), false, time.Now()
+	owner := identity.Key(uuid.New())
+	failing := false
+	blockingSince := time.Now()
 
 	for {
 		store.Sleep(ctx, r.DB.Timing.Resend/passesPerDelay)
@@ -162,7 +164,8 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard}
-	failed, mayBlock := p.blocks.of(w.LastError), time.Now().After(p.blocksFrom)
+	failed := p.blocks.of(w.LastError)
+	mayBlock := time.Now().After(p.blocksFrom)
 
 	progress, left, _ := p.takeTurn(ctx, d)
 	defer p.endTurn(progress)

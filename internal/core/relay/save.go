@@ -45,7 +45,8 @@ func (r *Relay) saveAndRepeat() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	now, crowded := time.Now(), len(r.events) > maxRemembered
+	now := time.Now()
+	crowded := len(r.events) > maxRemembered
 
 	for key, p := range r.events {
 		memory := longMemory
@@ -156,7 +157,8 @@ func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map
 
 	for _, c := range changes {
 		if c.shard == nil && len(located) > 0 {
-			c.shard, located = located[0], located[1:]
+			c.shard = located[0]
+			located = located[1:]
 		}
 
 		if c.shard != nil {
@@ -224,7 +226,8 @@ func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, s
 
 	now := time.Now()
 	for _, c := range changes {
-		c.progress.saved, c.progress.usedAt = c.number, now
+		c.progress.saved = c.number
+		c.progress.usedAt = now
 	}
 
 	return nil
@@ -235,7 +238,8 @@ func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, s
 func (r *Relay) noteSave(err error) {
 	switch {
 	case err == nil:
-		r.failingSince, r.warned = time.Time{}, false
+		r.failingSince = time.Time{}
+		r.warned = false
 	case store.IsPoolClosed(err):
 		r.locked(func() { clear(r.events) })
 	case r.failingSince.IsZero():

@@ -36,7 +36,8 @@ var brokerClient = regexp.MustCompile(`^(amqp|kafka|nats|redisstream|sql|googlec
 
 // areDifferentBrokers reports whether a handler is known to be a bridge, whose two topics only have the same name.
 func areDifferentBrokers(subscriber, publisher string) bool {
-	from, to := brokerClient.FindStringSubmatch(subscriber), brokerClient.FindStringSubmatch(publisher)
+	from := brokerClient.FindStringSubmatch(subscriber)
+	to := brokerClient.FindStringSubmatch(publisher)
 
 	return from != nil && to != nil && from[1] != to[1]
 }

@@ -131,7 +131,8 @@ func isBlockedByTx(wait []string, txBackend int64) bool {
 
 // followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see [store.IdleConn].
 func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
-	found, reached := store.NoBlocker, []string{id}
+	found := store.NoBlocker
+	reached := []string{id}
 
 	for i := 0; i < len(reached); i++ {
 		for _, wait := range waits {
@@ -140,7 +141,8 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 			case isBlockedByTx(wait, txBackend):
 				return store.OwnBlocker
 			default:
-				found, reached = store.OtherBlocker, append(reached, blocker)
+				found = store.OtherBlocker
+				reached = append(reached, blocker)
 			}
 		}
 	}

@@ -97,12 +97,14 @@ func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 	var set, restore []string
 
 	if endAutocommit {
-		set, restore = append(set, `autocommit = 0`), append(restore, `autocommit = 1`)
+		set = append(set, `autocommit = 0`)
+		restore = append(restore, `autocommit = 1`)
 	}
 
 	// The pool's other users may have changed the mode, and even an unsharded keyspace has other keyspaces beside it.
 	if k := serverOf(g.tx).keyspace; k != nil && !g.singleShard {
-		set, g.singleShard = append(set, `transaction_mode = 'single'`), true
+		set = append(set, `transaction_mode = 'single'`)
+		g.singleShard = true
 
 		if k.transactionMode != "single" {
 			restore = append(restore, `transaction_mode = '`+k.transactionMode+`'`)

@@ -28,9 +28,11 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	c := columns(e)
 	c[0] = e.Key[:]
 
-	statement, args := claimOne, routed(tx, append(c, stamp(tx))...)
+	statement := claimOne
+	args := routed(tx, append(c, stamp(tx))...)
 	if key := int64(e.UnlessHeld); key != 0 {
-		statement, args = claimOneUnlessHeld, append([]any{key, key}, args...)
+		statement = claimOneUnlessHeld
+		args = append([]any{key, key}, args...)
 	}
 
 	claimed, err := runClaim(ctx, tx, statement, args...)

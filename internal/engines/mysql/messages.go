@@ -110,7 +110,8 @@ func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, sett
 	setting = "max_allowed_packet"
 
 	if isVitess(tx) { // a literal can have twice the size of its value
-		bytes, setting = min(bytes, maxVitessPacket)/2, setting+", of which Vitess uses half, and at most 8 MiB"
+		bytes = min(bytes, maxVitessPacket) / 2
+		setting = setting + ", of which Vitess uses half, and at most 8 MiB"
 	}
 
 	return bytes - bytes/16, setting, err
@@ -167,7 +168,8 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 	scan := func(rows *sql.Rows) error {
 		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
 		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
-		f.Messages, locked = append(f.Messages, m), append(locked, rowID{f.Last.Seq, m.Key})
+		f.Messages = append(f.Messages, m)
+		locked = append(locked, rowID{f.Last.Seq, m.Key})
 
 		return err
 	}

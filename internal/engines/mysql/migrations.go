@@ -129,7 +129,8 @@ func isAbsent(err error) bool { return number(err) == 1146 || number(err) == 104
 
 // ProbeTable neither reads rows nor takes locks.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
-	columns, indexes := shape.Columns(), "PRIMARY"
+	columns := shape.Columns()
+	indexes := "PRIMARY"
 
 	switch shape.Name {
 	case "ledger":
@@ -137,7 +138,8 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 	case "outputs":
 		indexes = "PRIMARY, waiting"
 	case "payloads":
-		columns, indexes = append(columns, "seq"), "PRIMARY, message_key, key_order, blocking"
+		columns = append(columns, "seq")
+		indexes = "PRIMARY, message_key, key_order, blocking"
 	}
 
 	err := tx.Run(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))

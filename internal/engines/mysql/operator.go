@@ -183,7 +183,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 		var args []any
 
 		for i, s := range chunk {
-			from, to := identity.FirstKeyAt(s.From.Time()), identity.FirstKeyAt(s.To.Time())
+			from := identity.FirstKeyAt(s.From.Time())
+			to := identity.FirstKeyAt(s.To.Time())
 			args = append(args, first+i, from[:], to[:], limit, first+i, int64(s.From), int64(s.To), limit)
 		}
 
@@ -356,7 +357,8 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 
 // ScanMessages reads the index of keys.
 func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
-	test, args := `0, true`, []any{keyList(keys)}
+	test := `0, true`
+	args := []any{keyList(keys)}
 	if len(text) > 0 {
 		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text), args[0]}
 	}
@@ -369,9 +371,11 @@ func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Ke
 func (Engine) ScanResults(
 	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
 ) ([]operator.Candidate, error) {
-	table, data := "{outputs}", "t.messages"
+	table := "{outputs}"
+	data := "t.messages"
 	if place == operator.InSteps {
-		table, data = "{steps}", "t.result"
+		table = "{steps}"
+		data = "t.result"
 	}
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, t.key, '', LENGTH(`+data+`), INSTR(`+data+`, UNHEX(?)) > 0

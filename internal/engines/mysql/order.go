@@ -81,7 +81,8 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 		return nil, err
 	}
 
-	newBounds, first := make(map[store.OrderingKey]int64), make(map[store.OrderingKey]head)
+	newBounds := make(map[store.OrderingKey]int64)
+	first := make(map[store.OrderingKey]head)
 
 	for _, h := range heads {
 		if !h.requeued {

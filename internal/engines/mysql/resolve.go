@@ -72,7 +72,8 @@ func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.K
 
 // ScanDeadLetters reads messages only if there is a text to find.
 func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
-	test, args := `0, true`, []any{}
+	test := `0, true`
+	args := []any{}
 	if len(text) > 0 {
 		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text)}
 	}

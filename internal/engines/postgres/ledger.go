@@ -50,7 +50,8 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 	}
 
 	if e.HasOrderingKey() {
-		statement, args = claimOneUnlessHeld, append(args, int64(e.UnlessHeld))
+		statement = claimOneUnlessHeld
+		args = append(args, int64(e.UnlessHeld))
 	}
 
 	n, err := execClaim(ctx, tx, statement, args...)

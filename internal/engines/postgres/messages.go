@@ -154,7 +154,8 @@ func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) err
 	}, finished, lists(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
 
 	for i, m := range messages {
-		messages[i].Processed, messages[i].ReceivedAt = records[m.Key].Processed, records[m.Key].ReceivedAt
+		messages[i].Processed = records[m.Key].Processed
+		messages[i].ReceivedAt = records[m.Key].ReceivedAt
 	}
 
 	return err

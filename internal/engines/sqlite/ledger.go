@@ -20,10 +20,12 @@ const (
 // Claim records an event as processed, unless it is on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
 	c := columns(e)
-	statement, args := claimOne, []any{e.Key[:], c[1], c[2], c[3], c[4]}
+	statement := claimOne
+	args := []any{e.Key[:], c[1], c[2], c[3], c[4]}
 
 	if e.HasOrderingKey() {
-		statement, args = claimOneUnlessHeld, append(args, int64(e.UnlessHeld))
+		statement = claimOneUnlessHeld
+		args = append(args, int64(e.UnlessHeld))
 	}
 
 	if n, err := tx.Exec(ctx, statement, args...); err != nil || n != 1 {
@@ -35,9 +37,11 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 
 // ClaimBatch records events as processed, unless they are on record.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
-	statement, row := claimMany, columns
+	statement := claimMany
+	row := columns
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
-		statement, row = claimManyUnlessHeld, columnsWithOrderingKey
+		statement = claimManyUnlessHeld
+		row = columnsWithOrderingKey
 	}
 
 	fresh, err := claim(ctx, tx, statement, list(events, row), tx.Stamp) // an earlier ClaimLeased may have set the stamp

@@ -89,7 +89,8 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 // Fetch leases messages that are due. It needs no cursors: an index has no entries of deleted rows.
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, _ queue.Cursor, limit int) (f queue.Fetched, err error) {
 	f.Messages, err = store.Rows(ctx, tx, func(rows *sql.Rows, m *queue.Leased) error {
-		m.Owner, m.Number = l.Owner, l.Number
+		m.Owner = l.Owner
+		m.Number = l.Number
 
 		return rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs)
 	}, fetch, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), limit, l.Outage.Milliseconds())

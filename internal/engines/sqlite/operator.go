@@ -275,9 +275,11 @@ func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Ke
 func (Engine) ScanResults(
 	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
 ) ([]operator.Candidate, error) {
-	table, data := "{outputs}", "messages"
+	table := "{outputs}"
+	data := "messages"
 	if place == operator.InSteps {
-		table, data = "{steps}", "result"
+		table = "{steps}"
+		data = "result"
 	}
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, '', length(`+data+`), instr(`+data+`, unhex(?3)) > 0

@@ -72,7 +72,8 @@ func findInHeaders(headers map[string]header) Match {
 
 	for _, f := range headerFormats {
 		if id := headers[f.id].value; id != "" && (f.companion == "" || headers[f.companion].value != "") {
-			m.Format, m.ID = f.format, id
+			m.Format = f.format
+			m.ID = id
 
 			break
 		}
@@ -164,7 +165,8 @@ func Suggest(metadata map[string]string, body []byte) string {
 		return fmt.Sprintf("WithKnownProducers would find an id (%s)", m.Format)
 	}
 
-	headers, o := foldHeaders(metadata), parseObject(body)
+	headers := foldHeaders(metadata)
+	o := parseObject(body)
 	members := slices.Sorted(maps.Keys(o))
 
 	for _, likely := range []string{"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id"} {

@@ -168,7 +168,8 @@ func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused
 }
 
 func describeOverdue(first operator.Entry, paused []string) Finding {
-	consumer, topic := identity.Printable(first.Event.Consumer), identity.Printable(first.Topic)
+	consumer := identity.Printable(first.Event.Consumer)
+	topic := identity.Printable(first.Topic)
 
 	if slices.Contains(paused, consumer) {
 		return Finding{

@@ -124,7 +124,8 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 		}
 
 		a.Since = max(a.Since, r.readyUntil(r.State.Readiness))
-		a.LastSuccess, a.LastFailure = max(a.LastSuccess, r.State.LastSuccess), max(a.LastFailure, r.State.LastFailure)
+		a.LastSuccess = max(a.LastSuccess, r.State.LastSuccess)
+		a.LastFailure = max(a.LastFailure, r.State.LastFailure)
 	}
 
 	slices.SortFunc(a.Ended, func(x, y Run) int { return cmp.Compare(y.At, x.At) })
@@ -143,7 +144,8 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 		}
 	}
 
-	restarts, longestLife := 0, time.Duration(0)
+	restarts := 0
+	longestLife := time.Duration(0)
 
 	for _, r := range a.Ended {
 		if r.At >= since && !r.isSteady(r.State) {
@@ -152,7 +154,10 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 	}
 
 	if restarts >= minRestarts && !slices.ContainsFunc(live, func(r Run) bool { return r.isSteady(r.State) || r.age() > 2*longestLife }) {
-		a.Ready, a.Unready, a.Restarts, a.Since = nil, live, restarts, since
+		a.Ready = nil
+		a.Unready = live
+		a.Restarts = restarts
+		a.Since = since
 	}
 }
 
@@ -165,7 +170,8 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 
 	announced, isAnnounced := p.Topics[e.Topic]
 	if isAnnounced && r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == "" { // no message has shown its subscription
-		r.State.Readiness, r.State.Topic = announced, e.Topic
+		r.State.Readiness = announced
+		r.State.Topic = e.Topic
 	}
 
 	switch {

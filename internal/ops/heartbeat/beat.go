@@ -105,7 +105,9 @@ type ConsumerState struct {
 // returns the counts since then.
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
-	s.LastSuccess, s.LastFailure, s.FailingSince = previous.LastSuccess, previous.LastFailure, previous.FailingSince
+	s.LastSuccess = previous.LastSuccess
+	s.LastFailure = previous.LastFailure
+	s.FailingSince = previous.FailingSince
 
 	s.FirstFailure = previous.FirstFailure
 	if between(s.LastFailure, now) > maxRepeatPause {
@@ -113,7 +115,9 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	}
 
 	if added.Failed > 0 {
-		s.LastFailure, s.FailingSince, s.FirstFailure = now, cmp.Or(s.FailingSince, now), cmp.Or(s.FirstFailure, now)
+		s.LastFailure = now
+		s.FailingSince = cmp.Or(s.FailingSince, now)
+		s.FirstFailure = cmp.Or(s.FirstFailure, now)
 	}
 
 	if added.Failed > 0 && s.isOneStoredEvent {
@@ -121,7 +125,9 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	}
 
 	if added.Succeeded > 0 {
-		s.LastSuccess, s.FailingSince, s.FirstFailure = now, 0, 0
+		s.LastSuccess = now
+		s.FailingSince = 0
+		s.FirstFailure = 0
 	}
 
 	return added

@@ -43,7 +43,8 @@ type failure struct {
 
 // Note counts a failed attempt. While maxTracked other events keep failing, it ignores a new event: they have failed for longer.
 func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
-	now, text := time.Now(), identity.LastError(identity.Usable(cause))
+	now := time.Now()
+	text := identity.LastError(identity.Usable(cause))
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -83,7 +84,8 @@ func (f *Failures) makeRoom(now time.Time) bool {
 	dueBy := now
 	for key, e := range f.events {
 		if e.dueBy.Before(dueBy) {
-			oldest, dueBy = key, e.dueBy
+			oldest = key
+			dueBy = e.dueBy
 		}
 	}
 

@@ -35,7 +35,8 @@ func readSnapshot(ctx context.Context, db *store.DB, tx *store.Tx) (s Snapshot, 
 
 	s.beats, s.histories = decode[Beat](rows, beatPrefix), decode[history](rows, historyPrefix)
 
-	s.entries, s.marks = make(map[string]stored[entry]), make(map[string]stored[Mark])
+	s.entries = make(map[string]stored[entry])
+	s.marks = make(map[string]stored[Mark])
 
 	for _, e := range decode[entry](rows, entryPrefix) {
 		if e.value.Consumer != "" {

@@ -75,7 +75,8 @@ func addToRoster(ctx context.Context, db *store.DB, tx *store.Tx, b Beat, consum
 		e := b.entryOf(name)
 
 		if before, known := roster[name]; known {
-			e.Started, e.Steady = max(e.Started, before.Started), before.Steady
+			e.Started = max(e.Started, before.Started)
+			e.Steady = before.Steady
 
 			if b.Consumers[name].Counts == (Counts{}) && e.Topic == "" { // only a message shows the topic
 				e.Topic = before.Topic

@@ -153,7 +153,8 @@ func (c *Consumer) Subscribe(probe *readiness.Probe) (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.subscriptions, c.hasSubscribed = append(c.subscriptions, probe), true
+	c.subscriptions = append(c.subscriptions, probe)
+	c.hasSubscribed = true
 
 	return func() {
 		c.mu.Lock()
@@ -237,7 +238,8 @@ func (c *Consumer) observe() (s ConsumerState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	s.Subscribed, s.Unsubscribed = len(c.subscriptions) > 0, c.hasSubscribed && len(c.subscriptions) == 0
+	s.Subscribed = len(c.subscriptions) > 0
+	s.Unsubscribed = c.hasSubscribed && len(c.subscriptions) == 0
 	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
 
 	if p := cmp.Or(cmp.Or(c.subscriptions...), c.probe.Load()); p != nil {
@@ -251,7 +253,9 @@ func (c *Consumer) observe() (s ConsumerState) {
 	}
 
 	if time.Since(c.stuck.last) <= maxRepeatPause {
-		s.StuckFor, s.StuckEventID, s.StuckError = c.stuck.last.Sub(c.stuck.first), c.stuck.eventID, c.stuck.cause
+		s.StuckFor = c.stuck.last.Sub(c.stuck.first)
+		s.StuckEventID = c.stuck.eventID
+		s.StuckError = c.stuck.cause
 	}
 
 	return s

@@ -148,7 +148,8 @@ func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 				return err
 			}
 
-			rows, rostered = append(rows, entries...), due
+			rows = append(rows, entries...)
+			rostered = due
 		}
 
 		return writeRows(ctx, w.db, tx, append(rows, encode(beatPrefix+next.ID, next)...))
@@ -174,9 +175,14 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	}
 
 	next := w.last
-	next.At, next.Interval, next.Stopped = now, w.db.Timing.Silence/missedBeats, stopped
-	next.Consumers, next.Recent, next.Failing = make(map[string]ConsumerState), make(map[string]Series), nil
-	next.OnDemand, next.Topics = w.tracker.OnDemand.Load(), make(map[string]Readiness)
+	next.At = now
+	next.Interval = w.db.Timing.Silence / missedBeats
+	next.Stopped = stopped
+	next.Consumers = make(map[string]ConsumerState)
+	next.Recent = make(map[string]Series)
+	next.Failing = nil
+	next.OnDemand = w.tracker.OnDemand.Load()
+	next.Topics = make(map[string]Readiness)
 
 	handlers := w.tracker.handlers()
 	next.ListsAll = w.tracker.addQuietHandlers(handlers) && !w.tracker.awaitsFirstConsumer()
@@ -197,7 +203,8 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 			continue
 		}
 
-		state, added := counters.observe(), Series{}
+		state := counters.observe()
+		added := Series{}
 		if counts := state.follow(w.last.Consumers[name], now); counts != (Counts{}) {
 			added[minuteOf(now)] = Point{Counts: counts}
 		}
@@ -230,7 +237,8 @@ func describeProcess() Beat {
 		return b
 	}
 
-	b.Program, b.Version = identity.Printable(info.Path), info.Main.Version
+	b.Program = identity.Printable(info.Path)
+	b.Version = info.Main.Version
 
 	for _, module := range append(info.Deps, &info.Main) {
 		if module.Path == libraryPath {

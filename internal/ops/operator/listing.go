@@ -221,7 +221,8 @@ func (p *pager) fill(ctx context.Context) error {
 			p.after = position
 			if len(entries) > 0 && entries[0].Key == position.Key { // unless the event was deleted meanwhile
 				entries[0].position = position
-				p.unread, entries = append(p.unread, entries[0]), entries[1:]
+				p.unread = append(p.unread, entries[0])
+				entries = entries[1:]
 			}
 		}
 

@@ -82,7 +82,8 @@ func ParseBookmark(cursor string) (b Bookmark, ok bool) {
 
 // SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
 func (o *Operator) SearchPlaces(ctx context.Context, s Search, from Bookmark) (found []Match, next Bookmark, err error) {
-	wanted, left := s.Limit, budget{maxScanned, maxScannedBytes, maxMisses}
+	wanted := s.Limit
+	left := budget{maxScanned, maxScannedBytes, maxMisses}
 
 	for next = from; ; next = (Bookmark{next.Place + 1, beforeFirst}) {
 		if !next.IsEnd() && !s.covers(next.Place) {
@@ -173,7 +174,8 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 		}
 
 		positions := unread[:min(len(unread), scanPage)]
-		unread, listed = unread[len(positions):], true
+		unread = unread[len(positions):]
+		listed = true
 		if len(positions) == 0 {
 			return nil, nil
 		}
@@ -257,7 +259,8 @@ func findInStep(s store.Step, text []byte) (part string) {
 		var r wire.Resolution
 
 		_ = json.Unmarshal(s.Result, &r) // a damaged resolution has no error to find
-		data, part = []byte(r.LastError), PartLastError
+		data = []byte(r.LastError)
+		part = PartLastError
 	default:
 		part = PartStep
 	}

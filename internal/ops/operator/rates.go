@@ -94,7 +94,8 @@ type spanPart struct {
 
 // lastOfFull returns the parts of which as many events were read as the limit allows, with the time of the last.
 func lastOfFull(counts []Count, limit int) map[spanPart]store.Time {
-	read, last := make(map[spanPart]int), make(map[spanPart]store.Time)
+	read := make(map[spanPart]int)
+	last := make(map[spanPart]store.Time)
 
 	for _, c := range counts {
 		p := spanPart{c.Span, c.Timed}

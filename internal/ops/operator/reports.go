@@ -243,7 +243,8 @@ func (o *Operator) Report(ctx context.Context) (r Report, err error) {
 
 // add adds the report of a shard. Only the home shard has duties and pauses.
 func (r *Report) add(part Report) {
-	r.Duties, r.Paused = append(r.Duties, part.Duties...), append(r.Paused, part.Paused...)
+	r.Duties = append(r.Duties, part.Duties...)
+	r.Paused = append(r.Paused, part.Paused...)
 	r.Size.Bytes += part.Size.Bytes
 
 	if len(part.Pauses) > 0 {

@@ -96,7 +96,9 @@ func (e *Entry) addResolution(encoded []byte) {
 	}
 
 	if !r.Finished {
-		e.Resolution, e.Attempts, e.LastError = r, r.Attempts, r.LastError
+		e.Resolution = r
+		e.Attempts = r.Attempts
+		e.LastError = r.LastError
 	}
 }
 

@@ -151,7 +151,8 @@ func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visi
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
 		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
-		n, busy = n+erased, append(busy, left.busy...)
+		n = n + erased
+		busy = append(busy, left.busy...)
 		maps.Copy(links, left.links)
 
 		return err

@@ -92,7 +92,9 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 
 func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []Match, next store.Position, left budget, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
-		found, next, left = nil, from.Position, initial
+		found = nil
+		next = from.Position
+		left = initial
 
 		for scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place)); left.remains(); {
 			page, err := scan(next)
@@ -105,7 +107,8 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 				return err
 			}
 
-			left.rows, left.misses = left.rows-len(page), left.misses-read+len(matches)
+			left.rows = left.rows - len(page)
+			left.misses = left.misses - read + len(matches)
 
 			for _, c := range page {
 				if len(found) == s.Limit {
@@ -118,7 +121,8 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 					delete(matches, c.Key) // an event may have several steps
 				}
 
-				next, left.bytes = c.Position, left.bytes-c.BytesRead
+				next = c.Position
+				left.bytes = left.bytes - c.BytesRead
 			}
 
 			if len(page) < scanPage {
@@ -154,7 +158,8 @@ func (o *Operator) readMatches(
 
 	for _, c := range page {
 		if c.HasText && (!isMessage || hasError(c.LastError)) {
-			keys, largest = append(keys, c.Key), max(largest, c.BytesRead)
+			keys = append(keys, c.Key)
+			largest = max(largest, c.BytesRead)
 		}
 	}
 
@@ -256,7 +261,8 @@ func selectEntries(entries []Entry, condition func(e Entry) bool) (keys []identi
 
 	for i, e := range entries {
 		if condition(e) {
-			keys, byKey[e.Key] = append(keys, e.Key), &entries[i]
+			keys = append(keys, e.Key)
+			byKey[e.Key] = &entries[i]
 		}
 	}
 
@@ -299,7 +305,8 @@ func (o *Operator) addBlockages(ctx context.Context, tx *store.Tx, entries []Ent
 		}
 
 		for _, b := range blockages {
-			byKey[b.Key].OrderingKey, byKey[b.Key].Behind = fmt.Sprintf("#%016x", int64(b.OrderingKey)), b.Behind
+			byKey[b.Key].OrderingKey = fmt.Sprintf("#%016x", int64(b.OrderingKey))
+			byKey[b.Key].Behind = b.Behind
 		}
 
 		names, err := o.StepsWithPrefix(ctx, tx, chunk, queue.OrderingKeyStep)

@@ -56,7 +56,9 @@ func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []E
 	found, err := o.selectUnpublished(ctx, tx, rows)
 	for _, u := range found {
 		e := byKey[u.Key]
-		e.UnpublishedSince, e.LastError, e.outputsStamp = u.Since.Time(), cmp.Or(e.LastError, u.LastError), u.Stamp
+		e.UnpublishedSince = u.Since.Time()
+		e.LastError = cmp.Or(e.LastError, u.LastError)
+		e.outputsStamp = u.Stamp
 	}
 
 	return err

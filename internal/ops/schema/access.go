@@ -84,7 +84,8 @@ func summarizeGaps(gaps []AccessGap) store.SchemaRisk {
 	var problems, fixes []string
 
 	for _, gap := range gaps {
-		problems, fixes = append(problems, gap.Problem), append(fixes, gap.Fix)
+		problems = append(problems, gap.Problem)
+		fixes = append(fixes, gap.Fix)
 	}
 
 	return store.SchemaRisk{

@@ -201,7 +201,8 @@ const (
 func (u *Upkeep) patiently(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
 	for attempt := 1; ; attempt++ {
 		if limits.Statement > 0 && attempt%lockDoubles == 0 {
-			limits.Lock, limits.Statement = 2*limits.Lock, 2*limits.Statement
+			limits.Lock = 2 * limits.Lock
+			limits.Statement = 2 * limits.Statement
 		}
 
 		err := u.inTx(ctx, limits, fn)

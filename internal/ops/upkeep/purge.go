@@ -107,7 +107,8 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 }
 
 func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (err error) {
-	u, shard := p.upkeep, p.shard
+	u := p.upkeep
+	shard := p.shard
 
 	var tables []store.Table
 

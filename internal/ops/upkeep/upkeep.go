@@ -130,7 +130,8 @@ func (u *Upkeep) takeOnceAvailable(ctx context.Context, owner identity.Key) erro
 	err := u.DB.Outages.Hold(ctx, func() error {
 		err := u.take(ctx, owner, u.DB.Timing.UpkeepLease)
 		if u.isForbidden(err) {
-			denial, err = err, nil
+			denial = err
+			err = nil
 		}
 
 		return err

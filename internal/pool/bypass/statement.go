@@ -79,7 +79,9 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 	s.waiting.Store(true)
 
-	held, stuck, isStuck := 0, 0, s.DB.WatchPool()
+	held := 0
+	stuck := 0
+	isStuck := s.DB.WatchPool()
 	stop := call.Every(s.DB.Timing.Bypass, func() bool {
 		exhausted := pool.IsExhausted == nil || pool.IsExhausted()
 		kept, anyComing := s.countConnections()
@@ -266,7 +268,8 @@ func (w *lockWatch) inspect(conn store.IdleConn) {
 
 	blocker, _ := w.inspector.FindBlocker(ctx, conn, w.backend) // after an error, the statement keeps running
 	if blocker != w.blocker {
-		w.blocker, w.seen = blocker, 0
+		w.blocker = blocker
+		w.seen = 0
 	}
 
 	w.seen++

@@ -139,7 +139,9 @@ func (c *conn) releaseReal() {
 		c.giveBack()
 	}
 
-	c.real, c.giveBack, c.backend = nil, nil, 0
+	c.real = nil
+	c.giveBack = nil
+	c.backend = 0
 }
 
 // IsValid is called by database/sql whenever the connection returns to the virtual pool.
@@ -227,11 +229,13 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 
-	t, level := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}, sql.IsolationLevel(opts.Isolation)
+	t := &tx{conn: c, route: route, prepared: make(map[*stmt]*sql.Stmt)}
+	level := sql.IsolationLevel(opts.Isolation)
 
 	if route.Scope != nil {
 		t.route.Scope, err = route.Scope.Begin(ctx, level)
-		t.real, t.ender = route.Scope.Tx().SQL.Tx, t.route.Scope
+		t.real = route.Scope.Tx().SQL.Tx
+		t.ender = t.route.Scope
 	} else {
 		err = c.onReal(ctx, route, func() (err error) {
 			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})

@@ -51,7 +51,9 @@ func (r *rows) enter(set *resultSet) (err error) {
 		return cmp.Or(r.Discard(), err)
 	}
 
-	r.last, r.row, r.targets = set, make([]any, len(set.columns)), make([]any, len(set.columns))
+	r.last = set
+	r.row = make([]any, len(set.columns))
+	r.targets = make([]any, len(set.columns))
 	for i := range r.row {
 		r.targets[i] = &r.row[i]
 	}
@@ -129,11 +131,14 @@ func (r *rows) Next(dest []driver.Value) error {
 	gotRow := false
 
 	err := r.read(func() (err error) {
-		set, row := r.current, r.row
+		set := r.current
+		row := r.row
 
 		switch {
 		case len(set.buffered) > 0:
-			row, set.buffered, gotRow = set.buffered[0], set.buffered[1:], true
+			row = set.buffered[0]
+			set.buffered = set.buffered[1:]
+			gotRow = true
 		case r.source != nil && set == r.last:
 			gotRow, err = r.fetch()
 		}

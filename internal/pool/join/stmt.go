@@ -182,7 +182,8 @@ func (s *stmt) QueryContext(ctx context.Context, named []driver.NamedValue) (dri
 		return nil, err
 	}
 
-	result, args := &rows{}, arguments(named)
+	result := &rows{}
+	args := arguments(named)
 
 	if route.Scope == nil {
 		err = s.runOutside(ctx, route, func(r runner) error { return result.open(ctx, r, s.query, args) })

@@ -51,7 +51,8 @@ func (sc *Scope) Query(
 		return nil, err
 	}
 
-	c, driverCtx := &Cursor{statement: st, result: result}, ctx
+	c := &Cursor{statement: st, result: result}
+	driverCtx := ctx
 
 	c.waiting.Store(true)
 	defer c.waiting.Store(false)

@@ -56,9 +56,11 @@ func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, pol
 	case !repeated:
 		r.first = time.Now()
 	case r.writes == d.writes:
-		r.repeats, r.quiet = r.repeats+1, r.quiet+1
+		r.repeats = r.repeats + 1
+		r.quiet = r.quiet + 1
 	default:
-		r.repeats, r.quiet = r.repeats+1, 0
+		r.repeats = r.repeats + 1
+		r.quiet = 0
 	}
 
 	r.writes = d.writes

@@ -71,7 +71,8 @@ type Session struct {
 func New(ctx context.Context, tx *store.Tx, dialect store.Dialect, opts *sql.TxOptions) *Session {
 	s := &Session{ctx: ctx, tx: tx, dialect: dialect, turnLimit: timing.Default().Turn}
 	if opts != nil {
-		s.isolation, s.requested = opts.Isolation, opts.Isolation != sql.LevelDefault
+		s.isolation = opts.Isolation
+		s.requested = opts.Isolation != sql.LevelDefault
 	}
 
 	return s

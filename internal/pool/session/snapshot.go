@@ -50,11 +50,13 @@ func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	case sqltext.NoAccess:
 		ok = true
 	case sqltext.SnapshotRead:
-		ok, a.hasRead = !a.hasRead && !a.hasLockedRange, true
+		ok = !a.hasRead && !a.hasLockedRange
+		a.hasRead = true
 	case sqltext.ValuesInsert, sqltext.RowWrite:
 		ok = !a.hasLockedRange && !a.hasMissedRow
 	case sqltext.KeyedWrite:
-		ok, a.hasLockedRange = !a.hasLockedRange && !a.hasMissedRow, true
+		ok = !a.hasLockedRange && !a.hasMissedRow
+		a.hasLockedRange = true
 	}
 
 	return ok
@@ -97,7 +99,8 @@ func (s *snapshot) admit(access sqltext.Access) (ok bool) {
 		return true
 	default:
 		ok = access == sqltext.MixedAccess && !s.taken
-		s.taken, s.outdated = true, true
+		s.taken = true
+		s.outdated = true
 
 		return ok
 	}
@@ -105,7 +108,9 @@ func (s *snapshot) admit(access sqltext.Access) (ok bool) {
 
 // Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's previous transaction.
 func (s *Session) Adapt(patience time.Duration) {
-	s.adapted, s.polling.began, s.polling.patience = true, time.Now(), patience
+	s.adapted = true
+	s.polling.began = time.Now()
+	s.polling.patience = patience
 }
 
 // NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
@@ -121,7 +126,8 @@ func (s *Session) NeededIsolation() sql.IsolationLevel {
 func (s *Session) beginReads(h Handler) {
 	s.snapshot.taken = s.snapshot.taken || s.exposed.Load()
 	s.snapshot.outdated = s.snapshot.taken
-	s.handler, s.polling.reads = h, nil
+	s.handler = h
+	s.polling.reads = nil
 }
 
 // checkSnapshot fails the session with an [IsolationError] if a statement could give another result than on a pool.
@@ -192,7 +198,8 @@ func (s *Session) admits(access sqltext.Access) bool {
 		return !s.needsGapLocks()
 	default:
 		if s.tx.HasRead.Load() {
-			s.snapshot.taken, s.snapshot.outdated = true, true
+			s.snapshot.taken = true
+			s.snapshot.outdated = true
 		}
 
 		return s.snapshot.admit(access) && (!s.snapshot.taken || !s.exposed.Load())

@@ -37,7 +37,8 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 		return st, err
 	}
 
-	effects, mayWrite := query.Effects, !query.PlainRead
+	effects := query.Effects
+	mayWrite := !query.PlainRead
 	if err := sc.checkSnapshot(query, args); err != nil {
 		return st, err
 	}
@@ -65,7 +66,8 @@ func (sc *Scope) start(ctx context.Context, query *sqltext.Statement, args []any
 	sc.noteStaging(effects.Staging)
 
 	st, err = sc.newStatement(ctx)
-	st.effects, st.mayWrite = effects, mayWrite
+	st.effects = effects
+	st.mayWrite = mayWrite
 
 	return st, err
 }

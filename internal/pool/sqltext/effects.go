@@ -43,12 +43,17 @@ type effectsCheck struct {
 }
 
 func (c *effectsCheck) add(t token) {
-	e, verb, second, previous := &c.found, c.verb, c.second, c.previous
-	c.second, c.previous = previous, t
+	e := &c.found
+	verb := c.verb
+	second := c.second
+	previous := c.previous
+	c.second = previous
+	c.previous = t
 
 	switch {
 	case t == ";":
-		c.verb, c.table = "", ""
+		c.verb = ""
+		c.table = ""
 	case verb == "" && t != "(":
 		c.verb, e.MayCommit = t, e.MayCommit || t.isAny(commitVerbs)
 		e.Commits = e.Commits || t.is("commit") || t.is("end")

@@ -159,7 +159,8 @@ func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions [
 
 	for _, c := range completions {
 		if c.OrderingKey != 0 && released[c.Key] && (c.Outcome == Retry || c.Outcome == Postponed) {
-			order, bounds = append(order, c.OrderingKey), append(bounds, c.Seq)
+			order = append(order, c.OrderingKey)
+			bounds = append(bounds, c.Seq)
 		}
 	}
 

@@ -121,7 +121,8 @@ func (b *bounds) keepOnlyOf(server string) {
 	defer b.mu.Unlock()
 
 	if b.server != server {
-		b.server, b.seqs = server, nil
+		b.server = server
+		b.seqs = nil
 	}
 }
 

@@ -67,7 +67,8 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 	lease.tried = true
 
 	write := func(tx *store.Tx, active activeSeqs) error {
-		start, stored = time.Now(), make([]Result, len(arrivals))
+		start = time.Now()
+		stored = make([]Result, len(arrivals))
 
 		var order []store.OrderingKey
 		for _, a := range arrivals {
