@@ -133,7 +133,7 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	})
 	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
 	c := ConsumerHealth{
-		Consumer: name, Ready: len(a.Ready), IgnoresPause: ignored, CanPause: obeyed || !ignored && !a.Middleware,
+		Consumer: name, Ready: len(a.Ready), IgnoresPause: ignored, CanPause: obeyed || (!ignored && !a.Middleware),
 		Mark: ConsumerMark(a.Mark.Kind), Marked: Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
 	}
 
@@ -173,7 +173,7 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
 
 	for _, s := range h.stallsOf(name, a, now, isPaused) {
-		if !c.Alarm && (s.isAlarm(tolerance) || !isExplained && s.isAlarm(0)) {
+		if !c.Alarm && (s.isAlarm(tolerance) || (!isExplained && s.isAlarm(0))) {
 			c.State, c.Cause, c.EventID, c.For, c.Alarm = s.state, "it "+s.cause, s.eventID, s.lasted, s.isAlarm(tolerance)
 			isExplained = true
 		}

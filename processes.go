@@ -194,7 +194,7 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 	sentences := make(map[string]string)
 
 	for _, e := range p.Failing {
-		if !matches(e.Consumer, e.EventID) || ev.Source != "" && identity.Printable(ev.Source) != e.Source {
+		if !matches(e.Consumer, e.EventID) || (ev.Source != "" && identity.Printable(ev.Source) != e.Source) {
 			continue
 		}
 

@@ -90,7 +90,7 @@ func (q Query) matcher() (*matcher, error) {
 
 // mayBeIn reports whether rows between two times, both included, can match.
 func (m *matcher) mayBeIn(from, to time.Time) bool {
-	if !m.From.IsZero() && to.Before(m.From.Truncate(time.Millisecond)) || !m.To.IsZero() && !from.Before(m.To) {
+	if (!m.From.IsZero() && to.Before(m.From.Truncate(time.Millisecond))) || (!m.To.IsZero() && !from.Before(m.To)) {
 		return false
 	}
 
@@ -128,9 +128,9 @@ func (m *matcher) matchesRow(e *inbox.Entry) bool {
 	t := timeOf(e)
 
 	return m.mayBeIn(t, t) && (m.isEvent ||
-		(m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
+		((m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
 			(m.Source == "" || m.Source == e.Event.Source) &&
-			(m.ID == "" || m.ID == e.Event.ID))
+			(m.ID == "" || m.ID == e.Event.ID)))
 }
 
 // hashIn returns the bits of the event's hash that both timed and untimed keys contain, see [inbox.KeyOf].
@@ -150,5 +150,5 @@ func hasLegacyKey(e *inbox.Entry) bool {
 	at := e.Key.Time()
 	id := e.Event.ID
 
-	return !at.IsZero() && (inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero() || len(id) == 26 && strings.Trim(id, "0123456789") == "")
+	return !at.IsZero() && (inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero() || (len(id) == 26 && strings.Trim(id, "0123456789") == ""))
 }

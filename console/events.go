@@ -26,7 +26,7 @@ func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filte
 	l := eventList{Consumer: f.Consumer}
 
 	for e, err := range c.ib.Entries(ctx, f) {
-		l.More = len(l.Events) == maxListed || err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		l.More = len(l.Events) == maxListed || (err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded))
 		if l.More {
 			break
 		}
@@ -82,7 +82,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 
 		for i, n := range []int64{s.Waiting, s.Leased, s.Received} {
 			p.States[i].Count += n
-			p.States[i].AtLeast = p.States[i].AtLeast || s.AtLeast && n > 0
+			p.States[i].AtLeast = p.States[i].AtLeast || (s.AtLeast && n > 0)
 		}
 	}
 

@@ -77,7 +77,7 @@ func (u *inTxUsage) observe(query string) {
 
 		u.open = false
 	default:
-		u.wroteOutside = u.wroteOutside || !u.open && !bridge.IsPlainRead(query)
+		u.wroteOutside = u.wroteOutside || (!u.open && !bridge.IsPlainRead(query))
 	}
 }
 

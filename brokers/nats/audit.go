@@ -134,7 +134,7 @@ func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *n
 
 	start := consumer.Config.OptStartSeq
 
-	if stream.Config.Retention == nats.InterestPolicy || start > 0 && stream.State.FirstSeq > start {
+	if stream.Config.Retention == nats.InterestPolicy || (start > 0 && stream.State.FirstSeq > start) {
 		bridge.LogError(a.logger, "nats-possible-gap", cause,
 			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
 	}

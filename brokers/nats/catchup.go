@@ -186,7 +186,7 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	defer c.mu.Unlock()
 
 	u := &c.catchUp
-	if u.link != before.link || err != nil && !gone {
+	if u.link != before.link || (err != nil && !gone) {
 		return false
 	}
 

@@ -68,7 +68,7 @@ func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 // running active instance prevents that: it retries messages itself, and reports them as in progress.
 func isNeglected(before, after *nats.ConsumerInfo) bool {
 	redelivered := after.NumRedelivered > before.NumRedelivered ||
-		after.Delivered.Stream == before.Delivered.Stream && after.Delivered.Consumer > before.Delivered.Consumer
+		(after.Delivered.Stream == before.Delivered.Stream && after.Delivered.Consumer > before.Delivered.Consumer)
 
 	return redelivered && after.NumAckPending > 0 && after.AckFloor.Stream == before.AckFloor.Stream
 }

@@ -28,7 +28,7 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 		return own, nil
 	case former == nil:
 		return s.findWithoutDurable(stream, topic, own)
-	case isPush(former) && (former.Config.FilterSubject == topic || stream == topic && former.Config.FilterSubject == ""):
+	case isPush(former) && (former.Config.FilterSubject == topic || (stream == topic && former.Config.FilterSubject == "")):
 		if own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former) {
 			return own, nil
 		}
@@ -79,7 +79,7 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, error) {
 	info, err := s.js.ConsumerInfo(stream, name)
 	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) ||
-		isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil {
+		(isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil) {
 		return nil, nil //nolint:nilerr // these errors mean that there is no consumer to use
 	}
 

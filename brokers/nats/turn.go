@@ -62,7 +62,7 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 		return w.resubscribe(info)
 	}
 
-	if before := w.accepted; info.NumPending == 0 && info.NumAckPending == 0 ||
+	if before := w.accepted; (info.NumPending == 0 && info.NumAckPending == 0) ||
 		info.Delivered.Consumer != before.Delivered.Consumer || info.NumAckPending != before.NumAckPending {
 		w.takeover.activeAt = time.Now()
 	}

@@ -26,7 +26,7 @@ func escape(text string, keepLines bool) string {
 		valid := r != utf8.RuneError || size > 1
 		layout := r == '\n' || r == '\t' || strings.HasPrefix(text, "\r\n")
 
-		if valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r)) || keepLines && layout {
+		if (valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r))) || (keepLines && layout) {
 			b.WriteString(text[:size])
 		} else {
 			b.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))

@@ -153,7 +153,7 @@ func (tx *Tx) abandon(ctx context.Context, err error) error {
 
 // connect returns a connection of the pool. It returns when ctx ends, even if the driver ignores ctx while it connects.
 func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
-	if d := db.driver.Load(); ctx.Done() == nil || d != nil && d.Known && !d.WaitsForServer {
+	if d := db.driver.Load(); ctx.Done() == nil || (d != nil && d.Known && !d.WaitsForServer) {
 		return db.Pool.Connx(ctx)
 	}
 

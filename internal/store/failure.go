@@ -77,7 +77,7 @@ func classify(e evidence) verdict {
 		return countAttempt
 	case !fromInbox && e.broken && e.reruns >= maxReruns:
 		return countAttempt
-	case e.probe == notProbed && (mayBeOutage || e.ownStatement && e.meaning != Conflict):
+	case e.probe == notProbed && (mayBeOutage || (e.ownStatement && e.meaning != Conflict)):
 		return probeFirst
 	case e.probe == unavailable, fromInbox && (mayBeOutage || e.meaning == Forbidden):
 		return holdMessage

@@ -222,7 +222,7 @@ func (l *Leftovers) AddUnlessCommitted() { l.unlessCommitted.Store(true) }
 
 // Remain reports whether the session may still have leftovers after the transaction.
 func (l *Leftovers) Remain(committed bool) bool {
-	return l.count.Load() > 0 || !committed && l.unlessCommitted.Load()
+	return l.count.Load() > 0 || (!committed && l.unlessCommitted.Load())
 }
 
 // restoration is a list of statements that undo session settings, the latest first.

@@ -59,7 +59,7 @@ func (s *subscription) complete(c completion) {
 	hasError := c.err != nil
 	c.err = cmp.Or(c.err, errNacked)
 
-	if hasError || failed && d.row.crashes != (crashRecord{}) { // even a bare nack replaces the record: this attempt did not crash
+	if hasError || (failed && d.row.crashes != (crashRecord{})) { // even a bare nack replaces the record: this attempt did not crash
 		c.Err = lastErrorOf(c.err)
 	}
 

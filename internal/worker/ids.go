@@ -136,7 +136,7 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return true
 	}
 
-	if hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey || a.Key == d.Event.Key {
+	if (hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey) || a.Key == d.Event.Key {
 		return false
 	}
 

@@ -95,18 +95,18 @@ func mayBeRowID(header []string, column int) bool {
 	return slices.ContainsFunc(slices.Delete(slices.Clone(header), column, column+1), func(other string) bool {
 		other = bridge.FoldName(other)
 
-		return name == "id" && other != "" || (name == "uuid" || name == "guid") && (strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key"))
+		return (name == "id" && other != "") || ((name == "uuid" || name == "guid") && (strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key")))
 	})
 }
 
 // findIDColumn returns the index of the column with this name, or with a usual name if name is empty, or else -1.
 func findIDColumn(header []string, name string) (int, error) {
 	isID := func(cell string) bool {
-		return name == "" && idColumn.MatchString(bridge.FoldName(cell)) || name != "" && sameName(cell, name)
+		return (name == "" && idColumn.MatchString(bridge.FoldName(cell))) || (name != "" && sameName(cell, name))
 	}
 
 	i := slices.IndexFunc(header, isID)
-	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || name == "" && mayBeRowID(header, i)) {
+	if i >= 0 && (slices.ContainsFunc(header[i+1:], isID) || (name == "" && mayBeRowID(header, i))) {
 		return i, fmt.Errorf("it is unclear which of the columns %q has the event ids: name it with --column; "+
 			"that imports all rows, unless you select the consumer's finished events with --where COLUMN=VALUE", header)
 	}
@@ -237,7 +237,7 @@ func (r *idReader) checkRow(cells []string) error {
 	}
 
 	switch id := cells[r.column]; {
-	case id != "" && slices.Contains(r.header, id) || idColumn.MatchString(bridge.FoldName(id)):
+	case (id != "" && slices.Contains(r.header, id)) || idColumn.MatchString(bridge.FoldName(id)):
 		return errors.New("this is a new header: split the file here")
 	case decoration.MatchString(id):
 		return fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))

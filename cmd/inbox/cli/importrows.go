@@ -87,7 +87,7 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 		ignored := slices.ContainsFunc(f.ignore, func(other string) bool { return sameName(other, label) })
 
 		switch {
-		case ignored || slices.Contains(decided, i) || name == "" && cells[i] == "":
+		case ignored || slices.Contains(decided, i) || (name == "" && cells[i] == ""):
 		case f.column == "" && len(f.where) == 0 && !isPlainTime(name, cells[i]):
 			others = append(others, label)
 		case !slices.Contains(f.unnamed, label):

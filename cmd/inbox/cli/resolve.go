@@ -87,9 +87,9 @@ func (s *scope) addTo(c *cobra.Command) {
 
 func (s *scope) contains(e inbox.Entry) bool {
 	unprocessed := e.State != inbox.StateDead && e.State != inbox.StateProcessed
-	inState := s.states == nil || slices.Contains(s.states, e.State) || unprocessed && slices.Contains(s.states, inbox.StateUnprocessed)
+	inState := s.states == nil || slices.Contains(s.states, e.State) || (unprocessed && slices.Contains(s.states, inbox.StateUnprocessed))
 
-	return (inState || s.unpublished && !e.UnpublishedSince.IsZero()) &&
+	return (inState || (s.unpublished && !e.UnpublishedSince.IsZero())) &&
 		(s.consumer == "" || e.Event.Consumer == s.consumer) && (s.source == "" || e.Event.Source == s.source)
 }
 

@@ -136,7 +136,7 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		entries, err = byKey(ctx, ib, keysInOtherCase(ev)...)
 	}
 
-	if err != nil || len(entries) > 0 || ev.Consumer != "" && ev.Source != "" && !scan {
+	if err != nil || len(entries) > 0 || (ev.Consumer != "" && ev.Source != "" && !scan) {
 		return entries, err
 	}
 
@@ -204,7 +204,7 @@ func notFound(id string, w eventFlags, scan bool, reports []string) string {
 	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, was skipped, " +
 		"or was deleted after the retention period"
 
-	if len(reports) > 0 || scan || w.consumer == "" && w.source == "" {
+	if len(reports) > 0 || scan || (w.consumer == "" && w.source == "") {
 		return fmt.Sprintf("%q is not on record: %s", id, cmp.Or(strings.Join(reports, "; "), causes))
 	}
 

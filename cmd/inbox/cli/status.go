@@ -73,7 +73,7 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
   - an event, or every attempt of a consumer, has kept failing.`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if c.Flags().Changed("watch") && watch <= 0 || failIfDead < 0 {
+			if (c.Flags().Changed("watch") && watch <= 0) || failIfDead < 0 {
 				return usage("--watch must be positive, and --fail-if-dead must not be negative")
 			}
 

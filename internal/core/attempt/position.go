@@ -205,7 +205,7 @@ func (k keptValues) Value(key any) any {
 
 	// Package context finds the cause of a cancellation as a value, which WithoutCancel hides.
 	_, isContext := value.(context.Context)
-	if isContext && context.WithoutCancel(k.values).Value(key) == nil || value == nil && !k.derived {
+	if (isContext && context.WithoutCancel(k.values).Value(key) == nil) || (value == nil && !k.derived) {
 		return k.Context.Value(key)
 	}
 
@@ -259,7 +259,7 @@ func (a *Attempt) forEachHost(ctx context.Context, msg *message.Message, fn func
 	})
 }
 
-func isSameMessage(a, b *message.Message) bool { return a == b || a.UUID != "" && a.UUID == b.UUID }
+func isSameMessage(a, b *message.Message) bool { return a == b || (a.UUID != "" && a.UUID == b.UUID) }
 
 // Nesting returns the call that is running inside the attempt's transaction, or nil.
 func (a *Attempt) Nesting() *Nesting { return a.nesting.Load() }

@@ -199,7 +199,7 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 	ended := s.period.transactions
 
 	switch {
-	case s.settling && (s.runningUnder[s.active] == s.running && ended > s.running || elapsed > maxSettling):
+	case s.settling && ((s.runningUnder[s.active] == s.running && ended > s.running) || elapsed > maxSettling):
 		s.settling = false
 	case !s.settling && elapsed >= periodDuration && ended >= periodTransactions && ended%s.round == 0:
 		s.period.seconds = elapsed.Seconds()
@@ -266,12 +266,12 @@ func (s *scheduler) isPromising(candidate strategy) bool {
 		perEvent := s.sizer.fastestCall + s.sizer.leastOverhead/float64(s.sizer.size(s.sizer.fastestCall))
 		couldWin := hasBatches && narrowSlots/perEvent > rate
 
-		return busy && (s.incumbent == narrow || s.incumbent == wide && couldWin) && s.allowsLargeBatches()
+		return busy && (s.incumbent == narrow || (s.incumbent == wide && couldWin)) && s.allowsLargeBatches()
 	case single:
 		areSmall := p.finished < 2*cautiousSize*p.transactions
 		couldWin := float64(s.connections)/(s.sizer.fastestCall+s.sizer.overhead) > rate
 
-		return s.incumbent == single || hasBatches && (areSmall || couldWin)
+		return s.incumbent == single || (hasBatches && (areSmall || couldWin))
 	default: // without a queue, wide forms no batches, and would win a tie that says nothing about the next burst
 		return s.incumbent != single || p.inFlight > 2*s.connections*p.transactions
 	}

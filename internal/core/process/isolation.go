@@ -17,7 +17,7 @@ import (
 // first. It asks for the server's level once per consumer.
 func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
-	if len(t.Members) == 1 || !ok || t.options != nil && t.options.Isolation != sql.LevelDefault {
+	if len(t.Members) == 1 || !ok || (t.options != nil && t.options.Isolation != sql.LevelDefault) {
 		return nil
 	}
 
@@ -91,13 +91,13 @@ func (t *Transaction) learnForBatches() {
 func (c *Call) AvoidsBatches() bool {
 	learned := c.consumer.isolation.Load()
 
-	return c.consumer.avoidsBatches.Load() || learned != nil && *learned == sql.LevelSerializable
+	return c.consumer.avoidsBatches.Load() || (learned != nil && *learned == sql.LevelSerializable)
 }
 
 // learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
 // handler may take another path.
 func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
-	if before := c.consumer.isolation.Load(); before != nil && level <= *before || !c.consumer.isolation.CompareAndSwap(before, &level) {
+	if before := c.consumer.isolation.Load(); (before != nil && level <= *before) || !c.consumer.isolation.CompareAndSwap(before, &level) {
 		return
 	}
 

@@ -76,7 +76,7 @@ func (t *Transaction) ping() {
 
 // wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be repeated.
 func (t *Transaction) wasCutShort() bool {
-	return t.hitIdleLimit() || t.Session.HasGivenWay() && !t.deadlocked
+	return t.hitIdleLimit() || (t.Session.HasGivenWay() && !t.deadlocked)
 }
 
 // hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.

@@ -63,7 +63,7 @@ func (t *Transaction) RescueOutputs() {
 // mayHideCommit reports whether a commit could have escaped the session: the end of ctx has closed the connection, or a statement
 // was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's commit.
 func (t *Transaction) mayHideCommit(ctx context.Context) bool {
-	return t.Store.Stamp != "" && (ctx.Err() != nil || t.Store.Guard != nil && t.Store.Guard.IsEngaged())
+	return t.Store.Stamp != "" && (ctx.Err() != nil || (t.Store.Guard != nil && t.Store.Guard.IsEngaged()))
 }
 
 // finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.

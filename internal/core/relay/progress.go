@@ -179,7 +179,7 @@ func (p *progress) noteCall(limit time.Duration) {
 func (p *progress) isPublishing() bool {
 	p.readAnswer()
 
-	return (p.turn != nil || p.handover != nil && !p.handover.withError) && time.Since(p.calledAt) < p.callLimit
+	return (p.turn != nil || (p.handover != nil && !p.handover.withError)) && time.Since(p.calledAt) < p.callLimit
 }
 
 // noteKept records which messages of inbox.Publisher are left.

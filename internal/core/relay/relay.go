@@ -59,7 +59,7 @@ func Stamp(o *wire.Outputs) { o.Stamp, o.Program = 1+rand.Int64N(math.MaxInt64),
 // Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a crash nobody
 // could tell whether the router had published them.
 func Row(o wire.Outputs) store.Outputs {
-	waits := o.ReturnedFailed && len(o.Returned) > 0 || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
+	waits := (o.ReturnedFailed && len(o.Returned) > 0) || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
 
 	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.Stamp != 0}
 }
@@ -117,7 +117,7 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	failed := make(publish.Failures)
 	err = r.publishKept(ctx, p, d, left, failed)
 
-	if d.ReturnTo == Nobody || len(left.Returned) == 0 || err != nil && !d.mayOvertake(failed) {
+	if d.ReturnTo == Nobody || len(left.Returned) == 0 || (err != nil && !d.mayOvertake(failed)) {
 		return nil, err
 	}
 

@@ -148,14 +148,14 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	isOwn := p.Handles(consumer)
-	if !isOwn && !p.mayAdopt(consumer) || p.isBeingPublished(w.Key) {
+	if (!isOwn && !p.mayAdopt(consumer)) || p.isBeingPublished(w.Key) {
 		return nil
 	}
 
 	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) { return shard.Ledger.Record(ctx, tx, w.Key, true) })
 
 	outputs, _ := wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
-	if err != nil || len(outputs.Kept) == 0 && outputs.Routed == nil || !isOwn && outputs.Program != program() {
+	if err != nil || (len(outputs.Kept) == 0 && outputs.Routed == nil) || (!isOwn && outputs.Program != program()) {
 		return err
 	}
 

@@ -50,7 +50,7 @@ func (r *Relay) saveAndRepeat() {
 
 	for key, p := range r.events {
 		memory := longMemory
-		if p.handover == nil && p.saved == p.changes && (p.lastError == "" || p.left.IsEmpty()) || crowded {
+		if (p.handover == nil && p.saved == p.changes && (p.lastError == "" || p.left.IsEmpty())) || crowded {
 			memory = shortMemory
 		}
 

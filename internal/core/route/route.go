@@ -35,7 +35,7 @@ func (r *Statements) Route(ctx context.Context) (join.Route, error) {
 
 	own := innermost.Enclosing(func(p *attempt.Position) bool { return p.Detached || r.owns(p.Attempt.DB) })
 
-	detached := innermost.Detached || own != nil && own.Detached
+	detached := innermost.Detached || (own != nil && own.Detached)
 	if own != nil && !detached {
 		return r.routeAt(own, innermost)
 	}
@@ -98,7 +98,7 @@ func (m *Messages) Route(msg *message.Message, chained bool) publish.Keeper {
 	own := innermost.Enclosing(func(p *attempt.Position) bool {
 		member = process.MemberAt(p)
 
-		return p.Detached || member != nil && member.DB() == m.DB || member == nil && p.Attempt.DB == m.DB
+		return p.Detached || (member != nil && member.DB() == m.DB) || (member == nil && p.Attempt.DB == m.DB)
 	})
 
 	switch {

@@ -70,7 +70,7 @@ func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vi
 			return "", err
 		}
 
-		if len(rows) != 1 || rows[0][0] != "shard_key" || vindex != "" && rows[0][1] != vindex {
+		if len(rows) != 1 || rows[0][0] != "shard_key" || (vindex != "" && rows[0][1] != vindex) {
 			return "", nil
 		}
 

@@ -191,7 +191,7 @@ func (e Engine) IsBackendLost(err error) bool {
 		text := e.Redact(err).Error()
 		has := func(part string) bool { return strings.Contains(text, part) }
 
-		return has("VT15001") || has("VT09032") || has(".primary: ") && !has("code = InvalidArgument")
+		return has("VT15001") || has("VT09032") || (has(".primary: ") && !has("code = InvalidArgument"))
 	default:
 		return false
 	}

@@ -322,11 +322,11 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 		FROM pg_catalog.pg_constraint WHERE conrelid = '{default}'::regclass AND conname = 'partitions_being_made'`))
 
 	switch {
-	case err != nil || len(missing) == 0 && !closed:
+	case err != nil || (len(missing) == 0 && !closed):
 		return next, err
 	case len(missing) == 0:
 		return step{"open", store.Range{}, []string{openDefault}}, nil
-	case !strings.Contains(names, missing[0].Name) || !validated && names < ranges[0].Name:
+	case !strings.Contains(names, missing[0].Name) || (!validated && names < ranges[0].Name):
 		// There is no constraint, or a process that has died left one for other periods, which may have begun. A validated one is kept,
 		// since what remains takes no time.
 		names = ""

@@ -102,7 +102,7 @@ func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partiti
 
 		return due, err
 	}, `TRUNCATE ONLY {partition}`, lockPartition)
-	if err != nil || !emptied && !empty {
+	if err != nil || (!emptied && !empty) {
 		return false, err
 	}
 

@@ -247,7 +247,7 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 	for _, duty := range duties {
 		silence := now.Sub(max(duty.Succeeded, duty.Failed).Time())
 		running = running || silence < upkeepSilence
-		hasRetention = hasRetention || duty.Name == "purge" && silence < purgeSilence
+		hasRetention = hasRetention || (duty.Name == "purge" && silence < purgeSilence)
 
 		if duty.Failed > duty.Succeeded && silence < upkeepSilence { // a failing duty is retried sooner, unless it was switched off
 			findings = append(findings, Finding{

@@ -76,9 +76,9 @@ func (s Snapshot) Availability() map[string]Availability {
 // isCurrentAmong reports whether the process is alive, or has fallen silent without a successor. A process that has long run beside
 // it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
-	return p.IsAlive() || p.Silent && !slices.ContainsFunc(processes, func(other Process) bool {
+	return p.IsAlive() || (p.Silent && !slices.ContainsFunc(processes, func(other Process) bool {
 		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
-	})
+	}))
 }
 
 // addUnnamed adds a placeholder for each program that has handlers, but no known consumer. Otherwise nothing would report a program
@@ -113,7 +113,7 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 		r, runs := p.runOf(e, processes)
 
 		switch {
-		case !runs || r.Assumed && mark.Kind == Retired:
+		case !runs || (r.Assumed && mark.Kind == Retired):
 			continue
 		case !r.IsAlive():
 			a.Ended = append(a.Ended, r)
@@ -179,7 +179,7 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 		return r, runs
 	case len(p.Handlers) > 0 && !e.unnamed:
 		return r, slices.Contains(p.Handlers, e.Consumer)
-	case p.ListsAll && !e.OnDemand || p.Program != e.Program:
+	case (p.ListsAll && !e.OnDemand) || p.Program != e.Program:
 		return r, false
 	}
 

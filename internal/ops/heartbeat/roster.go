@@ -46,7 +46,7 @@ func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 		known = known && c.Topic == w.last.Consumers[name].Topic
 		isStale := b.Stopped || between(written, b.At) >= rosterInterval
 
-		if name != otherConsumers && (!known || isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written) {
+		if name != otherConsumers && (!known || (isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written)) {
 			consumers = append(consumers, name)
 		}
 	}
@@ -131,7 +131,7 @@ func WriteMark(ctx context.Context, db *store.DB, m Mark) error {
 // markOf returns the mark that applies to a consumer, or the zero value.
 func (s Snapshot) markOf(e entry) Mark {
 	m := s.marks[e.Consumer].value
-	if m.Kind == "" || m.Kind == Retired && e.Started > m.At {
+	if m.Kind == "" || (m.Kind == Retired && e.Started > m.At) {
 		return Mark{}
 	}
 

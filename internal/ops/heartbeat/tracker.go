@@ -189,7 +189,7 @@ func (c *Consumer) probes() []*readiness.Probe {
 // ready returns why the consumer cannot receive the messages of some subscription, or nil.
 func (c *Consumer) ready(handlerRuns bool) error {
 	probes := c.probes()
-	if len(probes) == 0 || c.isHandler && !handlerRuns {
+	if len(probes) == 0 || (c.isHandler && !handlerRuns) {
 		return readiness.ErrEnded
 	}
 

@@ -212,7 +212,7 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 		_, handlerRuns := handlers[consumer]
 		state.Readiness = readinessOf(counters.ready(handlerRuns), w.last.readyUntil(w.last.Consumers[name].Readiness))
 		next.Consumers[name] = state
-		next.ListsAll = next.ListsAll || counters.isHandler && len(handlers) == 0 // the routers have ended
+		next.ListsAll = next.ListsAll || (counters.isHandler && len(handlers) == 0) // the routers have ended
 		next.Failing = mostUrgent(append(next.Failing, counters.Failures.observe(name)...), maxReported)
 
 		if recent := w.last.Recent[name].merge(added, minuteOf(now)); len(recent) > 0 {

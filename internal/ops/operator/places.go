@@ -221,7 +221,7 @@ func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e En
 
 		return "", err
 	default:
-		if len(text) == 0 || e.Message != nil && bytes.Contains(e.Message.Payload, text) {
+		if len(text) == 0 || (e.Message != nil && bytes.Contains(e.Message.Payload, text)) {
 			return PartMessage, nil
 		}
 

@@ -325,7 +325,7 @@ func (o *Operator) countBlockedKeys(ctx context.Context, tx *store.Tx, consumers
 
 	for i, c := range consumers {
 		consumers[i].BlockedKeys = counts[c.Consumer]
-		consumers[i].AtLeast = c.AtLeast || c.Dead > 0 && len(page) == maxCountedBlocked
+		consumers[i].AtLeast = c.AtLeast || (c.Dead > 0 && len(page) == maxCountedBlocked)
 	}
 
 	return err

@@ -179,7 +179,7 @@ func (o *Operator) readMatches(
 			}
 
 			read++
-			if !filter.matches(e) || !isMessage && !hasError(e.LastError) {
+			if !filter.matches(e) || (!isMessage && !hasError(e.LastError)) {
 				continue
 			}
 

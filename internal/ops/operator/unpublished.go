@@ -134,7 +134,7 @@ func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys
 		return 0, err
 	}
 
-	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.UnpublishedSince.IsZero() || e.IsStored && !locked[e.Key] })
+	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.UnpublishedSince.IsZero() || (e.IsStored && !locked[e.Key]) })
 	if len(entries) == 0 {
 		return 0, nil
 	}

@@ -124,8 +124,8 @@ func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalo
 
 	on, off, err := control.CountRowSecurity(ctx, tx)
 
-	wanted = wanted || on > 0 && off == 0
-	if err != nil || !wanted || off == 0 && found.IsComplete() {
+	wanted = wanted || (on > 0 && off == 0)
+	if err != nil || !wanted || (off == 0 && found.IsComplete()) {
 		return nil, err
 	}
 

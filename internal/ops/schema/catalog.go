@@ -157,7 +157,7 @@ func (c Catalog) validate(t store.Tables) error {
 
 	for _, shape := range slices.Concat(shapes, c.additions) {
 		missing := slices.DeleteFunc(shape.Columns(), func(column string) bool {
-			return c.HasColumn(shape.Name, column) || c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column)
+			return c.HasColumn(shape.Name, column) || (c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column))
 		})
 		if len(missing) == 0 || !c.HasTable(shape.Name) {
 			continue

@@ -179,7 +179,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 		from = page[len(page)-1].Key
 		p.reportProgress(from)
 
-		if len(page) < maxPurged || expired == 0 && from.Compare(p.until) >= 0 {
+		if len(page) < maxPurged || (expired == 0 && from.Compare(p.until) >= 0) {
 			return nil
 		}
 	}

@@ -44,7 +44,7 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 // a statement may come from a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
 	for _, sp := range sc.session.savepoints {
-		if sp.contains(sc.savepoint) || !sp.used && (!sp.ofInTx || !byInTx) {
+		if sp.contains(sc.savepoint) || (!sp.used && (!sp.ofInTx || !byInTx)) {
 			continue
 		}
 

@@ -67,7 +67,7 @@ func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, pol
 	d.reads[key] = r
 	waited := time.Since(r.first) - d.patience
 
-	return repeated, r.quiet >= pollingReads && waited >= pollingTime || r.repeats >= pollingReads && waited >= writingPollingTime
+	return repeated, (r.quiet >= pollingReads && waited >= pollingTime) || (r.repeats >= pollingReads && waited >= writingPollingTime)
 }
 
 // Patience returns how much longer the event's next transaction may repeat a read. It grows with each transaction at a level that

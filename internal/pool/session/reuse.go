@@ -124,7 +124,7 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 // checkControl precedes a statement. A statement that does more than read or change rows may depend on real savepoints,
 // so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
 func (s *Session) checkControl(query *sqltext.Statement) error {
-	if len(s.savepoints) == 0 && s.reuse.userControls || query.DataOnly {
+	if (len(s.savepoints) == 0 && s.reuse.userControls) || query.DataOnly {
 		return nil
 	}
 
@@ -148,7 +148,7 @@ func (sc *Scope) noteUndoable() {
 
 // checkRollback precedes the rollback of sp. It fails the session if sp was omitted and has something to undo.
 func (s *Session) checkRollback(sp *savepoint) error {
-	if !sp.ofBeginTx || !sp.wrote && !sp.undoable && s.abortedBy == nil && !s.exposed.Load() {
+	if !sp.ofBeginTx || (!sp.wrote && !sp.undoable && s.abortedBy == nil && !s.exposed.Load()) {
 		return nil
 	}
 

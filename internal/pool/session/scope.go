@@ -178,7 +178,7 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 // for an InTx, whose function may have started the calling goroutine; only another InTx does.
 func (sc *Scope) blocker(forInTx bool) *savepoint {
 	top := sc.session.innermost()
-	if top == nil || top == sc.savepoint || top.shared || top.ofInTx && !forInTx ||
+	if top == nil || top == sc.savepoint || top.shared || (top.ofInTx && !forInTx) ||
 		top.goroutine == sc.session.goroutine() {
 		return nil
 	}

@@ -257,7 +257,7 @@ func (s *Session) admitByGuard(command sqltext.Command) error {
 	}
 
 	// In a batch, the guard sets a savepoint of its own, which the release of an earlier savepoint would also release.
-	keepsTx := command == sqltext.DataCommand || command == sqltext.SavepointCommand && !s.tx.Batch
+	keepsTx := command == sqltext.DataCommand || (command == sqltext.SavepointCommand && !s.tx.Batch)
 
 	return s.failAndRollBack(s.tx.Guard.Admit(s.ctx, !keepsTx))
 }
@@ -303,7 +303,7 @@ var errCommitInBatch = errors.New("inbox: a statement of the handler may commit 
 // checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone. Only a server
 // that needs a [store.Guard] also commits implicitly.
 func (s *Session) checkCommit(effects sqltext.Effects) error {
-	if mayCommit := effects.Commits || effects.MayCommit && s.tx.Guard != nil; !mayCommit || !s.tx.Batch {
+	if mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil); !mayCommit || !s.tx.Batch {
 		return nil
 	}
 
@@ -324,5 +324,5 @@ func (s *Session) MayHaveWritten() bool { return s.wrote.Load() }
 func (s *Session) MayHaveCommitted() bool {
 	detector, ok := s.dialect.(store.CommitDetector)
 
-	return ok && (s.mayHaveCommitted.Load() || s.exposed.Load() && detector.MayHaveEnded(s.tx))
+	return ok && (s.mayHaveCommitted.Load() || (s.exposed.Load() && detector.MayHaveEnded(s.tx)))
 }

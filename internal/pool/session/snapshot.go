@@ -148,7 +148,7 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	repeated, polling := s.polling.note(query, args)
 	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
-	switch outdated := !s.admits(query.Access) || repeated && !s.adapted; {
+	switch outdated := !s.admits(query.Access) || (repeated && !s.adapted); {
 	case outdated && s.needsGapLocks():
 		return s.requireIsolation(sql.LevelSerializable)
 	case outdated, (polling || needsNoLock) && s.isolation == sql.LevelSerializable:

@@ -58,8 +58,8 @@ func (c *accessCheck) add(t token) {
 		c.writes = true
 	case t.is("of") && (previous.is("update") || previous.is("share")):
 		c.hidden = true
-	case t == "(" && previous.isName() && (c.hasValues || !c.inserts() && !c.second.is("temporary")):
-		c.hidden = c.hidden || !previous.isAny(harmlessCalls) && !previous.isAny(lockCalls) && !previous.isAny(unlockCalls)
+	case t == "(" && previous.isName() && (c.hasValues || (!c.inserts() && !c.second.is("temporary"))):
+		c.hidden = c.hidden || (!previous.isAny(harmlessCalls) && !previous.isAny(lockCalls) && !previous.isAny(unlockCalls))
 	}
 }
 

@@ -132,7 +132,7 @@ func (c *dataCheck) headIsData() bool {
 	}
 }
 
-func (c *dataCheck) result() bool { return c.proven || !c.refuted && c.nonEmpty && c.headIsData() }
+func (c *dataCheck) result() bool { return c.proven || (!c.refuted && c.nonEmpty && c.headIsData()) }
 
 // Command is the kind of a single statement.
 type Command uint8

@@ -114,7 +114,7 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 
-			switch leasable := a.Lease && (fresh[a.Key] || a.Unclaimed && known[a.Key].Matches); {
+			switch leasable := a.Lease && (fresh[a.Key] || (a.Unclaimed && known[a.Key].Matches)); {
 			case leased[a.Key]:
 				stored[i] = StoredLeased
 
