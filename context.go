@@ -28,8 +28,9 @@ import (
 // context outlasts the timeout, the inbox closes the connection on PostgreSQL, and waits for the statement on other
 // databases.
 //
-// On MySQL and MariaDB, the first call in a transaction sends a statement, and two more follow at its end: the inbox cannot see
-// what the handler does with the transaction, so it guards against an ignored deadlock. [Inbox.DB] avoids that cost.
+// On MySQL and MariaDB, the first call in a transaction sends a statement, and two more follow at its end: the inbox
+// cannot see what the handler does with the transaction, so it guards against an ignored deadlock. [Inbox.DB] avoids
+// that cost.
 //
 // The inbox commits or rolls back. If the handler does so itself, the middleware returns an error. On PostgreSQL, a
 // handler must not replace the transaction with SQL statements either (ROLLBACK and BEGIN, COMMIT AND CHAIN): no
@@ -99,8 +100,8 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 	return member != nil && fn != nil && member.AfterCommit(fn)
 }
 
-// InTx runs fn in a transaction that is committed together with the record of the event. A handler that calls it once, as its
-// last step, works the same in both modes.
+// InTx runs fn in a transaction that is committed together with the record of the event. A handler that calls it once,
+// as its last step, works the same in both modes.
 //
 // Under [Inbox.Middleware], fn runs in the middleware's transaction, in a savepoint. If fn returns an error or panics,
 // only its own writes are rolled back. The handler can continue, or return the error to undo everything. However, a
@@ -114,9 +115,9 @@ func AfterCommit(ctx context.Context, fn func(ctx context.Context)) bool {
 // with handlers, fn is called again after a serialization failure or a deadlock.
 //
 // Calls may be nested. In an open transaction, the calls of several goroutines take turns. If a turn takes more than a
-// second, the handler is repeated with turns of up to 30 s; a longer turn fails the attempt. So fn must not wait for another
-// goroutine's InTx. Cancelling ctx does not end the transaction. InTx returns an error if fn is nil or ctx does not belong
-// to an inbox's handler.
+// second, the handler is repeated with turns of up to 30 s; a longer turn fails the attempt. So fn must not wait for
+// another goroutine's InTx. Cancelling ctx does not end the transaction. InTx returns an error if fn is nil or ctx does
+// not belong to an inbox's handler.
 func InTx(ctx context.Context, fn func(tx *sql.Tx) error) error {
 	if fn == nil {
 		return errors.New("inbox: InTx: function is nil")
@@ -198,11 +199,12 @@ func openTx(ctx context.Context) *process.Member {
 // Once works for messages of [Inbox.Subscriber], where no transaction is open during the call. It also works in the
 // transaction of [Inbox.Middleware], but the transaction stays open during the call, and each running handler needs a
 // second connection. In a transaction, Once returns an error without calling fn if no connection is available or the
-// database is SQLite. It also does so if reading the saved results takes more than 10 seconds. If saving takes that long,
-// Once logs an error and returns the result, and the inbox saves the result if the transaction rolls back.
+// database is SQLite. It also does so if reading the saved results takes more than 10 seconds. If saving takes that
+// long, Once logs an error and returns the result, and the inbox saves the result if the transaction rolls back.
 //
-// With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event makes
-// the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and they are acked.
+// With [WithStoreOnFailure] and outside a transaction, Once first stores the message, so that only one copy of an event
+// makes the call. For other copies it returns the kept result or an error that wraps [ErrSkip]; return that error, and
+// they are acked.
 func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte, error)) ([]byte, error) {
 	failed := func(err error) ([]byte, error) {
 		return nil, fmt.Errorf("inbox: Once: step %q: %w", identity.Printable(step), err)
@@ -308,7 +310,8 @@ func stepFields(event store.Event, step string) watermill.LogFields {
 	return fieldsOf(Event(event.Event)).Add(watermill.LogFields{"step": step})
 }
 
-// readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a duplicate.
+// readSteps returns the saved results of Once for a handler that has no transaction, and whether its message is a
+// duplicate.
 func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, duplicate bool, err error) {
 	duplicate, err = a.Source.Reserve()
 	if err != nil {
@@ -320,7 +323,8 @@ func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, dupl
 	return kept, duplicate, err
 }
 
-// withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not call fn.
+// withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not
+// call fn.
 func withRunningWatchdog(dog *attempt.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
 	return func(ctx context.Context) ([]byte, error) {
 		if err := dog.Err(); err != nil {
@@ -334,19 +338,20 @@ func withRunningWatchdog(dog *attempt.Watchdog, fn func(context.Context) ([]byte
 	}
 }
 
-// DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin without
-// a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a context derived
-// from it, to ExecContext, QueryContext and BeginTx. A write that lacks it on the handler's goroutine logs one error with its
-// file and line, and so does a read after the handler's first write. Such a statement fails the attempt if it waits for the
-// handler's own locks. The module inboxtest finds such writes in tests.
+// DB returns a database that joins the handler's transaction through the context; db.Exec, db.Query and db.Begin
+// without a context cannot join, so their writes are repeated with each attempt. Pass the message's context, or a
+// context derived from it, to ExecContext, QueryContext and BeginTx. A write that lacks it on the handler's goroutine
+// logs one error with its file and line, and so does a read after the handler's first write. Such a statement fails the
+// attempt if it waits for the handler's own locks. The module inboxtest finds such writes in tests.
 //
 //	repo := NewRepository(ib.DB())
 //
 // With the context of a running handler of this inbox, or inside its [InTx], statements run in the event's transaction,
 // one at a time. Results stream; if another statement arrives first, their remaining rows are buffered. BeginTx sets a
-// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see [WithConsumerTxOptions].
-// A statement that its context interrupts fails the attempt, and so does a savepoint that is left open. Writes become
-// visible only when the handler has returned, so a lock that the handler releases, such as a sync.Mutex, does not cover them.
+// savepoint, and fails if it asks for a stricter isolation level than the running transaction has, see
+// [WithConsumerTxOptions]. A statement that its context interrupts fails the attempt, and so does a savepoint that is
+// left open. Writes become visible only when the handler has returned, so a lock that the handler releases, such as a
+// sync.Mutex, does not cover them.
 //
 // Once the handler's transaction has ended, statements with its context return an error. With any other context,
 // including that of another inbox's handler and that of [WithoutTx], DB behaves like the pool passed to [New]. A
@@ -357,8 +362,9 @@ func withRunningWatchdog(dog *attempt.Watchdog, fn func(context.Context) ([]byte
 // In a handler, replace [sql.Conn.Raw] with [Raw], because writes on the pool repeat with each attempt.
 //
 // Use the pool itself for Stats and connection limits. SetMaxOpenConns on the returned database logs an error, and
-// limits the pool instead unless that has its own limit. Close closes only the returned database and ends its goroutine;
-// the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent use.
+// limits the pool instead unless that has its own limit. Close closes only the returned database and ends its
+// goroutine; the pool and the inbox keep working. Every call of DB returns the same value, which is safe for concurrent
+// use.
 func (ib *Inbox) DB() *sql.DB { return ib.joined() }
 
 func (ib *Inbox) openJoined() *sql.DB {

@@ -107,10 +107,11 @@ type DeadLetterQuery struct {
 // SearchDeadLetters returns matching dead letters, newest first, without their messages and topics.
 //
 // Its cost is bounded: one call scans up to 5,000 dead letters, or fewer if it has to read large payloads or skip other
-// consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor of
-// another call to scan them.
+// consumers. Unless next is empty, older dead letters remain, even if this call has found none. Pass next as the Cursor
+// of another call to scan them.
 //
-// Deprecated: Use [Inbox.SearchMessages] with MessageQuery{State: StateDead}. The two methods' cursors are not interchangeable.
+// Deprecated: Use [Inbox.SearchMessages] with MessageQuery{State: StateDead}. The two methods' cursors are not
+// interchangeable.
 func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entries []Entry, next string, err error) {
 	const defaultLimit = 100
 
@@ -171,7 +172,8 @@ func (ib *Inbox) RetryNow(ctx context.Context, keys ...Key) (int64, error) {
 // Backlog returns an [Inbox.Subscriber] without a broker. It dispatches the messages that are already stored for the
 // consumer, such as requeued dead letters.
 //
-// Deprecated: Use [Inbox.Subscriber] with [WithStoreOnFailure], which dispatches new and stored messages to one handler.
+// Deprecated: Use [Inbox.Subscriber] with [WithStoreOnFailure], which dispatches new and stored messages to one
+// handler.
 func (ib *Inbox) Backlog(consumer string, opts ...SubscriberOption) (message.Subscriber, error) {
 	idle := gochannel.NewGoChannel(gochannel.Config{}, watermill.NopLogger{})
 

@@ -24,13 +24,13 @@ var (
 	ErrAlreadyAcked = admit.ErrAlreadyAcked
 
 	// ErrInFlight is returned when another transaction is still processing the same event after the lock_timeout of the
-	// connection, and for a copy of an event that is handled inside the event's own handler. The message is nacked; when
-	// it is delivered again, it is a duplicate or is processed.
+	// connection, and for a copy of an event that is handled inside the event's own handler. The message is nacked;
+	// when it is delivered again, it is a duplicate or is processed.
 	ErrInFlight = store.ErrInFlight
 
 	// ErrLeaseLost is returned by [InTx] and the middleware when a stored message no longer belongs to this worker: its
-	// lease has expired and another worker may have it, or the handler has already acked or nacked it. The attempt has no
-	// effect. It is also the cause ([context.Cause]) of the handler's cancelled context.
+	// lease has expired and another worker may have it, or the handler has already acked or nacked it. The attempt has
+	// no effect. It is also the cause ([context.Cause]) of the handler's cancelled context.
 	ErrLeaseLost = store.ErrLeaseLost
 
 	// ErrSkip can be returned by a handler, optionally wrapped, to ignore an event. The transaction is rolled back,
@@ -39,10 +39,12 @@ var (
 	// [InTx] or in [RecordErrors].
 	ErrSkip = process.ErrSkip
 
-	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was read.
+	// ErrChanged is returned by [Inbox.RequeueEdited] if the dead letter was requeued, edited or deleted after it was
+	// read.
 	ErrChanged = operator.ErrChanged
 
-	// ErrNotPausable is returned by [Inbox.Pause] for a consumer that runs under [Inbox.Middleware] alone. Nothing is paused.
+	// ErrNotPausable is returned by [Inbox.Pause] for a consumer that runs under [Inbox.Middleware] alone. Nothing is
+	// paused.
 	ErrNotPausable = errors.New("consumer cannot be paused")
 
 	// ErrNotMigrated is returned when the inbox's tables are missing or outdated, see [Inbox.Migrate].

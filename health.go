@@ -19,26 +19,29 @@ type Health struct {
 	Processes []Process
 }
 
-// ConsumerHealth is the state of a consumer across all processes. A consumer is healthy while some process is ready for it and its
-// events make progress.
+// ConsumerHealth is the state of a consumer across all processes. A consumer is healthy while some process is ready for
+// it and its events make progress.
 type ConsumerHealth struct {
-	// Consumer is a program's name in parentheses while none of the program's handlers under [Inbox.Middleware] has had a message.
+	// Consumer is a program's name in parentheses while none of the program's handlers under [Inbox.Middleware] has had
+	// a message.
 	Consumer string
 	State    HealthState
-	// Cause explains the state, or says what is unconfirmed or unchecked about a healthy consumer. It is for people, and may change.
+	// Cause explains the state, or says what is unconfirmed or unchecked about a healthy consumer. It is for people,
+	// and may change.
 	Cause string
-	// Since is when the state began, on the database's clock, and For is how long it has lasted. Both are zero if that is unknown,
-	// or if the consumer is healthy.
+	// Since is when the state began, on the database's clock, and For is how long it has lasted. Both are zero if that
+	// is unknown, or if the consumer is healthy.
 	Since time.Time
 	For   time.Duration
-	// Alarm reports that the consumer needs attention: a problem has lasted longer than the tolerance of [Inbox.Health].
+	// Alarm reports that the consumer needs attention: a problem has lasted longer than the tolerance of
+	// [Inbox.Health].
 	Alarm bool
 	// EventID is the id of the event that is stalled or failing, if a single event is the cause.
 	EventID string
 	// Ready is the number of live processes that can receive the consumer's messages.
 	Ready int
-	// CanPause is false if the consumer runs, or last ran, under [Inbox.Middleware] alone, where [Inbox.Pause] has no effect.
-	// IgnoresPause reports that a live process would keep handling its events during a pause.
+	// CanPause is false if the consumer runs, or last ran, under [Inbox.Middleware] alone, where [Inbox.Pause] has no
+	// effect. IgnoresPause reports that a live process would keep handling its events during a pause.
 	CanPause, IgnoresPause bool
 	// Mark is set by [Inbox.MarkConsumer], and Marked says by whom.
 	Mark   ConsumerMark
@@ -71,17 +74,19 @@ const (
 	HealthBehind  HealthState = "behind"  // stored events wait to be processed, or messages to be published
 )
 
-// Health judges each consumer that has run in a process with [Inbox.Plugin] or [Inbox.Run], is paused, or has unfinished work. It costs as
-// much as [Inbox.Stats] and [Inbox.Processes], and a search of the stored events for each slow process.
+// Health judges each consumer that has run in a process with [Inbox.Plugin] or [Inbox.Run], is paused, or has
+// unfinished work. It costs as much as [Inbox.Stats] and [Inbox.Processes], and a search of the stored events for each
+// slow process.
 //
-// A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no process is ready
-// or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event, and otherwise after
-// a minute. The retries of a consumer's only stored event count only towards [HealthBehind]. An alarm lasts until its cause is
-// gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
+// A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no
+// process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event,
+// and otherwise after a minute. The retries of a consumer's only stored event count only towards [HealthBehind]. An
+// alarm lasts until its cause is gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
 //
-// The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker modules, or if
-// it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or [Inbox.Subscriber]. Other subscribers count
-// as ready. Under [Inbox.Middleware] alone and without [Inbox.Plugin], they do so even after their router has ended.
+// The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
+// modules, or if it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or
+// [Inbox.Subscriber]. Other subscribers count as ready. Under [Inbox.Middleware] alone and without [Inbox.Plugin], they
+// do so even after their router has ended.
 func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, error) {
 	if tolerance < 0 {
 		return Health{}, fmt.Errorf("inbox: Health: the tolerance %s is negative", tolerance)
@@ -210,22 +215,23 @@ func describeDoubts(a heartbeat.Availability, now time.Time) string {
 	}
 }
 
-// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if they wait
-// for too long.
+// ConsumerMark tells [Inbox.Health] that a consumer may be without a process. Its stored events still raise an alarm if
+// they wait for too long.
 type ConsumerMark string
 
 // The marks.
 const (
 	// MarkNone removes a mark.
 	MarkNone ConsumerMark = ""
-	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the consumer.
-	// Otherwise the consumer is no longer listed after a week.
+	// MarkRetired is for a consumer that was removed or renamed. The mark ends if a process that started later runs the
+	// consumer. Otherwise the consumer is no longer listed after a week.
 	MarkRetired ConsumerMark = heartbeat.Retired
 	// MarkScalesToZero is for a consumer whose processes run only when there is work.
 	MarkScalesToZero ConsumerMark = "scales-to-zero"
 )
 
-// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the handling of events.
+// MarkConsumer sets or removes a consumer's mark, and records who did so. It affects only [Inbox.Health], not the
+// handling of events.
 func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark ConsumerMark, by Attribution) error {
 	if !slices.Contains([]ConsumerMark{MarkNone, MarkRetired, MarkScalesToZero}, mark) {
 		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
@@ -279,7 +285,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		}
 	}
 
-	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot succeed.
+	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot
+	// succeed.
 	for _, r := range a.Ready {
 		if r.State.IsRetryingOneEvent() {
 			continue
@@ -309,7 +316,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	return stalls
 }
 
-// hasSeveralUnfinished reports whether other events may be waiting behind a failing event, which holds its ordering key.
+// hasSeveralUnfinished reports whether other events may be waiting behind a failing event, which holds its ordering
+// key.
 func (h Health) hasSeveralUnfinished(consumer string) bool {
 	return slices.ContainsFunc(h.Stats.Consumers, func(c ConsumerStats) bool {
 		return c.Consumer == consumer && c.Received+c.Leased+c.Waiting > 1
@@ -371,12 +379,13 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 	return stalls
 }
 
-// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than tolerance: it
-// is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event keeps failing,
-// or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other causes after a minute. The
-// sentences are for people, and may change.
+// Stalls describes why the process makes no progress, in one sentence for each cause that has lasted longer than
+// tolerance: it is silent and not replaced, an attempt is still running, all attempts of a consumer fail, an event
+// keeps failing, or a message is stuck. If tolerance is 0, silence and stuck messages count at once, and the other
+// causes after a minute. The sentences are for people, and may change.
 //
-// Deprecated: Use [Inbox.Health], which judges consumers instead of processes, and also notices a lost broker or an ended router.
+// Deprecated: Use [Inbox.Health], which judges consumers instead of processes, and also notices a lost broker or an
+// ended router.
 func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
 	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
 		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over", p.name(), p.Silence.Round(time.Second))}

@@ -20,18 +20,19 @@ type Hooks struct {
 	Processed func(ctx context.Context, ev Event)
 	// Duplicate is called when an event is delivered that was processed before, or stored before by a subscriber.
 	Duplicate func(ctx context.Context, ev Event)
-	// Collision is called in addition to Duplicate if the duplicate's payload differs from the first delivery's. Either two
-	// events share an id, and the second is not handled, or the producer changes the payload when it publishes an event
-	// again. See [WithCollisionDeadLetters].
+	// Collision is called in addition to Duplicate if the duplicate's payload differs from the first delivery's. Either
+	// two events share an id, and the second is not handled, or the producer changes the payload when it publishes an
+	// event again. See [WithCollisionDeadLetters].
 	Collision func(ctx context.Context, ev Event)
 	// Failed is called when an attempt has failed, even if Watermill's Retry then repeats it. The cause
 	// may be the handler's error or panic, an event in flight elsewhere, or the database. It is not called for
 	// [ErrSkip].
 	Failed func(ctx context.Context, ev Event, err error)
 	// Retried is called before the inbox repeats a transaction within one attempt, with the error that ended it. That
-	// happens up to 10 times after a deadlock, a serialization failure or a "busy" error. It also happens when a correct
-	// handler needs savepoints, another isolation level, a second connection or more time, mostly after a start.
-	// Retried is not called when a handler runs again after an outage, a failed batch or a failed attempt. For all causes,
+	// happens up to 10 times after a deadlock, a serialization failure or a "busy" error. It also happens when a
+	// correct handler needs savepoints, another isolation level, a second connection or more time, mostly after a
+	// start. Retried is not called when a handler runs again after an outage, a failed batch or a failed attempt. For
+	// all causes,
 	// see https://github.com/watermill-inbox/inbox/blob/main/docs/how-it-works.md#why-a-handler-runs-again
 	Retried func(ctx context.Context, ev Event, err error)
 	// Dead is called when a message has become a dead letter, with the error of its last attempt. See
@@ -43,8 +44,8 @@ type Hooks struct {
 	// Timed is called with the duration of each [Step]. Measuring costs a few hundred nanoseconds per event, and
 	// nothing without this hook.
 	Timed func(step Step)
-	// Upkept is called by [Inbox.Run] after each run of a maintenance task (a duty) such as "purge", with the task's error
-	// or nil. Only the process that holds the upkeep lease calls it. See [UpkeepStats].
+	// Upkept is called by [Inbox.Run] after each run of a maintenance task (a duty) such as "purge", with the task's
+	// error or nil. Only the process that holds the upkeep lease calls it. See [UpkeepStats].
 	Upkept func(ctx context.Context, duty string, err error)
 	// Archived is called with the number of rows, including dead letters, that the function of [WithArchive] has
 	// accepted.
@@ -111,8 +112,8 @@ func (h Hooks) followedBy(other Hooks) Hooks {
 	}
 }
 
-// both1, both2 and both3 combine two hooks with that number of arguments. The second hook is deferred, so that it is called even if
-// the first hook panics.
+// both1, both2 and both3 combine two hooks with that number of arguments. The second hook is deferred, so that it is
+// called even if the first hook panics.
 
 func both1[A any](first, second func(A)) func(A) {
 	switch {

@@ -13,15 +13,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
 )
 
-// Process is the latest heartbeat of a process with [Inbox.Plugin] or [Inbox.Run]. Its strings are printable, and its times are on the
-// database's clock.
+// Process is the latest heartbeat of a process with [Inbox.Plugin] or [Inbox.Run]. Its strings are printable, and its
+// times are on the database's clock.
 type Process struct {
 	// ID tells processes apart. A process with several inboxes has an ID for each.
 	ID   string
 	Host string
 	PID  int
-	// Program is the import path of the main package, Version the version of its module, and LibraryVersion the version of this
-	// library, all from the build information.
+	// Program is the import path of the main package, Version the version of its module, and LibraryVersion the version
+	// of this library, all from the build information.
 	Program, Version, LibraryVersion string
 
 	State ProcessState
@@ -31,11 +31,13 @@ type Process struct {
 	StartedAt, LastHeartbeat time.Time
 	// Silence is the time since LastHeartbeat.
 	Silence time.Duration
-	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone and without
-	// [Inbox.Plugin], with its first message. All consumers after the first 256 are counted under the name "(other consumers)".
+	// Consumers are ordered by name. A consumer appears with its subscription or, under [Inbox.Middleware] alone and
+	// without [Inbox.Plugin], with its first message. All consumers after the first 256 are counted under the name
+	// "(other consumers)".
 	Consumers []ProcessConsumer
-	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are still not on
-	// record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the longest-failing event.
+	// Failing lists events that have failed under [Inbox.Middleware] alone within an hour of LastHeartbeat, and are
+	// still not on record: up to 5 per consumer, and 20 in all. The expected events come first, beginning with the
+	// longest-failing event.
 	Failing []FailingEvent
 }
 
@@ -48,8 +50,9 @@ type FailingEvent struct {
 	FailingFor  time.Duration
 	LastFailure time.Time
 	LastError   string
-	// Expected reports that the process is alive and expects another delivery. It waits three times as long as between the last two
-	// failures, but between one and ten minutes. After that, a poison queue or another process has probably taken the message.
+	// Expected reports that the process is alive and expects another delivery. It waits three times as long as between
+	// the last two failures, but between one and ten minutes. After that, a poison queue or another process has
+	// probably taken the message.
 	Expected bool
 }
 
@@ -66,19 +69,21 @@ const (
 // ProcessConsumer is the state of a consumer at the latest heartbeat of a process.
 type ProcessConsumer struct {
 	Consumer string
-	// Subscribed reports that the consumer has a subscription of [Inbox.Subscriber] or [Inbox.AddHandler], and Unsubscribed that
-	// all of them have ended. Under [Inbox.Middleware] alone, both are false.
+	// Subscribed reports that the consumer has a subscription of [Inbox.Subscriber] or [Inbox.AddHandler], and
+	// Unsubscribed that all of them have ended. Under [Inbox.Middleware] alone, both are false.
 	Subscribed, Unsubscribed bool
-	// Unready is why the process cannot receive the consumer's messages, see [Inbox.Health]. It is empty if the process can.
+	// Unready is why the process cannot receive the consumer's messages, see [Inbox.Health]. It is empty if the process
+	// can.
 	Unready string
-	// Succeeded, Failed and Duplicates count since the process started, as the [Hooks] Processed, Failed and Duplicate do.
-	// Failed includes messages that could not be identified.
+	// Succeeded, Failed and Duplicates count since the process started, as the [Hooks] Processed, Failed and Duplicate
+	// do. Failed includes messages that could not be identified.
 	Succeeded, Failed, Duplicates int64
 	// LastSuccess and LastFailure are the times of the heartbeats that counted them, or zero.
 	LastSuccess, LastFailure time.Time
 	// FailingFor is the time from the first failure after LastSuccess to LastFailure.
 	FailingFor time.Duration
-	// Running is the number of attempts in progress. LongestAttempt is the age of the oldest, and LongestEventID its event's id.
+	// Running is the number of attempts in progress. LongestAttempt is the age of the oldest, and LongestEventID its
+	// event's id.
 	Running        int
 	LongestAttempt time.Duration
 	LongestEventID string
@@ -88,9 +93,9 @@ type ProcessConsumer struct {
 	StuckFor                 time.Duration
 }
 
-// Processes returns the live processes, followed by up to 50 that have ended. A process that has ended is listed for a day. Once
-// it is replaced, a silent process is listed for an hour, and a stopped process not at all. Processes of earlier versions of the
-// library, and processes without [Inbox.Plugin] or [Inbox.Run], are never listed.
+// Processes returns the live processes, followed by up to 50 that have ended. A process that has ended is listed for a
+// day. Once it is replaced, a silent process is listed for an hour, and a stopped process not at all. Processes of
+// earlier versions of the library, and processes without [Inbox.Plugin] or [Inbox.Run], are never listed.
 func (ib *Inbox) Processes(ctx context.Context) (processes []Process, err error) {
 	_, processes, err = ib.readProcesses(ctx)
 
@@ -125,8 +130,8 @@ func (ib *Inbox) readProcesses(ctx context.Context) (snapshot heartbeat.Snapshot
 	return snapshot, processes, nil
 }
 
-// findProcessedAt returns when the events with these keys were processed. An unprocessed event has the zero time, and an event
-// that is not on record is missing.
+// findProcessedAt returns when the events with these keys were processed. An unprocessed event has the zero time, and
+// an event that is not on record is missing.
 func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) (map[identity.Key]time.Time, error) {
 	const perLookup = 500
 
@@ -182,9 +187,9 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process
 	return process
 }
 
-// DescribeEvent says what the heartbeat knows of an event that may not be on record, in one sentence for each consumer's name:
-// the event is the longest running attempt, is stuck, or has failed. An empty Consumer or Source of ev matches any value. The
-// sentences are for people, and may change.
+// DescribeEvent says what the heartbeat knows of an event that may not be on record, in one sentence for each
+// consumer's name: the event is the longest running attempt, is stuck, or has failed. An empty Consumer or Source of ev
+// matches any value. The sentences are for people, and may change.
 func (p Process) DescribeEvent(ev Event) map[string]string {
 	ids := producer.Spellings(identity.Printable(ev.ID))
 	matches := func(consumer, id string) bool {
@@ -222,14 +227,16 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 	return sentences
 }
 
-// IgnoresPause reports whether the process is alive and runs a consumer under [Inbox.Middleware] alone, where [Inbox.Pause] has no effect.
+// IgnoresPause reports whether the process is alive and runs a consumer under [Inbox.Middleware] alone, where
+// [Inbox.Pause] has no effect.
 func (p Process) IgnoresPause(consumer string) bool {
 	return p.State == ProcessAlive && slices.ContainsFunc(p.Consumers, func(c ProcessConsumer) bool {
 		return c.Consumer == consumer && !c.Subscribed && !c.Unsubscribed
 	})
 }
 
-// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would obey it.
+// checkPausable returns ErrNotPausable if a live process ignores a pause of the consumer, and no live process would
+// obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 	snapshot, _ := heartbeat.Read(ctx, ib.db) // heartbeats that cannot be read are no evidence
 	if c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0); !c.IgnoresPause || c.CanPause {

@@ -50,44 +50,49 @@ type Entry struct {
 	// LastError is the last error that the middleware, [InTx] or [RecordErrors] saw, printable and up to 2,000 bytes
 	// long. Other errors that a handler returns are only known to the router.
 	LastError string
-	// NextAttemptAt is zero unless the event is waiting for an attempt. DeadAt is zero unless the event is a dead letter.
+	// NextAttemptAt is zero unless the event is waiting for an attempt. DeadAt is zero unless the event is a dead
+	// letter.
 	NextAttemptAt, DeadAt time.Time
 	// Message has the UUID, metadata and payload as they were received. It is nil if no message is stored.
 	Message *message.Message
-	// Steps are the names of the steps whose results [Once] keeps. Only [Inbox.Entries] with [Filter].Keys fills them in.
+	// Steps are the names of the steps whose results [Once] keeps. Only [Inbox.Entries] with [Filter].Keys fills them
+	// in.
 	Steps []string
 	// Outputs are the messages that the handler gave to [Inbox.Publisher], followed by the messages that it returned.
-	// Published messages are deleted, so Outputs has only unpublished messages and replies to requests. Messages that were
-	// returned outside a router, or saved by an earlier version, also remain. Only [Inbox.Entries] with [Filter].Keys fills them in.
+	// Published messages are deleted, so Outputs has only unpublished messages and replies to requests. Messages that
+	// were returned outside a router, or saved by an earlier version, also remain. Only [Inbox.Entries] with
+	// [Filter].Keys fills them in.
 	Outputs []*message.Message
-	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message. Of
-	// more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
+	// History has the failures and operator actions of a stored message, oldest first, and is deleted with the message.
+	// Of more than 30 records, the first and the latest are kept. It needs [Filter].Keys, without Brief.
 	History []HistoryRecord
 	// Blocking reports that a dead letter blocks its ordering key, see [WithStrictOrder].
 	Blocking bool
-	// OrderingKey is the printable key that a dead letter blocks, and Behind the number of messages that wait for it, up to
-	// [MaxBehind]. If the key's text is unknown, OrderingKey is "#" followed by its hash. Both need [Filter].Keys.
+	// OrderingKey is the printable key that a dead letter blocks, and Behind the number of messages that wait for it,
+	// up to [MaxBehind]. If the key's text is unknown, OrderingKey is "#" followed by its hash. Both need
+	// [Filter].Keys.
 	OrderingKey string
 	Behind      int64
-	// Revision identifies the current state of a dead letter, for [Inbox.RequeueEdited]. Original is the message as it was
-	// before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without Brief.
+	// Revision identifies the current state of a dead letter, for [Inbox.RequeueEdited]. Original is the message as it
+	// was before the first edit, or nil, and is kept as long as the event's record. Both need [Filter].Keys, without
+	// Brief.
 	Revision string
 	Original *message.Message
-	// Edits records each edit of the payload, oldest first, for as long as Original is kept. It needs [Filter].Keys. An edit by an
-	// earlier version of the library leaves only Original.
+	// Edits records each edit of the payload, oldest first, for as long as Original is kept. It needs [Filter].Keys. An
+	// edit by an earlier version of the library leaves only Original.
 	Edits []Attribution
 	// Resolution is set if a processed event was given up while it was unfinished: discarded, cancelled, expired or
-	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions of
-	// the library record no resolution.
+	// erased. Attempts and LastError then describe its last attempt, but an erasure removes LastError. Earlier versions
+	// of the library record no resolution.
 	Resolution *Resolution
 	// Erasure is set if the event's data was erased, whether or not the event had been handled.
 	Erasure *Resolution
-	// UnpublishedSince is the time since which the outputs of a handled event wait to be published. It is zero unless publishing
-	// has failed, in which case LastError says why, or has not finished within 30 s. Without a LastError, the process has probably
-	// stopped before it published the outputs or recorded the result.
+	// UnpublishedSince is the time since which the outputs of a handled event wait to be published. It is zero unless
+	// publishing has failed, in which case LastError says why, or has not finished within 30 s. Without a LastError,
+	// the process has probably stopped before it published the outputs or recorded the result.
 	//
-	// A redelivery, [Inbox.Run] or the subscriber of a stored message publishes the outputs, and [Inbox.Discard] gives them up.
-	// The retention keeps the event until then.
+	// A redelivery, [Inbox.Run] or the subscriber of a stored message publishes the outputs, and [Inbox.Discard] gives
+	// them up. The retention keeps the event until then.
 	UnpublishedSince time.Time
 }
 
@@ -96,11 +101,12 @@ const MaxBehind = operator.MaxBehind
 
 // HistoryRecord is a failure or an operator's action in the history of a stored message; see [Entry].History.
 type HistoryRecord struct {
-	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it. An edit has the
-	// time of its record in [Entry].Edits.
+	// At is when the attempt ended or the action was taken, on the clock of the process that recorded it. An edit has
+	// the time of its record in [Entry].Edits.
 	At   time.Time
 	Kind HistoryKind
-	// Attempt is the number of the attempt, and Duration its time from dispatch to nack. Each is 0 where it does not apply.
+	// Attempt is the number of the attempt, and Duration its time from dispatch to nack. Each is 0 where it does not
+	// apply.
 	Attempt  int
 	Duration time.Duration
 	// Error has the form of [Entry].LastError. Stack is the stack trace of a panic, with two lines per frame.
@@ -128,8 +134,8 @@ type Filter struct {
 	// EventID also finds a UUID in lower or upper case, unless the same consumer and source have it in the given case.
 	EventID string
 	Keys    []Key // see [KeyOf]
-	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter. With
-	// Unpublished, it is the minimum time for which the outputs have waited.
+	// OlderThan is the minimum time since the event was received or, for a dead letter, since it became a dead letter.
+	// With Unpublished, it is the minimum time for which the outputs have waited.
 	OlderThan time.Duration
 	// Limit is the maximum number of events. Zero means no limit.
 	Limit int
@@ -138,13 +144,14 @@ type Filter struct {
 	// Brief omits messages and topics, which make up most of the data. The strings of an Event are then the printable
 	// forms in the table.
 	Brief bool
-	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead, and
-	// excludes Newest.
+	// Blocking selects the dead letters that block their ordering key, in no particular order. It requires StateDead,
+	// and excludes Newest.
 	Blocking bool
-	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and the event's
-	// outputs, steps, edits and original. It is for lists, requires Keys, and takes precedence over Brief.
+	// WithoutPayloads reads only the topic and the UUID of a message, and omits its metadata, history and revision, and
+	// the event's outputs, steps, edits and original. It is for lists, requires Keys, and takes precedence over Brief.
 	WithoutPayloads bool
-	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It excludes Newest.
+	// Unpublished selects the events whose outputs wait to be published, ordered by [Entry].UnpublishedSince. It
+	// excludes Newest.
 	Unpublished bool
 }
 
@@ -191,8 +198,8 @@ func (f Filter) internal() operator.Filter {
 // Entries reads pages of 20 events, or 1,000 with [Filter].Brief, so the result need not fit in memory and is not a
 // consistent snapshot. An error ends the iteration.
 //
-// Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an index;
-// anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
+// Keys, unprocessed states, dead letters, unpublished outputs, and ids with a time (UUIDv7 and ULID) are found by an
+// index; anything else reads the whole table. Ids and consumers are compared in their printable form, cut to 255 bytes.
 func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		found := 0
@@ -301,15 +308,15 @@ func historyOf(records []wire.Record) (history []HistoryRecord) {
 
 // MessageQuery selects events for [Inbox.SearchMessages]. Zero fields match everything.
 type MessageQuery struct {
-	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep, and with
-	// another state only stored messages. StateGivenUp needs no Payload, and then lists the events by descending key without
-	// reading the records of handled events.
+	// State limits the search. With StateProcessed or StateGivenUp it covers only the data that processed events keep,
+	// and with another state only stored messages. StateGivenUp needs no Payload, and then lists the events by
+	// descending key without reading the records of handled events.
 	State    State
 	Consumer string
 	// Error is a case-insensitive substring of the last error.
 	Error string
-	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched, except
-	// with StateGivenUp.
+	// Payload is an exact substring of a [Part] of the event's data. Without it, only stored messages are searched,
+	// except with StateGivenUp.
 	Payload string
 	// Limit is the largest number of matches that one call returns. The default is 100.
 	Limit int
@@ -337,11 +344,12 @@ const (
 )
 
 // SearchMessages finds events by their content, for example by an order number or for an erasure request. It searches
-// unprocessed messages, then dead letters, then originals and steps, and then outputs. Messages are returned newest first.
+// unprocessed messages, then dead letters, then originals and steps, and then outputs. Messages are returned newest
+// first.
 //
-// Its cost is bounded: one call scans about 5,000 rows. On PostgreSQL and SQLite it also reads the index of unprocessed messages.
-// Unless next is empty, rows remain, even if this call has found nothing. Pass next as the Cursor of another call to scan them.
-// An event that matches in several parts may be returned by several calls.
+// Its cost is bounded: one call scans about 5,000 rows. On PostgreSQL and SQLite it also reads the index of unprocessed
+// messages. Unless next is empty, rows remain, even if this call has found nothing. Pass next as the Cursor of another
+// call to scan them. An event that matches in several parts may be returned by several calls.
 func (ib *Inbox) SearchMessages(ctx context.Context, q MessageQuery) (matches []Match, next string, err error) {
 	const defaultLimit = 100
 

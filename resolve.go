@@ -30,11 +30,13 @@ func (ib *Inbox) Requeue(ctx context.Context, keys ...Key) (int64, error) {
 	return n, nil
 }
 
-// RequeueEdited replaces the payload of a dead letter, and requeues it like [Inbox.Requeue]. The event keeps its identity,
-// metadata and ordering key, whatever the new payload says. [Entry].Original keeps the message as it was received.
+// RequeueEdited replaces the payload of a dead letter, and requeues it like [Inbox.Requeue]. The event keeps its
+// identity, metadata and ordering key, whatever the new payload says. [Entry].Original keeps the message as it was
+// received.
 //
-// revision is the [Entry].Revision on which the edit is based. If the event is no longer that dead letter, nothing changes and
-// the error is [ErrChanged]. A dead letter whose outputs the broker has refused cannot be edited, because its handler has succeeded.
+// revision is the [Entry].Revision on which the edit is based. If the event is no longer that dead letter, nothing
+// changes and the error is [ErrChanged]. A dead letter whose outputs the broker has refused cannot be edited, because
+// its handler has succeeded.
 func (ib *Inbox) RequeueEdited(ctx context.Context, key Key, revision string, payload []byte) (err error) {
 	return ib.RequeueEditedAs(ctx, Attribution{}, key, revision, payload)
 }
@@ -63,13 +65,13 @@ func (ib *Inbox) RequeueEditedAs(ctx context.Context, a Attribution, key Key, re
 	return nil
 }
 
-// Discard gives up dead letters and unpublished outputs, and returns the number of these events. It leaves other events alone.
-// The events remain recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from handled events.
-// [Inbox.Resolve] also records a name and a reason.
+// Discard gives up dead letters and unpublished outputs, and returns the number of these events. It leaves other events
+// alone. The events remain recorded as processed, so a redelivery is a duplicate; [Entry].Resolution tells them from
+// handled events. [Inbox.Resolve] also records a name and a reason.
 //
-// Of a dead letter, Discard deletes the message. Of an event with [Entry].UnpublishedSince, it deletes all saved outputs and any
-// stored message, unless a worker has leased that message. The handler's writes remain. Outputs that a process is publishing at
-// that moment may still reach the broker.
+// Of a dead letter, Discard deletes the message. Of an event with [Entry].UnpublishedSince, it deletes all saved
+// outputs and any stored message, unless a worker has leased that message. The handler's writes remain. Outputs that a
+// process is publishing at that moment may still reach the broker.
 func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionDiscarded}, keys...)
 }
@@ -78,8 +80,8 @@ func (ib *Inbox) Discard(ctx context.Context, keys ...Key) (int64, error) {
 // number. It deletes their messages and records the events as processed, so a redelivery is a duplicate, and the next
 // message of an ordering key can run. [Entry].Resolution tells them from handled events.
 //
-// It skips events that are being handled, processed events whose outputs are not published yet, and dead letters. For the
-// last two, see [Inbox.Discard].
+// It skips events that are being handled, processed events whose outputs are not published yet, and dead letters. For
+// the last two, see [Inbox.Discard].
 func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionCancelled}, keys...)
 }
@@ -93,17 +95,19 @@ func (ib *Inbox) Cancel(ctx context.Context, keys ...Key) (int64, error) {
 // under [Inbox.Middleware] alone, they keep an event's last error for an hour, or up to a day if the process ends.
 //
 // A dead letter that got its id or shard key after a requeue has two keys, and either key erases both. With
-// [WithFormerIdentity], the current key also erases the copy of the outputs under the former key, but an event that an old process
-// has handled has only its former key.
+// [WithFormerIdentity], the current key also erases the copy of the outputs under the former key, but an event that an
+// old process has handled has only its former key.
 //
-// Erasing an event also erases its dead letters of [WithCollisionDeadLetters], without counting them. If such a letter is
-// another event that reused the id, requeue it and wait for its handler first. Letters that an earlier version has stored, or whose
-// event has been purged, forgotten or recorded only under its former identity, are erased only by their own keys.
+// Erasing an event also erases its dead letters of [WithCollisionDeadLetters], without counting them. If such a letter
+// is another event that reused the id, requeue it and wait for its handler first. Letters that an earlier version has
+// stored, or whose event has been purged, forgotten or recorded only under its former identity, are erased only by
+// their own keys.
 //
 // Erasing a dead letter also erases its unpublished copies of [WithPoisonQueue].
 //
-// A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If some
-// remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it again.
+// A running handler could store new results, so Erase waits up to 5 s for stored messages that are being handled. If
+// some remain, it has erased the other events, and returns their number with [ErrInFlight]. It is safe to call it
+// again.
 func (ib *Inbox) Erase(ctx context.Context, keys ...Key) (erased int64, err error) {
 	return ib.Resolve(ctx, Resolution{Kind: ResolutionErased}, keys...)
 }
@@ -139,17 +143,17 @@ func (ib *Inbox) Forget(ctx context.Context, ev Event) (bool, error) {
 
 // Pause stops dispatching a consumer's messages until [Inbox.Resume], for example while a service that its handler
 // calls is down. It takes effect in all processes within seconds, and survives restarts. Running handlers finish. New
-// messages are still stored and acked; later messages overtake them only if they have no ordering key. Pause has no effect on
-// handlers that use [Inbox.Middleware] without an [Inbox.Subscriber]. If the heartbeats show that all live processes of the
-// consumer do so, Pause returns [ErrNotPausable].
+// messages are still stored and acked; later messages overtake them only if they have no ordering key. Pause has no
+// effect on handlers that use [Inbox.Middleware] without an [Inbox.Subscriber]. If the heartbeats show that all live
+// processes of the consumer do so, Pause returns [ErrNotPausable].
 //
 // The consumer need not exist yet. Pause is idempotent.
 func (ib *Inbox) Pause(ctx context.Context, consumer string) error {
 	return ib.PauseAs(ctx, Attribution{}, consumer)
 }
 
-// PauseAs is [Inbox.Pause], and also records in [Stats].Pauses who paused the consumer and why. Pausing again replaces the
-// record, and [Inbox.Resume] deletes it.
+// PauseAs is [Inbox.Pause], and also records in [Stats].Pauses who paused the consumer and why. Pausing again replaces
+// the record, and [Inbox.Resume] deletes it.
 func (ib *Inbox) PauseAs(ctx context.Context, a Attribution, consumer string) error {
 	decision, err := decisionOf("Attribution", a.By, a.Reason)
 	if err != nil {
@@ -190,13 +194,14 @@ func (ib *Inbox) pause(ctx context.Context, consumer string, paused bool, d oper
 	return nil
 }
 
-// Resolution records that an event was given up or erased. It is kept as long as the event's record, see [Entry].Resolution.
+// Resolution records that an event was given up or erased. It is kept as long as the event's record, see
+// [Entry].Resolution.
 type Resolution struct {
 	Kind ResolutionKind
 	// At is when the action was taken, on the database's clock.
 	At time.Time
-	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a printable
-	// form. They outlast an erasure, so keep customers' data out of them.
+	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a
+	// printable form. They outlast an erasure, so keep customers' data out of them.
 	By, Reason string
 	// Handled reports that the handler's writes had been committed, and only its unpublished outputs were given up.
 	Handled bool
@@ -217,8 +222,8 @@ const (
 type Attribution struct {
 	// At is when the action was taken, on the database's clock. Methods that take an Attribution ignore it.
 	At time.Time
-	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a printable
-	// form. A reason longer than [MaxReason] is an error.
+	// By names the person or program that took the action, and Reason says why. Both are optional, and are stored in a
+	// printable form. A reason longer than [MaxReason] is an error.
 	By, Reason string
 }
 
@@ -235,12 +240,13 @@ func decisionOf(typeName, by, reason string) (operator.Decision, error) {
 	return operator.Decision{By: identity.Printable(by), Reason: identity.LastError(errors.New(reason))}, nil
 }
 
-// Resolve is [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took the action and why:
+// Resolve is [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took the
+// action and why:
 //
 //	n, err := ib.Resolve(ctx, inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
 //
-// It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role may not insert steps,
-// the action takes effect without a resolution, and an error is logged.
+// It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role
+// may not insert steps, the action takes effect without a resolution, and an error is logged.
 func (ib *Inbox) Resolve(ctx context.Context, r Resolution, keys ...Key) (int64, error) {
 	action, ok := resolvingActions[r.Kind]
 	decision, err := decisionOf("Resolution", r.By, r.Reason)

@@ -80,7 +80,8 @@ func SchemaVersions(dialect Dialect, opts ...Option) ([]SchemaVersion, error) {
 
 // Ready checks that events can be handled: the database answers, its tables have the version that this library needs,
 // and the role may write to them, which fails on a standby or a read-only database. Otherwise it returns
-// [ErrNotMigrated], the database's error, or an error that names the missing privileges and row-level security policies.
+// [ErrNotMigrated], the database's error, or an error that names the missing privileges and row-level security
+// policies.
 //
 // It is meant for readiness probes, and costs two short transactions that leave no rows. It waits for a free connection
 // of the pool; limit that with ctx. With [WithShardKey], the inbox is ready as long as one shard is.
@@ -101,8 +102,8 @@ func (ib *Inbox) Ready(ctx context.Context) error {
 
 // Migrations describes the migration status of the inbox's tables.
 type Migrations struct {
-	// Applied is the number of the newest migration that was applied, or 0 if the tables do not exist. Known is the newest
-	// migration in this library, which also works with newer tables.
+	// Applied is the number of the newest migration that was applied, or 0 if the tables do not exist. Known is the
+	// newest migration in this library, which also works with newer tables.
 	Applied, Known int
 	// Pending is the SQL that [Inbox.Migrate] would run now, without future partitions. It is "" if there is nothing to
 	// do. A pending conversion for [WithPartitioning] appears as an SQL comment.

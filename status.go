@@ -21,30 +21,31 @@ type ConsumerStats struct {
 	Consumer                        string
 	Received, Leased, Waiting, Dead int64
 	// OldestUnprocessed is how long ago the oldest message was stored, excluding dead letters and delayed messages. If
-	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be older.
+	// AtLeast is set, messages that are being attempted, or that wait for their turn with an ordering key, may be
+	// older.
 	OldestUnprocessed time.Duration
-	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages per
-	// category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four
-	// categories are due messages, messages that are leased or in backoff, messages that wait for their ordering key, and
-	// dead letters. MySQL combines the last two categories. SQLite has no limit.
+	// AtLeast reports that counting stopped at a limit, so all numbers are lower bounds. The limit is 25,000 messages
+	// per category, divided among the topics of all consumers, but at least 1,000 per topic. On PostgreSQL, the four
+	// categories are due messages, messages that are leased or in backoff, messages that wait for their ordering key,
+	// and dead letters. MySQL combines the last two categories. SQLite has no limit.
 	AtLeast bool
-	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are counted for
-	// all consumers together.
+	// BlockedKeys is the number of ordering keys that a dead letter blocks, see [WithStrictOrder]. Up to 1,000 are
+	// counted for all consumers together.
 	BlockedKeys int64
 }
 
-// UnpublishedStats counts a consumer's events whose outputs wait to be published, see [Entry].UnpublishedSince. An event with a
-// stored message is also in [ConsumerStats].
+// UnpublishedStats counts a consumer's events whose outputs wait to be published, see [Entry].UnpublishedSince. An
+// event with a stored message is also in [ConsumerStats].
 type UnpublishedStats struct {
 	Consumer string
 	Events   int64
 	// Oldest is how long the outputs of the oldest event have waited.
 	Oldest time.Duration
-	// LastError is the last error of the oldest event that has an error. It is empty if the processes have stopped before they
-	// published the outputs or recorded the result.
+	// LastError is the last error of the oldest event that has an error. It is empty if the processes have stopped
+	// before they published the outputs or recorded the result.
 	LastError string
-	// AtLeast reports that counting stopped after the oldest 2,000 events of all consumers on a shard. Events is then a lower
-	// bound, and other consumers may be missing.
+	// AtLeast reports that counting stopped after the oldest 2,000 events of all consumers on a shard. Events is then a
+	// lower bound, and other consumers may be missing.
 	AtLeast bool
 }
 
@@ -57,7 +58,8 @@ type Stats struct {
 	Upkeep []UpkeepStats
 	// Paused lists the consumers that [Inbox.Pause] has paused, ordered by name. See also [Process.IgnoresPause].
 	Paused []string
-	// Pauses says who paused each of these consumers, when and why. It lacks the pauses of earlier versions of the library.
+	// Pauses says who paused each of these consumers, when and why. It lacks the pauses of earlier versions of the
+	// library.
 	Pauses map[string]Attribution
 	// Retention is the value of [WithRetention], or 0 if events are kept forever.
 	Retention time.Duration
@@ -70,17 +72,18 @@ type Stats struct {
 	Bytes int64
 	// Outage reports that this process holds its messages, because it cannot write to the database.
 	Outage bool
-	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none has
-	// recorded a retention. It is for tools, which do not have the options of the services.
+	// RecordedRetention is the longest retention of the processes that handle events and call [Inbox.Run], or 0 if none
+	// has recorded a retention. It is for tools, which do not have the options of the services.
 	RecordedRetention time.Duration
-	// Unpublished lists the consumers whose outputs wait to be published, ordered by name. [Filter].Unpublished lists the events.
+	// Unpublished lists the consumers whose outputs wait to be published, ordered by name. [Filter].Unpublished lists
+	// the events.
 	Unpublished []UnpublishedStats
 }
 
 // UpkeepStats is the status of a duty, which is a maintenance task of [Inbox.Run]. The duties are "purge" with
 // [WithRetention], "dead letters" with [WithDeadLetterRetention], "partitions" with [WithPartitioning], "shard keys"
-// with [WithShardKey], and always "stale". A duty is healthy if its last success is later than its last failure, and no older
-// than a few minutes, or a tenth of the retention for "purge".
+// with [WithShardKey], and always "stale". A duty is healthy if its last success is later than its last failure, and no
+// older than a few minutes, or a tenth of the retention for "purge".
 type UpkeepStats struct {
 	Duty                     string
 	LastSuccess, LastFailure time.Time // on the database's clock; zero: never
@@ -138,8 +141,8 @@ type Rate struct {
 	// Minutes has the number of events in each of the last 60 minutes, the oldest first. An event is counted at its own
 	// time if it has one (from a UUIDv7, a ULID or [WithEventTime]), and otherwise at the time of processing.
 	Minutes []int64
-	// Estimated reports that some minutes were extrapolated from their first events. The estimate assumes a constant rate,
-	// so bursts may appear much larger or smaller than they were.
+	// Estimated reports that some minutes were extrapolated from their first events. The estimate assumes a constant
+	// rate, so bursts may appear much larger or smaller than they were.
 	Estimated bool
 }
 
@@ -182,8 +185,8 @@ type Finding struct {
 // An error means that a check could not run, for example because the database is unreachable or read-only, or the
 // tables are missing ([ErrNotMigrated]). The findings of the other checks may still be returned.
 //
-// Call Check once the router and [Inbox.Run] are running. It reads all stored messages that are due, and takes two seconds longer
-// if some look unserved, so use [Inbox.Ready] for probes.
+// Call Check once the router and [Inbox.Run] are running. It reads all stored messages that are due, and takes two
+// seconds longer if some look unserved, so use [Inbox.Ready] for probes.
 func (ib *Inbox) Check(ctx context.Context) ([]Finding, error) {
 	found, err := doctor.Doctor{DB: ib.db, Diagnostics: ib.engine, Retention: ib.retention}.Check(ctx)
 	if err == nil {
@@ -229,8 +232,8 @@ type ActivityMinute struct {
 	Start time.Time
 	// Succeeded, Failed and Duplicates are counted as in [ProcessConsumer].
 	Succeeded, Failed, Duplicates int64
-	// Backlog is the number of unfinished stored messages, within the limits of [ConsumerStats]. HasBacklog is false if no process
-	// measured it in this minute.
+	// Backlog is the number of unfinished stored messages, within the limits of [ConsumerStats]. HasBacklog is false if
+	// no process measured it in this minute.
 	Backlog    int64
 	HasBacklog bool
 }
@@ -260,8 +263,8 @@ func (ib *Inbox) Activity(ctx context.Context) (activity []Activity, err error) 
 	return activity, nil
 }
 
-// Consumers returns the printable names of the consumers that the database knows, in order: those that have received a message in
-// any process, that a [Process] lists, or that have stored messages.
+// Consumers returns the printable names of the consumers that the database knows, in order: those that have received a
+// message in any process, that a [Process] lists, or that have stored messages.
 func (ib *Inbox) Consumers(ctx context.Context) ([]string, error) {
 	names, err := ib.registry.Names(ctx)
 	if err != nil {

@@ -18,13 +18,14 @@ import (
 // new. Events that are already recorded remain unchanged, including stored messages and dead letters. The retention of
 // an imported event starts now. Import only finished events, because every imported event is skipped.
 //
-// Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used only
-// with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or [ErrNoEventID], and so
-// does an error from events. Import logs an error for each mismatch or doubt that [Inbox.CheckImport] would find; call
-// that first to import nothing in such a case.
+// Consumer, Source and ID must be exactly what a delivery would have; by default the source is the topic. Time is used
+// only with [WithEventTime]. An event without a consumer or an id stops the import with [ErrNoConsumer] or
+// [ErrNoEventID], and so does an error from events. Import logs an error for each mismatch or doubt that
+// [Inbox.CheckImport] would find; call that first to import nothing in such a case.
 //
-// Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated after
-// an error. If events reads from the same database, the pool needs a second connection, and SQLite needs WAL mode.
+// Import commits 1,000 events at a time and uses constant memory. Consumers may run meanwhile, and it can be repeated
+// after an error. If events reads from the same database, the pool needs a second connection, and SQLite needs WAL
+// mode.
 func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (imported int64, err error) {
 	const batchSize = 1000
 
@@ -79,10 +80,10 @@ type ImportCheck struct {
 	Doubts []string
 }
 
-// CheckImport reads events as [Inbox.Import] does, but writes nothing. It compares them with what the database has on their
-// consumers: the name, the topic, the identity options, and the source and the spelling of the id in a recent event. A process
-// records these two seconds after a consumer's first message. If a consumer uses [WithKnownProducers], both methods convert its
-// UUIDs to lower case.
+// CheckImport reads events as [Inbox.Import] does, but writes nothing. It compares them with what the database has on
+// their consumers: the name, the topic, the identity options, and the source and the spelling of the id in a recent
+// event. A process records these two seconds after a consumer's first message. If a consumer uses [WithKnownProducers],
+// both methods convert its UUIDs to lower case.
 func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]) (ImportCheck, error) {
 	const shown = 5
 
@@ -155,8 +156,8 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 	}
 }
 
-// logFindings logs the mismatches and doubts of an import. It omits the checks that need a recorded message, because a service
-// may import its ids before its first message.
+// logFindings logs the mismatches and doubts of an import. It omits the checks that need a recorded message, because a
+// service may import its ids before its first message.
 func (ib *Inbox) logFindings(check *registry.ImportCheck) {
 	for _, f := range check.Findings() {
 		if f.Certainty != registry.Unchecked {
@@ -181,8 +182,8 @@ func (c *config) asDelivered(ev Event) Event {
 // and skips events that the destination already has. If progress is not nil, it is called with the number of events
 // copied so far.
 //
-// Outputs that wait to be published also wait in the destination, whose [Inbox.Run] sends them. It repeats the messages that
-// the source has published after they were copied, with the same UUIDs.
+// Outputs that wait to be published also wait in the destination, whose [Inbox.Run] sends them. It repeats the messages
+// that the source has published after they were copied, with the same UUIDs.
 //
 // Both inboxes must be migrated (see [Inbox.Migrate]), and the destination must have no unfinished events.
 func (ib *Inbox) CopyProcessed(ctx context.Context, to *Inbox, progress func(events int64)) error {

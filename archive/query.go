@@ -17,14 +17,14 @@ import (
 type Query struct {
 	// Keys selects the rows with any of these keys, in one pass.
 	Keys []inbox.Key
-	// Consumer, Source and ID select rows by these values; an empty field matches every row. If only one or two are set,
-	// they are compared with the values in the row. Rows of processed events hold printable forms of up to 255 bytes (see
-	// [inbox.Entry]), so longer or unprintable values are only found with all three, or with Keys. Also use Keys to find
-	// an event with an empty source.
+	// Consumer, Source and ID select rows by these values; an empty field matches every row. If only one or two are
+	// set, they are compared with the values in the row. Rows of processed events hold printable forms of up to 255
+	// bytes (see [inbox.Entry]), so longer or unprintable values are only found with all three, or with Keys. Also use
+	// Keys to find an event with an empty source.
 	Consumer, Source, ID string
-	// From and To limit the time of the rows; To is exclusive, and the zero time is no limit. A row's time is the event's
-	// own time if the key contains it (UUIDv7, ULID, inbox.WithEventTime), otherwise when the event was received. To
-	// search by another time, use a wider range and filter the results.
+	// From and To limit the time of the rows; To is exclusive, and the zero time is no limit. A row's time is the
+	// event's own time if the key contains it (UUIDv7, ULID, inbox.WithEventTime), otherwise when the event was
+	// received. To search by another time, use a wider range and filter the results.
 	From, To time.Time
 }
 
@@ -37,11 +37,12 @@ type matcher struct {
 	timesKnown bool
 
 	keys map[inbox.Key]bool
-	// untimedHashes find the rows that the legacy format archived under a timed key, although their event is untimed today.
+	// untimedHashes find the rows that the legacy format archived under a timed key, although their event is untimed
+	// today.
 	untimedHashes map[[10]byte]bool
 
-	// isEvent says that consumer, source and id are all set, which is one event. Its key is untimed or, if the services use
-	// WithEventTime, any that differs from timed only in the time.
+	// isEvent says that consumer, source and id are all set, which is one event. Its key is untimed or, if the services
+	// use WithEventTime, any that differs from timed only in the time.
 	isEvent        bool
 	untimed, timed inbox.Key
 }
@@ -144,8 +145,8 @@ func hashIn(key inbox.Key) [10]byte {
 	return [10]byte(key[6:])
 }
 
-// hasLegacyKey reports whether a row's key may contain a time that no longer counts: an implausible time, or the start of a
-// 26-digit number.
+// hasLegacyKey reports whether a row's key may contain a time that no longer counts: an implausible time, or the start
+// of a 26-digit number.
 func hasLegacyKey(e *inbox.Entry) bool {
 	at := e.Key.Time()
 	id := e.Event.ID

@@ -59,7 +59,8 @@ type object struct {
 	span
 }
 
-// searchFolder searches the objects of a folder, and then its folders in order of time, so that older rows can be forgotten.
+// searchFolder searches the objects of a folder, and then its folders in order of time, so that older rows can be
+// forgotten.
 func (s *search) searchFolder(ctx context.Context, f folder) bool {
 	s.seen.forget(f.from)
 

@@ -155,8 +155,8 @@ func eventAfter(key inbox.Key, done string, n int64) string {
 	return fmt.Sprintf("event?id=%s&%s=%d&follow=%d", key, done, n, maxReloads)
 }
 
-// checkUnchanged returns an error if a dead letter has failed again after its page was made, perhaps for another reason, or in
-// publishing its outputs.
+// checkUnchanged returns an error if a dead letter has failed again after its page was made, perhaps for another
+// reason, or in publishing its outputs.
 func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.Time) error {
 	if until.IsZero() { // it was not dead
 		return nil
@@ -174,8 +174,8 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 	return nil
 }
 
-// keysOfGroup returns the dead letters that the page of a group has counted, at most. Nobody has seen older ones, nor those that were
-// given up later, and some of those that were requeued may be dead again.
+// keysOfGroup returns the dead letters that the page of a group has counted, at most. Nobody has seen older ones, nor
+// those that were given up later, and some of those that were requeued may be dead again.
 func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	id := r.PostFormValue("group")
 	since := timeOf(r.PostFormValue("since"))

@@ -33,8 +33,8 @@ func (o outcomes) IsZero() bool { return o == outcomes{} }
 type activity struct {
 	outcomes
 
-	// Recorded counts the ledger's events, handled or not. It is set only if heartbeats have counted no outcomes, because
-	// only the ledger knows of processes that write no heartbeats.
+	// Recorded counts the ledger's events, handled or not. It is set only if heartbeats have counted no outcomes,
+	// because only the ledger knows of processes that write no heartbeats.
 	Recorded  int64
 	Estimated bool // Recorded and Rate are extrapolated
 
@@ -77,8 +77,8 @@ func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	return a
 }
 
-// recentRate returns the mean per minute of the last values. The last minute has lasted for elapsed, by a clock that may differ
-// from the database's clock.
+// recentRate returns the mean per minute of the last values. The last minute has lasted for elapsed, by a clock that
+// may differ from the database's clock.
 func recentRate(values []int64, elapsed time.Duration) float64 {
 	recent := series{Values: values[len(values)-rateMinutes-1:]}
 

@@ -77,7 +77,8 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 	return "search?" + query.Encode(), err
 }
 
-// keysOfSelection returns the keys in a form. With until, it leaves out the events that are no longer dead, or have failed again.
+// keysOfSelection returns the keys in a form. With until, it leaves out the events that are no longer dead, or have
+// failed again.
 func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
 		key, ok := keyOf(text)

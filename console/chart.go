@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// A chart's paths are in these units. The browser stretches them to the available space; the axes are HTML, so their labels
-// keep their size.
+// A chart's paths are in these units. The browser stretches them to the available space; the axes are HTML, so their
+// labels keep their size.
 const (
 	columnWidth = 10
 	barWidth    = 8

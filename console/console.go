@@ -17,13 +17,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or without
-// [http.StripPrefix]:
+// New returns a handler for the pages of an inbox. It can be mounted under any path that ends in a slash, with or
+// without [http.StripPrefix]:
 //
 //	http.Handle("/inbox/", handler)
 //
-// The handler does not authenticate requests, so mount it behind your login. By default it is read-only and shows payloads; see
-// [WithAuthorize] and [WithAuthorizePayloads]. New returns an error if ib is nil or an option is invalid.
+// The handler does not authenticate requests, so mount it behind your login. By default it is read-only and shows
+// payloads; see [WithAuthorize] and [WithAuthorizePayloads]. New returns an error if ib is nil or an option is invalid.
 func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 	if ib == nil {
 		return nil, errors.New("console: inbox is nil")
@@ -67,9 +67,9 @@ func WithName(name string) Option {
 	})
 }
 
-// WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is recorded
-// with pauses, marks and the events that the user edits, discards, cancels or erases, see [inbox.Attribution] and
-// [inbox.Resolution]. By default no name is recorded. fn must be safe for concurrent use.
+// WithUser sets the function that names a request's user, for example from a header of your login proxy. The name is
+// recorded with pauses, marks and the events that the user edits, discards, cancels or erases, see [inbox.Attribution]
+// and [inbox.Resolution]. By default no name is recorded. fn must be safe for concurrent use.
 func WithUser(fn func(r *http.Request) string) Option {
 	return optionFunc(func(c *console) error {
 		if fn == nil {
@@ -82,8 +82,9 @@ func WithUser(fn func(r *http.Request) string) Option {
 	})
 }
 
-// WithTrustedOrigins accepts forms from pages of these origins, each of the form "scheme://host[:port]". Name the console's public
-// address if a proxy replaces the Host header. By default, the console accepts only forms from the host that the request names.
+// WithTrustedOrigins accepts forms from pages of these origins, each of the form "scheme://host[:port]". Name the
+// console's public address if a proxy replaces the Host header. By default, the console accepts only forms from the
+// host that the request names.
 func WithTrustedOrigins(origins ...string) Option {
 	return optionFunc(func(c *console) error {
 		for _, origin := range origins {
@@ -112,8 +113,8 @@ type console struct {
 // pageTimeout is how long a page waits for the database.
 const pageTimeout = 10 * time.Second
 
-// pages are all pages by the end of their path. Links between them are relative, so the console need not know where it is
-// mounted.
+// pages are all pages by the end of their path. Links between them are relative, so the console need not know where it
+// is mounted.
 var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)

@@ -66,8 +66,8 @@ func (c *console) retrying(ctx context.Context, consumer string) ([]inbox.Entry,
 	return found[:min(len(found), listed)], err
 }
 
-// changeConsumer returns an action on the consumer in the form. It leads back to the overview, or to the consumer's page if the
-// form is there.
+// changeConsumer returns an action on the consumer in the form. It leads back to the overview, or to the consumer's
+// page if the form is there.
 func changeConsumer(do func(c *console, r *http.Request, consumer string) error) action {
 	return func(c *console, r *http.Request) (string, error) {
 		consumer := r.PostFormValue("consumer")

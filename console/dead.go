@@ -11,8 +11,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// maxRead is how many dead letters a page reads, the newest first. Reading them takes 30 ms, however many there are. Older
-// ones are on the next page.
+// maxRead is how many dead letters a page reads, the newest first. Reading them takes 30 ms, however many there are.
+// Older ones are on the next page.
 const maxRead = 1000
 
 // maxListed is how many events a page lists.
@@ -71,8 +71,8 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 	return p, nil
 }
 
-// groupDeadLetters reads the newest dead letters, from a time on if it is not zero. It groups the letters of a consumer, or all
-// letters if consumer is "". The largest group comes first.
+// groupDeadLetters reads the newest dead letters, from a time on if it is not zero. It groups the letters of a
+// consumer, or all letters if consumer is "". The largest group comes first.
 func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consumer string) (deadPage, error) {
 	var p deadPage
 

@@ -68,7 +68,8 @@ func (c *console) entryByKey(ctx context.Context, text string) (inbox.Entry, err
 	return inbox.Entry{}, problem{http.StatusNotFound, "Not on record", "No event has this key."}
 }
 
-// editObstacle returns why a text area would hide or alter part of a payload, or "" if the payload survives it byte for byte.
+// editObstacle returns why a text area would hide or alter part of a payload, or "" if the payload survives it byte for
+// byte.
 func editObstacle(payload []byte) string {
 	if len(payload) > maxShown {
 		return "is larger than " + size(maxShown)

@@ -60,7 +60,8 @@ type stateCount struct {
 	AtLeast bool
 }
 
-// searchTimeout is how long the events of one state are searched for among all that are unprocessed, which may be millions.
+// searchTimeout is how long the events of one state are searched for among all that are unprocessed, which may be
+// millions.
 const searchTimeout = time.Second
 
 func (c *console) events(ctx context.Context, r *http.Request) (any, error) {

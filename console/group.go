@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// group is what dead letters have in common that were probably given up for the same reason: the consumer, and the error
-// without what differs from event to event.
+// group is what dead letters have in common that were probably given up for the same reason: the consumer, and the
+// error without what differs from event to event.
 type group struct{ Consumer, Error string }
 
 func groupOf(e inbox.Entry) group { return group{e.Event.Consumer, withoutIDs(e.LastError)} }
@@ -38,8 +38,9 @@ var (
 	codeLabels = []string{"status", "code", "http", "sqlstate", "error", "errno"}
 )
 
-// withoutIDs removes what may differ between errors with the same cause: mail addresses, UUIDs, and words with digits other than
-// names and codes. It scans word by word, because one regular expression over 1,000 errors would take most of a page's time.
+// withoutIDs removes what may differ between errors with the same cause: mail addresses, UUIDs, and words with digits
+// other than names and codes. It scans word by word, because one regular expression over 1,000 errors would take most
+// of a page's time.
 func withoutIDs(text string) string {
 	fields := strings.Fields(text)
 	for i, field := range fields {
@@ -90,7 +91,8 @@ func firstToken(text string) string {
 
 func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 
-// isCode reports whether a token distinguishes causes: it is a status of HTTP or SMTP, or a word after a label such as "code".
+// isCode reports whether a token distinguishes causes: it is a status of HTTP or SMTP, or a word after a label such as
+// "code".
 func isCode(before, token, after string) bool {
 	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') && !strings.ContainsFunc(token, unicode.IsLetter)
 	if isStatus && (before == "" || strings.Contains(" (=", before[len(before)-1:])) && (after == "" || strings.Contains(" :),;", after[:1])) {

@@ -90,8 +90,8 @@ func (e eventDetails) LastKind() inbox.HistoryKind {
 	return e.History[len(e.History)-1].Kind
 }
 
-// HasUnlistedError reports whether the history lacks the last error, as it does after an attempt by an older version. The
-// error of unpublished outputs has its own place on the page.
+// HasUnlistedError reports whether the history lacks the last error, as it does after an attempt by an older version.
+// The error of unpublished outputs has its own place on the page.
 func (e eventDetails) HasUnlistedError() bool {
 	return e.LastError != "" && !e.IsUnpublished() &&
 		!slices.ContainsFunc(e.History, func(r inbox.HistoryRecord) bool { return r.Error == e.LastError })

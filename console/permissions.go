@@ -16,9 +16,9 @@ const (
 	mayReadPayloads permission = "WithAuthorizePayloads"
 )
 
-// WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause, resume and mark
-// consumers, if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console is read-only. fn
-// must be safe for concurrent use.
+// WithAuthorize lets a request requeue, retry and discard events, discard unpublished messages, and pause, resume and
+// mark consumers, if fn returns true for it. It does not allow editing, cancelling or erasing. By default the console
+// is read-only. fn must be safe for concurrent use.
 func WithAuthorize(fn func(r *http.Request) bool) Option { return grant(mayChange, fn) }
 
 // WithAuthorizeEdit lets a request edit a dead letter's payload and requeue it, if fn returns true and the request may
@@ -34,8 +34,9 @@ func WithAuthorizeCancel(fn func(r *http.Request) bool) Option { return grant(ma
 // [inbox.Inbox.Erase]. By default, no request may erase. fn must be safe for concurrent use.
 func WithAuthorizeErase(fn func(r *http.Request) bool) Option { return grant(mayErase, fn) }
 
-// WithAuthorizePayloads restricts payloads, metadata and the payload search to requests for which fn returns true. By default
-// every request may read them. Event ids, errors and stack traces are always visible. fn must be safe for concurrent use.
+// WithAuthorizePayloads restricts payloads, metadata and the payload search to requests for which fn returns true. By
+// default every request may read them. Event ids, errors and stack traces are always visible. fn must be safe for
+// concurrent use.
 func WithAuthorizePayloads(fn func(r *http.Request) bool) Option { return grant(mayReadPayloads, fn) }
 
 func grant(p permission, fn func(r *http.Request) bool) Option {

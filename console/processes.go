@@ -47,8 +47,8 @@ func failingConsumers(processes []inbox.Process) (names []string) {
 	return slices.Compact(names)
 }
 
-// failingEventsOf lists each failing event of a consumer once, although a broker may deliver it to several processes in turn.
-// The longest-failing event comes first.
+// failingEventsOf lists each failing event of a consumer once, although a broker may deliver it to several processes in
+// turn. The longest-failing event comes first.
 func failingEventsOf(consumer string, processes []inbox.Process) (failing []inbox.FailingEvent) {
 	for _, p := range processes {
 		for _, e := range p.Failing {

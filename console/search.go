@@ -91,8 +91,8 @@ func (c *console) searchFailing(ctx context.Context, q inbox.MessageQuery) (foun
 	return found
 }
 
-// blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds the blocked
-// keys of one consumer.
+// blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds
+// the blocked keys of one consumer.
 func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}))
 	if err != nil {

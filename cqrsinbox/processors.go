@@ -5,7 +5,8 @@
 //
 // Each handler, or each group of handlers, then works like a handler of [inbox.Inbox.AddConsumerHandler] with the same
 // name and options. Unmarshaling and OnHandle run inside the transaction. A message of a type that the handler does not
-// accept opens no transaction. Handlers and groups that [inbox.WithoutHandlers] names work as they do without the inbox.
+// accept opens no transaction. Handlers and groups that [inbox.WithoutHandlers] names work as they do without the
+// inbox.
 //
 // A PoisonQueue on the router takes a failed message before the inbox can retry it. Skip it, Retry and Timeout for
 // these handlers:
@@ -64,12 +65,13 @@ func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Even
 	return cqrs.NewEventProcessorWithConfig(router, front)
 }
 
-// NewEventGroupProcessor replaces [cqrs.NewEventGroupProcessorWithConfig]. A group is one consumer: its handlers share a
-// transaction, and if any of them fails, all are rolled back.
+// NewEventGroupProcessor replaces [cqrs.NewEventGroupProcessorWithConfig]. A group is one consumer: its handlers share
+// a transaction, and if any of them fails, all are rolled back.
 //
-// A group keeps the order of its events across retries. Events without an ordering key share one key, so they are handled one
-// at a time, and all wait for a failed event. To let unrelated events continue, use a preset with an ordering key, or pass
-// [inbox.WithStoreOnFailure] and [inbox.WithOrderingKey]. [inbox.WithoutOrder] gives up the order.
+// A group keeps the order of its events across retries. Events without an ordering key share one key, so they are
+// handled one at a time, and all wait for a failed event. To let unrelated events continue, use a preset with an
+// ordering key, or pass [inbox.WithStoreOnFailure] and [inbox.WithOrderingKey]. [inbox.WithoutOrder] gives up the
+// order.
 func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.EventGroupProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.EventGroupProcessor, error) {
 	routes, err := newRoutes(ib, config, config.Marshaler, opts)
@@ -226,8 +228,8 @@ func rejectFailures(h message.HandlerFunc) message.HandlerFunc {
 	}
 }
 
-// nackRejected hands a rejected command to the inbox's subscriber without an error, so that a Retry or PoisonQueue on the
-// router ignores it, as it would without the inbox.
+// nackRejected hands a rejected command to the inbox's subscriber without an error, so that a Retry or PoisonQueue on
+// the router ignores it, as it would without the inbox.
 func nackRejected(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
 		outputs, err := h(msg)

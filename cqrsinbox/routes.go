@@ -15,13 +15,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/worker"
 )
 
-// routes puts the inbox between two of Watermill's processors, because a processor offers no hook around its whole handler
-// function:
+// routes puts the inbox between two of Watermill's processors, because a processor offers no hook around its whole
+// handler function:
 //
 //	router's middlewares → front processor → inbox → back processor → handlers
 //
-// The caller gets the front processor, which forwards every message undecoded. Each handler or group has a back processor
-// with the caller's configuration, registered on a scratch router that never runs.
+// The caller gets the front processor, which forwards every message undecoded. Each handler or group has a back
+// processor with the caller's configuration, registered on a scratch router that never runs.
 type routes struct {
 	ib        *inbox.Inbox
 	marshaler cqrs.CommandEventMarshaler

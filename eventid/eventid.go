@@ -5,8 +5,8 @@
 //
 // These options replace the default for all handlers of an inbox, so the extractors must cover every producer.
 //
-// An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it is a
-// JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
+// An extractor returns "" if the value is missing or is a placeholder such as "null". A body yields no value unless it
+// is a JSON object of at most 4 MiB and 10,000 levels. All extractors are safe for concurrent use.
 package eventid
 
 import (
@@ -18,8 +18,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity/producer"
 )
 
-// Header returns an extractor for a metadata key. It ignores case, hyphens, underscores, dots and spaces, so "event_id" also
-// finds "eventId" and "Event-Id". If a message has several spellings, the exact spelling wins.
+// Header returns an extractor for a metadata key. It ignores case, hyphens, underscores, dots and spaces, so "event_id"
+// also finds "eventId" and "Event-Id". If a message has several spellings, the exact spelling wins.
 func Header(name string) func(*message.Message) string {
 	return func(msg *message.Message) string { return producer.Header(msg.Metadata, name) }
 }
@@ -32,8 +32,8 @@ func JSON(name string, nested ...string) func(*message.Message) string {
 	return func(msg *message.Message) string { return producer.Field(msg.Payload, path...) }
 }
 
-// Known returns the id that inbox.WithKnownProducers finds. Use it instead of that option to try your own extractor first.
-// CloudEvents ids are unique only within their source, so combine it with [KnownSource].
+// Known returns the id that inbox.WithKnownProducers finds. Use it instead of that option to try your own extractor
+// first. CloudEvents ids are unique only within their source, so combine it with [KnownSource].
 func Known(msg *message.Message) string { return producer.Find(msg.Metadata, msg.Payload).ID }
 
 // KnownSource returns the source of a CloudEvent in binary or structured mode, and otherwise the subscribed topic.

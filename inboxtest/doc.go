@@ -16,15 +16,15 @@
 //
 // [RequireOnce] runs the handler in a router, behind the inbox's middleware. It makes the handler fail and panic after
 // its work, makes each of its statements fail, cancels its context, and makes the commit fail, conflict with another
-// transaction, or succeed with its response lost. It also fails to publish the returned messages, and delivers duplicates,
-// both sequentially and concurrently. Unless the effect occurs exactly once, the test fails and explains the most likely
-// mistake.
+// transaction, or succeed with its response lost. It also fails to publish the returned messages, and delivers
+// duplicates, both sequentially and concurrently. Unless the effect occurs exactly once, the test fails and explains
+// the most likely mistake.
 //
 // # The effect
 //
 // The effect is a number in the database that must grow by exactly one for each message: the number of charges, or of
-// orders with a shipment. It is read after each delivery, outside of any transaction. If a handler succeeds although one of its
-// statements has failed, it is also read in that transaction, so use the [sql.DB] that the function gets.
+// orders with a shipment. It is read after each delivery, outside of any transaction. If a handler succeeds although
+// one of its statements has failed, it is also read in that transaction, so use the [sql.DB] that the function gets.
 //
 // # Databases
 //
@@ -33,8 +33,8 @@
 //
 // # Warnings
 //
-// The inbox logs a warning when it finds a mistake in a service's setup or code. [StrictLogger] turns these warnings into
-// failures of the test:
+// The inbox logs a warning when it finds a mistake in a service's setup or code. [StrictLogger] turns these warnings
+// into failures of the test:
 //
 //	env := inboxtest.New(t, inbox.WithLogger(inboxtest.StrictLogger(t)))
 //

@@ -66,7 +66,8 @@ func (c *conn) Close() error { return c.taken.Close() }
 // Unwrap lets the inbox recognise the driver.
 func (c *conn) Unwrap() driver.Conn { return c.inner }
 
-// Raw is called by pgxinbox each time it uses the connection, which counts as a statement. To make that fail, it gets nil.
+// Raw is called by pgxinbox each time it uses the connection, which counts as a statement. To make that fail, it gets
+// nil.
 func (c *conn) Raw() driver.Conn {
 	if err := c.faults.onStatement(c, "a call of pgx"); err != nil {
 		return nil

@@ -145,11 +145,11 @@ func handlerFunc[H Handler](h H) message.HandlerFunc {
 }
 
 // Deliver delivers a copy of the message once, to the handler in a router behind the inbox. It returns the messages
-// that [inbox.Inbox.Publisher] published after the commit, followed by the messages that the handler returned, or the error
-// that nacked the message; a panic is returned as an error.
+// that [inbox.Inbox.Publisher] published after the commit, followed by the messages that the handler returned, or the
+// error that nacked the message; a panic is returned as an error.
 //
-// For a duplicate, Deliver returns the event's messages again, although the inbox publishes only the messages that have not gone
-// out. To count the copies, pass a publisher that records them to [inbox.Inbox.Publisher].
+// For a duplicate, Deliver returns the event's messages again, although the inbox publishes only the messages that have
+// not gone out. To count the copies, pass a publisher that records them to [inbox.Inbox.Publisher].
 func Deliver[H Handler](t testing.TB, env *Env, handler H, msg *message.Message) ([]*message.Message, error) {
 	t.Helper()
 

@@ -14,8 +14,8 @@ var (
 	errPanicked = errors.New("the handler panicked")
 )
 
-// conflict is a serialization failure for the dialect Postgres, a busy database for SQLite, and a deadlock for MySQL, which is
-// known by its Number.
+// conflict is a serialization failure for the dialect Postgres, a busy database for SQLite, and a deadlock for MySQL,
+// which is known by its Number.
 type conflict struct{ Number uint16 }
 
 const deadlock = 1213
@@ -115,8 +115,8 @@ func (f *faults) latestRun() handlerRun {
 	return f.run
 }
 
-// onExecution is onStatement for a statement that runs. It refuses a write that cannot join the handler's transaction, which
-// could otherwise wait for the handler's locks.
+// onExecution is onStatement for a statement that runs. It refuses a write that cannot join the handler's transaction,
+// which could otherwise wait for the handler's locks.
 func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	if err := f.onStatement(c, query); err != nil {
 		return err
@@ -155,8 +155,8 @@ func (f *faults) onStatement(c *conn, query string) error {
 	return errInjected
 }
 
-// onEnd is called for a commit or rollback, and returns the error for a commit. The inbox's own transactions, such as those of
-// inbox.Once and of its probes, never fail.
+// onEnd is called for a commit or rollback, and returns the error for a commit. The inbox's own transactions, such as
+// those of inbox.Once and of its probes, never fail.
 func (f *faults) onEnd(c *conn, commit bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -177,8 +177,8 @@ func (f *faults) onEnd(c *conn, commit bool) error {
 	return err
 }
 
-// inspect lets the test look into a transaction before its commit is refused. It does so in a goroutine of its own: t.Fatal would end
-// the one that commits, and database/sql would never release the connection.
+// inspect lets the test look into a transaction before its commit is refused. It does so in a goroutine of its own:
+// t.Fatal would end the one that commits, and database/sql would never release the connection.
 func (f *faults) inspect(c *conn) {
 	f.mu.Lock()
 	look := f.plan.inspect

@@ -9,12 +9,13 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// StrictLogger returns a logger that fails the test when an inbox logs a warning about the service's setup or code. Pass it to
-// [inbox.WithLogger], for the inbox of an [Env] or for your service's own inbox. To accept a warning, name it in
-// [inbox.WithoutWarnings].
+// StrictLogger returns a logger that fails the test when an inbox logs a warning about the service's setup or code.
+// Pass it to [inbox.WithLogger], for the inbox of an [Env] or for your service's own inbox. To accept a warning, name
+// it in [inbox.WithoutWarnings].
 //
-// Lines that cannot be silenced, such as a dead letter or an outage, only go to the test's log, because tests provoke them on
-// purpose. The logger drops the other levels, and all lines after the end of the test. It is safe for concurrent use.
+// Lines that cannot be silenced, such as a dead letter or an outage, only go to the test's log, because tests provoke
+// them on purpose. The logger drops the other levels, and all lines after the end of the test. It is safe for
+// concurrent use.
 func StrictLogger(t testing.TB) watermill.LoggerAdapter {
 	t.Helper()
 

@@ -31,11 +31,12 @@ const (
 // contain the effect.
 //
 // Then RequireOnce delivers concurrent duplicates, loses the response to the first commit, and fails to publish the
-// returned messages. Finally it delivers more duplicates sequentially. The effect must now exist once, and each delivery
-// must return messages with the same UUIDs until they are published. The first violation ends the test with an explanation.
+// returned messages. Finally it delivers more duplicates sequentially. The effect must now exist once, and each
+// delivery must return messages with the same UUIDs until they are published. The first violation ends the test with an
+// explanation.
 //
-// The test also fails if the handler uses [inbox.Inbox.DB] or [inbox.Inbox.Publisher] without the message's context, or if it
-// writes only in [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
+// The test also fails if the handler uses [inbox.Inbox.DB] or [inbox.Inbox.Publisher] without the message's context, or
+// if it writes only in [inbox.InTx], as handlers of stored messages do, and needs a second call for that.
 func RequireOnce[H Handler](t testing.TB, env *Env, handler H, msg *message.Message, effect func(db *sql.DB) int) {
 	t.Helper()
 
@@ -146,8 +147,9 @@ func (r *requirement) failStatements() {
 	}
 }
 
-// deliverFailing delivers the message once. It makes one statement fail, the first being 1, or none if it is 0, and then refuses the
-// commit, so that the next call can make another fail. If the handler succeeds all the same, its effect must be in the transaction.
+// deliverFailing delivers the message once. It makes one statement fail, the first being 1, or none if it is 0, and
+// then refuses the commit, so that the next call can make another fail. If the handler succeeds all the same, its
+// effect must be in the transaction.
 func (r *requirement) deliverFailing(statement int) (effect int, failed string) {
 	r.t.Helper()
 

@@ -49,7 +49,8 @@ func newSubscribers(c config) *subscribers {
 // Describe implements [prometheus.Collector].
 func (s *subscribers) Describe(ch chan<- *prometheus.Desc) { ch <- s.ready }
 
-// Collect implements [prometheus.Collector]. It asks all subscribers at once, so that a frozen broker delays no other answer.
+// Collect implements [prometheus.Collector]. It asks all subscribers at once, so that a frozen broker delays no other
+// answer.
 func (s *subscribers) Collect(ch chan<- prometheus.Metric) {
 	s.mu.Lock()
 	watched := maps.Clone(s.watched)

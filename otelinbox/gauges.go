@@ -29,8 +29,9 @@ type gauges struct {
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
-// [inbox.Inbox.Health], unfinished messages, their age, unpublished messages, pauses, the upkeep and the size of the tables. If the
-// database does not answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to remove them.
+// [inbox.Inbox.Health], unfinished messages, their age, unpublished messages, pauses, the upkeep and the size of the
+// tables. If the database does not answer within 2 s, inbox.up is 0 and the other gauges are omitted. Call stop to
+// remove them.
 func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	if ib == nil {
 		return nil, errors.New("otelinbox: Watch: inbox is nil")
@@ -143,8 +144,8 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 	}
 }
 
-// startCounters adds 0 for this process's consumers, because a backend sees no increase when a counter first appears as 1. A process
-// that has not reported its consumers may run any consumer.
+// startCounters adds 0 for this process's consumers, because a backend sees no increase when a counter first appears as
+// 1. A process that has not reported its consumers may run any consumer.
 func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
 	host, _ := os.Hostname() // after an error, the heartbeat's host is empty too
 
@@ -165,8 +166,8 @@ func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
 	}
 }
 
-// queryHealth queries the database, or waits for a query that is already running. It returns when ctx ends, even if the driver does
-// not.
+// queryHealth queries the database, or waits for a query that is already running. It returns when ctx ends, even if the
+// driver does not.
 func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox.Health, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

@@ -39,8 +39,8 @@ func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (co
 	}), nil
 }
 
-// watchExhaustion returns a function that reports whether all connections of a pool are in use, and none has been handed
-// out since the previous call. A connection that the pool is still opening is not in use.
+// watchExhaustion returns a function that reports whether all connections of a pool are in use, and none has been
+// handed out since the previous call. A connection that the pool is still opening is not in use.
 func watchExhaustion(pool *pgxpool.Pool) (isExhausted func() bool) {
 	handedOut := pool.Stat().AcquireCount()
 

@@ -24,9 +24,9 @@ var (
 // idle is the status of a connection outside of a transaction.
 const idle = 'I'
 
-// withConn calls fn with the connection. When the context ends, database/sql rolls back, at any moment. So everything that talks to
-// the server has to be done in here, one piece after another: then it neither collides with that, nor is committed by itself
-// afterwards.
+// withConn calls fn with the connection. When the context ends, database/sql rolls back, at any moment. So everything
+// that talks to the server has to be done in here, one piece after another: then it neither collides with that, nor is
+// committed by itself afterwards.
 func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 	if s.ended {
 		return pgx.ErrTxClosed

@@ -14,8 +14,8 @@ import (
 )
 
 // TxFromContext returns the transaction of [inbox.TxFromContext] for pgx, given the context of a message that is being
-// handled. Both are the same transaction on the same connection, and a handler may use them in turn. It also works within
-// [inbox.InTx] and [inbox.Batch].
+// handled. Both are the same transaction on the same connection, and a handler may use them in turn. It also works
+// within [inbox.InTx] and [inbox.Batch].
 //
 // The inbox commits when the handler returns nil, and rolls back when it returns an error. Commit and Rollback
 // therefore return an error and have no effect. Begin sets a savepoint, whose Commit and Rollback work even with a
@@ -60,7 +60,8 @@ type tx struct {
 	savepoint string // its name; "" for the transaction itself
 }
 
-// savepoints are counted in all transactions together. PostgreSQL allows two of one name, and then only ends the newer one.
+// savepoints are counted in all transactions together. PostgreSQL allows two of one name, and then only ends the newer
+// one.
 var savepoints atomic.Int64
 
 func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -78,15 +79,18 @@ func (t *tx) Commit(ctx context.Context) error {
 	return t.end(ctx, "RELEASE SAVEPOINT "+t.savepoint)
 }
 
-// Rollback also releases the savepoint, because one that stays open keeps a lock, of which a server has a limited number.
+// Rollback also releases the savepoint, because one that stays open keeps a lock, of which a server has a limited
+// number.
 func (t *tx) Rollback(ctx context.Context) error {
 	return t.end(ctx, "ROLLBACK TO SAVEPOINT "+t.savepoint+"; RELEASE SAVEPOINT "+t.savepoint)
 }
 
-// endTimeout is how long a server may take to end a savepoint. After that, pgx closes the connection, and the event fails.
+// endTimeout is how long a server may take to end a savepoint. After that, pgx closes the connection, and the event
+// fails.
 const endTimeout = 10 * time.Second
 
-// end also works when ctx has ended: the inbox may still commit then, and with it what the savepoint should have undone.
+// end also works when ctx has ended: the inbox may still commit then, and with it what the savepoint should have
+// undone.
 func (t *tx) end(ctx context.Context, statements string) error {
 	if t.savepoint == "" {
 		return errInboxEnds
@@ -136,8 +140,8 @@ func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDe
 	return onConn(t.scope, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, sql) })
 }
 
-// Conn returns the connection for its settings, such as its TypeMap. Statements that run on it directly are not protected from
-// the end of the transaction. After the handler has returned, it is nil.
+// Conn returns the connection for its settings, such as its TypeMap. Statements that run on it directly are not
+// protected from the end of the transaction. After the handler has returned, it is nil.
 func (t *tx) Conn() *pgx.Conn {
 	if _, ok := inbox.TxFromContext(t.scope.ctx); !ok {
 		return nil

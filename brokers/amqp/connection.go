@@ -17,8 +17,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// connection is a subscriber's or publisher's connection to one of the nodes, which is replaced when it is lost. Watermill's
-// ConnectionWrapper is not safe to use for this: it replaces its connection without a lock.
+// connection is a subscriber's or publisher's connection to one of the nodes, which is replaced when it is lost.
+// Watermill's ConnectionWrapper is not safe to use for this: it replaces its connection without a lock.
 type connection struct {
 	config wmamqp.ConnectionConfig
 	nodes  []node
@@ -186,8 +186,8 @@ func hasCode(err error, code int) bool {
 	return errors.As(err, &refusal) && refusal.Server && refusal.Code == code
 }
 
-// isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with each
-// attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command.
+// isNetworkFailure reports whether the connection has failed without a refusal. The text of such an error changes with
+// each attempt. The client reports a socket that fails as a frame error, a closed channel or an unexpected command.
 func isNetworkFailure(err error) bool {
 	var failure *amqp.Error
 	if errors.As(err, &failure) {

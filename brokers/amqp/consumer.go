@@ -29,7 +29,8 @@ const (
 	// nackPause is the same as in Watermill's Kafka subscriber. Without it, a message that always fails would come back
 	// as fast as possible.
 	nackPause = 100 * time.Millisecond
-	// redeliveryTimeout is how long an ordering key waits for a requeued message. After that, another consumer probably has it.
+	// redeliveryTimeout is how long an ordering key waits for a requeued message. After that, another consumer probably
+	// has it.
 	redeliveryTimeout = 5 * time.Second
 	// reopenPause is the same as in Watermill's subscriber, in case the server closes a channel again and again.
 	reopenPause = 100 * time.Millisecond
@@ -169,8 +170,8 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	return l, nil
 }
 
-// tellOfOthers logs that the queue has other consumers. It is no error: the server tells how many they are, but not who,
-// and instances of one service share a queue on purpose.
+// tellOfOthers logs that the queue has other consumers. It is no error: the server tells how many they are, but not
+// who, and instances of one service share a queue on purpose.
 func (c *consumer) tellOfOthers(ctx context.Context) {
 	declared, err := c.connection.inspect(ctx, c.params.QueueName)
 	if err != nil { // the user may lack the permission

@@ -44,10 +44,11 @@
 // is dead-lettered at once. A message that cannot be unmarshaled is nacked. A quorum queue without a delivery limit
 // requeues a message behind all other messages.
 //
-// A nacked message with an ordering key is retried in this process instead, so that it stays first when another consumer
-// takes over. The same holds with WithPrefetch(1) and x-single-active-consumer. The subscriber counts these retries against
-// the x-delivery-limit in Config.Queue.Arguments, and then rejects the message. If that argument is missing, it starts to
-// requeue after 25 minutes, so that a limit from a policy takes effect. The key then waits up to 5 s for each redelivery.
+// A nacked message with an ordering key is retried in this process instead, so that it stays first when another
+// consumer takes over. The same holds with WithPrefetch(1) and x-single-active-consumer. The subscriber counts these
+// retries against the x-delivery-limit in Config.Queue.Arguments, and then rejects the message. If that argument is
+// missing, it starts to requeue after 25 minutes, so that a limit from a policy takes effect. The key then waits up to
+// 5 s for each redelivery.
 //
 // # Shutdown
 //
@@ -59,9 +60,9 @@
 //
 // # Clusters
 //
-// The URL may be a comma-separated list with a URL for each node. All URLs must have the same scheme and vhost. The nodes
-// are tried in order, for 10 s each unless the URL sets connection_timeout. After a lost connection, the next node is
-// tried first.
+// The URL may be a comma-separated list with a URL for each node. All URLs must have the same scheme and vhost. The
+// nodes are tried in order, for 10 s each unless the URL sets connection_timeout. After a lost connection, the next
+// node is tried first.
 //
 // # Consumer timeout
 //

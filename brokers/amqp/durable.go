@@ -16,17 +16,17 @@ const (
 	maxReconnectPause = 5 * time.Second
 )
 
-// NewDurableSubscriber connects to url and returns a subscriber that needs no further configuration. url is an amqp:// or
-// amqps:// URL, or a comma-separated list with a URL for each node of a cluster. Give each handler its own consumer name.
-// Instances of a service use the same name, and share the messages.
+// NewDurableSubscriber connects to url and returns a subscriber that needs no further configuration. url is an amqp://
+// or amqps:// URL, or a comma-separated list with a URL for each node of a cluster. Give each handler its own consumer
+// name. Instances of a service use the same name, and share the messages.
 //
 // Subscribe declares the fanout exchange TOPIC and the quorum queue TOPIC_CONSUMER, with a delivery limit that is never
 // reached. With [WithOrderingKey], the queue has a single active consumer, so that the order holds across instances. A
 // second subscription to a topic is an error, because the two would split the messages.
 //
-// An existing queue is used as it is, and an error is logged if its properties can lose or reorder messages. If everything
-// exists, the user needs only read permission on the queue. A stream or an exchange of another type is an error: use
-// [NewSubscriber] for a topology of your own.
+// An existing queue is used as it is, and an error is logged if its properties can lose or reorder messages. If
+// everything exists, the user needs only read permission on the queue. A stream or an exchange of another type is an
+// error: use [NewSubscriber] for a topology of your own.
 //
 // The subscriber keeps 16 messages in flight ([WithPrefetch]), reads messages from any producer ([Marshaler]),
 // reconnects without limit, and logs errors to slog.Default ([WithLogger]).

@@ -71,8 +71,8 @@ func parseNodes(list string, hasTLS bool) ([]node, error) {
 	return nodes, nil
 }
 
-// dial connects and logs in. It gives up when ctx ends or the node's timeout is over, also with a custom Config.Dial, for
-// which the client library sets no deadline.
+// dial connects and logs in. It gives up when ctx ends or the node's timeout is over, also with a custom Config.Dial,
+// for which the client library sets no deadline.
 func (n node) dial(ctx context.Context, config amqp.Config) (*amqp.Connection, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, n.timeout, fmt.Errorf("no answer within %s", n.timeout))
 	defer cancel()

@@ -25,7 +25,8 @@ const (
 	confirmTimeout = 30 * time.Second
 )
 
-// ErrNoQueue is returned by [Publisher.Publish] if no queue is bound to the topic, so that RabbitMQ kept no copy of the message.
+// ErrNoQueue is returned by [Publisher.Publish] if no queue is bound to the topic, so that RabbitMQ kept no copy of the
+// message.
 var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer")
 
 // Publisher is a Watermill publisher that succeeds only when a queue has stored the message. Watermill's own publisher
@@ -38,9 +39,9 @@ type Publisher struct {
 
 var _ message.Publisher = (*Publisher)(nil)
 
-// NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber], whose url has the same
-// form. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it declares. If the exchange
-// exists, the user needs only write permission on it. After a lost connection, the next Publish reconnects.
+// NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber], whose url has the
+// same form. It sends persistent messages in Watermill's format to the fanout exchange TOPIC, which it declares. If the
+// exchange exists, the user needs only write permission on it. After a lost connection, the next Publish reconnects.
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
 	if err != nil {
@@ -120,8 +121,8 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 	return err
 }
 
-// prepare opens the channel and declares the topic's exchange, unless that is already done. If the user may not declare the
-// exchange, publishing shows whether it exists.
+// prepare opens the channel and declares the topic's exchange, unless that is already done. If the user may not declare
+// the exchange, publishing shows whether it exists.
 func (p *Publisher) prepare(c *publishChannel, conn *amqp.Connection, topic string) error {
 	if err := c.open(conn); err != nil {
 		return err
@@ -229,8 +230,8 @@ func (c *publishChannel) explainClose() error {
 	return amqp.ErrClosed
 }
 
-// checkHeaders refuses headers that AMQP cannot carry. Sending them would close the connection, and so fail all concurrent
-// calls. A frameSize of 0 means no limit.
+// checkHeaders refuses headers that AMQP cannot carry. Sending them would close the connection, and so fail all
+// concurrent calls. A frameSize of 0 means no limit.
 func checkHeaders(headers amqp.Table, frameSize int) error {
 	const (
 		frameOverhead  = 27 // the frame's envelope, the fixed fields of a content header, the table's length and the delivery mode

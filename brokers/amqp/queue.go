@@ -24,7 +24,8 @@ const (
 	noLimit          = -1
 )
 
-// queue has the properties with which a queue was declared. Policies can change its behaviour, but AMQP does not show them.
+// queue has the properties with which a queue was declared. Policies can change its behaviour, but AMQP does not show
+// them.
 type queue struct {
 	durable, autoDelete bool
 	arguments           amqp.Table // nil if the properties are unknown
@@ -49,8 +50,8 @@ func (q queue) has(argument string) bool { return q.arguments[argument] != nil }
 // declareOrInspect declares the wanted queue. If the queue exists with other properties, it returns these.
 //
 // AMQP cannot read a queue's properties, but a refused declaration names one property and its current value. So each
-// refusal corrects the next declaration, until the server accepts it. If a refusal cannot be read, because the server has
-// cut it at 255 bytes or changed its wording, the result is an unknown queue.
+// refusal corrects the next declaration, until the server accepts it. If a refusal cannot be read, because the server
+// has cut it at 255 bytes or changed its wording, the result is an unknown queue.
 func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 	const mostProperties = 32
 

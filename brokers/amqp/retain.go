@@ -9,8 +9,8 @@ import (
 const (
 	deliveryCountHeader = "x-delivery-count"
 	// retainTimeout is how long a failing message is retained if the configuration has no delivery limit. The queue may
-	// still have one, from a policy or by default. After consumer_timeout, 30 minutes by default, the server would count a
-	// delivery for every message that waits behind the failing one, and would finally drop them all.
+	// still have one, from a policy or by default. After consumer_timeout, 30 minutes by default, the server would
+	// count a delivery for every message that waits behind the failing one, and would finally drop them all.
 	retainTimeout = 25 * time.Minute
 )
 
@@ -34,7 +34,8 @@ func (d *delivery) retain() bool {
 	return !d.exhausted() && !d.retainTimedOut()
 }
 
-// deliveryLimit returns the x-delivery-limit of the configuration, or of the queue that a preset has found. A negative value means no limit.
+// deliveryLimit returns the x-delivery-limit of the configuration, or of the queue that a preset has found. A negative
+// value means no limit.
 func (d *delivery) deliveryLimit() (limit int, known bool) {
 	if d.topology != nil {
 		return d.topology.limits.Load().queue.deliveryLimit()

@@ -43,11 +43,11 @@ var (
 
 // NewSubscriber connects to the server and returns a subscriber that takes Watermill's configuration. All fields keep
 // their meaning, except Consume.Qos.PrefetchCount (see [WithPrefetch]) and Connection.AmqpConfig.Recovery, which is not
-// used: the subscriber reconnects by itself. Connection.AmqpURI may list several nodes, separated by commas. A nil logger
-// disables logging.
+// used: the subscriber reconnects by itself. Connection.AmqpURI may list several nodes, separated by commas. A nil
+// logger disables logging.
 //
-// It returns an error if it cannot connect, if an option is invalid, if TLS is configured for an amqp:// URL, or if a field
-// that Subscribe needs is missing; the error names the option or field.
+// It returns an error if it cannot connect, if an option is invalid, if TLS is configured for an amqp:// URL, or if a
+// field that Subscribe needs is missing; the error names the option or field.
 func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption) (*Subscriber, error) {
 	set, err := prefetch.Configure(settings{}, opts, SubscriberOption.apply)
 	if err != nil {
@@ -172,8 +172,9 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 	return preset.Wrap("amqp", s.newConsumer(ctx, topic).build(ctx))
 }
 
-// Ready returns nil if the server answers and every subscription is consuming. Use it in a readiness probe, with a deadline
-// in ctx. It returns an error while a subscription reconnects, after the last subscription has ended, and after Close.
+// Ready returns nil if the server answers and every subscription is consuming. Use it in a readiness probe, with a
+// deadline in ctx. It returns an error while a subscription reconnects, after the last subscription has ended, and
+// after Close.
 func (s *Subscriber) Ready(ctx context.Context) error {
 	if s.lifetime.Closed() {
 		return errClosed

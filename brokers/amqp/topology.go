@@ -231,8 +231,8 @@ func (t *topology) restoreRoute(ctx context.Context) error {
 	return nil
 }
 
-// declareFanout returns a request that declares a topic's exchange. An existing exchange may have an alternate exchange,
-// which the server compares last.
+// declareFanout returns a request that declares a topic's exchange. An existing exchange may have an alternate
+// exchange, which the server compares last.
 func declareFanout(name string) func(*amqp.Channel) error {
 	return func(channel *amqp.Channel) error {
 		err := channel.ExchangeDeclare(name, amqp.ExchangeFanout, true, false, false, false, nil)

@@ -23,9 +23,9 @@ var (
 // sarama's buffers: if all partitions of a client are paused, it takes 100 ms to notice that one is resumed.
 const pauseAfter = 250 * time.Millisecond
 
-// assignment has this member's partitions during one session of the consumer group. sarama calls Setup, then ConsumeClaim
-// for each partition concurrently, then Cleanup, and then commits what is marked. With a cooperative strategy, partitions
-// also come and go in between, each time with a new ConsumeClaim.
+// assignment has this member's partitions during one session of the consumer group. sarama calls Setup, then
+// ConsumeClaim for each partition concurrently, then Cleanup, and then commits what is marked. With a cooperative
+// strategy, partitions also come and go in between, each time with a new ConsumeClaim.
 type assignment struct {
 	*consumer
 	subscribed context.Context // ends with the Subscribe
@@ -204,8 +204,8 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 	return nil
 }
 
-// release waits for the partition's running handlers. They keep their contexts for a third of that time, because the group
-// gives the partition to no other member meanwhile, unless it has already removed this member.
+// release waits for the partition's running handlers. They keep their contexts for a third of that time, because the
+// group gives the partition to no other member meanwhile, unless it has already removed this member.
 func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.Source, partition int32) {
 	why := errRevoked
 	grace := a.handlerTimeout() / 3
@@ -266,9 +266,9 @@ func (a *assignment) feed(
 	}
 }
 
-// begin lets a group without a valid offset begin with the next record, and returns the offset of that. sarama begins with
-// one that may be older, and does not tell which it is. The offset is committed before a record is delivered. Without
-// that, the next owner of the partition would start at a newer one, and skip records that nobody has acked.
+// begin lets a group without a valid offset begin with the next record, and returns the offset of that. sarama begins
+// with one that may be older, and does not tell which it is. The offset is committed before a record is delivered.
+// Without that, the next owner of the partition would start at a newer one, and skip records that nobody has acked.
 func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (first int64) {
 	first = claim.HighWaterMarkOffset()
 	a.setOffset(session, claim.Partition(), first)
@@ -310,8 +310,8 @@ func (a *assignment) confirm(partition int32, offset int64) error {
 	return nil
 }
 
-// waitForRoom offers an entry until it is added, and returns false if the session ends before. If it takes long, the partition is
-// paused meanwhile.
+// waitForRoom offers an entry until it is added, and returns false if the session ends before. If it takes long, the
+// partition is paused meanwhile.
 func (a *assignment) waitForRoom(
 	src *prefetch.Source, entry *prefetch.Entry, ended <-chan struct{}, partition int32,
 ) bool {

@@ -4,8 +4,8 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// isBatchRefusal reports whether Kafka has refused a whole batch for its size, or for one of its records. Kafka has then
-// stored none of the records. Unlike Java's producer, sarama does not split such a batch.
+// isBatchRefusal reports whether Kafka has refused a whole batch for its size, or for one of its records. Kafka has
+// then stored none of the records. Unlike Java's producer, sarama does not split such a batch.
 func isBatchRefusal(err error) bool {
 	return isAny(err, sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge, sarama.ErrInvalidRecord)
 }

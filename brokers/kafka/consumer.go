@@ -32,8 +32,8 @@ type consumer struct {
 	lastStamp  topicStamp            // of the previous session; belongs to the goroutine of run
 }
 
-// minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered records
-// in seconds. It is also how far a partition gets beyond a record that is never finished.
+// minDistance is the smallest [prefetch.Options].Distance, whatever the prefetch. An inbox skips that many redelivered
+// records in seconds. It is also how far a partition gets beyond a record that is never finished.
 const minDistance = 1 << 14
 
 func (s *Subscriber) newConsumer(ctx context.Context, topic string, fields watermill.LogFields) *consumer {
@@ -66,8 +66,8 @@ func (c *consumer) run(ctx context.Context, client sarama.Client) {
 	}
 }
 
-// connect returns a new client, or nil if that fails or the Subscribe ends before. sarama takes minutes to give up a host that
-// has vanished, so connect does not wait for it once the Subscribe has ended.
+// connect returns a new client, or nil if that fails or the Subscribe ends before. sarama takes minutes to give up a
+// host that has vanished, so connect does not wait for it once the Subscribe has ended.
 func (c *consumer) connect(ctx context.Context) sarama.Client {
 	connected := make(chan sarama.Client)
 
@@ -151,9 +151,9 @@ func (c *consumer) runSession(ctx context.Context, client sarama.Client, group s
 	return group.Consume(sessionCtx, []string{c.topic}, revocationWatcher{handler, c.logClientError})
 }
 
-// handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time that
-// the group waits for this member, and that members which are joining wait for the group's answer. The rest is for noticing
-// the rebalance and committing offsets.
+// handlerTimeout is how long running handlers have when a partition is revoked or the Subscribe ends: half of the time
+// that the group waits for this member, and that members which are joining wait for the group's answer. The rest is for
+// noticing the rebalance and committing offsets.
 func (c *consumer) handlerTimeout() time.Duration {
 	config := c.config.OverwriteSaramaConfig
 

@@ -41,7 +41,8 @@
 // As with Watermill's subscriber, a new group starts at the newest offset and skips earlier records. The same happens
 // if the topic has already deleted the record at a group's offset. To prevent this, set Consumer.Offsets.Initial to
 // OffsetOldest in the sarama configuration. The subscriber commits the starting offset immediately, so a crash before
-// the first ack loses no records. It logs an error if the group's offset is out of range, with the number of skipped offsets.
+// the first ack loses no records. It logs an error if the group's offset is out of range, with the number of skipped
+// offsets.
 //
 // Records of open or aborted transactions are not delivered, regardless of the sarama configuration, unless you pass
 // [WithReadUncommitted]. Watermill's subscriber needs Consumer.IsolationLevel = ReadCommitted for that.
@@ -72,8 +73,8 @@
 //
 // # Outages
 //
-// A subscription logs an error when it loses its group, and then once a minute until it is back. Failed requests are logged
-// once a minute for each of Kafka's error codes. The debug level shows every attempt.
+// A subscription logs an error when it loses its group, and then once a minute until it is back. Failed requests are
+// logged once a minute for each of Kafka's error codes. The debug level shows every attempt.
 //
 // # Shutdown
 //

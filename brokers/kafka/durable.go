@@ -13,8 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
-// partitionCheckInterval is how often a preset subscriber refreshes its metadata, and how often the group's leader looks for
-// new partitions in it. A new partition is assigned within two intervals.
+// partitionCheckInterval is how often a preset subscriber refreshes its metadata, and how often the group's leader
+// looks for new partitions in it. A new partition is assigned within two intervals.
 const partitionCheckInterval = 10 * time.Second
 
 // NewDurableSubscriber returns a subscriber that needs no further configuration. url lists the brokers, as
@@ -23,8 +23,8 @@ const partitionCheckInterval = 10 * time.Second
 //
 // The consumer name is the consumer group. A new group starts at the oldest record, and only committed records are
 // delivered. Subscribe connects, and creates a missing topic with the cluster's default partition count and replication
-// factor. If the topic exists, the user needs only the Read permission on the topic and the group. A second subscription to
-// a topic is an error, because the two would split the records.
+// factor. If the topic exists, the user needs only the Read permission on the topic and the group. A second
+// subscription to a topic is an error, because the two would split the records.
 //
 // New partitions are read within half a minute. A topic that is deleted after Subscribe is not created again.
 //

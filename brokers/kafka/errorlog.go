@@ -25,8 +25,8 @@ func (k *errorKinds) due(err error, now time.Time) bool {
 	return k.limit.Due(code, now)
 }
 
-// logClientError logs an error after which the subscription continues. Repetitions get the debug level, and so do commits
-// that Kafka refuses during a rebalance: at worst, their records are delivered again.
+// logClientError logs an error after which the subscription continues. Repetitions get the debug level, and so do
+// commits that Kafka refuses during a rebalance: at worst, their records are delivered again.
 func (c *consumer) logClientError(err error) {
 	if forGood(err) {
 		c.refusal.Store(&err)

@@ -14,9 +14,10 @@ const minHandshakeTimeout = 10 * time.Second
 // handshakeGuard keeps a client from waiting for a frozen broker again and again.
 //
 // A frozen broker accepts connections and never answers. sarama waits for Net.ReadTimeout three times on each new
-// connection, and opens a new connection for each retry, which adds up to minutes. That timeout cannot be short, because
-// joining a group takes as long as the slowest member. But a healthy broker answers the first request of a connection at
-// once. So the guard closes a connection without a first answer, and then fails dials to that broker for as long again.
+// connection, and opens a new connection for each retry, which adds up to minutes. That timeout cannot be short,
+// because joining a group takes as long as the slowest member. But a healthy broker answers the first request of a
+// connection at once. So the guard closes a connection without a first answer, and then fails dials to that broker for
+// as long again.
 type handshakeGuard struct {
 	dial    func(network, addr string) (net.Conn, error)
 	timeout time.Duration

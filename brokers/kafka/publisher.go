@@ -29,14 +29,16 @@ type Publisher struct {
 var _ message.Publisher = (*Publisher)(nil)
 
 // NewDurablePublisher connects to the brokers in url and returns the publisher that matches [NewDurableSubscriber]. It
-// sends records in Watermill's format, and reconnects by itself. It creates a topic that is missing at the first Publish;
-// if the topic is deleted later, Publish fails. If the topic exists, the user needs only the Write permission on it.
+// sends records in Watermill's format, and reconnects by itself. It creates a topic that is missing at the first
+// Publish; if the topic is deleted later, Publish fails. If the topic exists, the user needs only the Write permission
+// on it.
 //
-// The record's key is the message's metadata [MetadataRecordKey] or, without that, its key from [WithOrderingKey]. Records
-// with the same key go to one partition, and so stay in order. Records without a key go to random partitions.
+// The record's key is the message's metadata [MetadataRecordKey] or, without that, its key from [WithOrderingKey].
+// Records with the same key go to one partition, and so stay in order. Records without a key go to random partitions.
 //
-// Like Watermill's publisher, it hashes keys with FNV-1a. Java's producers use murmur2, and choose other partitions for the
-// same keys. To share keys with them, set Producer.Partitioner to sarama.NewMurmur2Partitioner with [WithClientConfig].
+// Like Watermill's publisher, it hashes keys with FNV-1a. Java's producers use murmur2, and choose other partitions for
+// the same keys. To share keys with them, set Producer.Partitioner to sarama.NewMurmur2Partitioner with
+// [WithClientConfig].
 func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 	set, err := prefetch.Configure(settings{}, opts, ClientOption.apply)
 	if err != nil {
@@ -106,7 +108,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// ensureTopic sends no request for a topic in the client's cache. Other lookup errors are left to the producer, which retries them.
+// ensureTopic sends no request for a topic in the client's cache. Other lookup errors are left to the producer, which
+// retries them.
 func (p *Publisher) ensureTopic(topic string) error {
 	_, err := p.client.Partitions(topic)
 	_, existed := p.existed.Load(topic)

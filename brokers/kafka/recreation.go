@@ -13,12 +13,12 @@ import (
 
 var errRecreated = errors.New("kafka: the topic was deleted and created again")
 
-// topicStamp identifies one incarnation of a topic, as "cluster id/topic name#topic id". It is empty if the topic does not
-// exist or has no id, as before Kafka 2.8.
+// topicStamp identifies one incarnation of a topic, as "cluster id/topic name#topic id". It is empty if the topic does
+// not exist or has no id, as before Kafka 2.8.
 //
-// sarama fetches by topic name. If a topic is recreated, it continues at its old offset, skips the new records below it,
-// and commits. So every commit carries the stamp as its metadata, and whichever member gets the partition next can tell
-// that the offset is wrong, even after a crash.
+// sarama fetches by topic name. If a topic is recreated, it continues at its old offset, skips the new records below
+// it, and commits. So every commit carries the stamp as its metadata, and whichever member gets the partition next can
+// tell that the offset is wrong, even after a crash.
 type topicStamp string
 
 // replaces reports whether committed belongs to another incarnation of this topic. Offsets that a mirroring tool has
@@ -39,9 +39,10 @@ func newStamp(clusterID *string, topic *sarama.TopicMetadata) topicStamp {
 
 func (s topicStamp) valid() bool { return strings.Contains(string(s), "#") }
 
-// rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's offsets
-// with the topic, so partitions without an offset are rewound too if the previous session had another stamp. It returns
-// errRecreated if there were any, because a claim that has already started keeps its position until the session ends.
+// rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's
+// offsets with the topic, so partitions without an offset are rewound too if the previous session had another stamp. It
+// returns errRecreated if there were any, because a claim that has already started keeps its position until the session
+// ends.
 func (a *assignment) rewindRecreated(session sarama.ConsumerGroupSession, offsets groupOffsets, partitions ...int32) error {
 	var rewound []int32
 

@@ -13,8 +13,8 @@ import (
 
 var errSplitKey = errors.New("kafka: one ordering key arrived on two partitions")
 
-// keyPartitions remembers the partitions of recent ordering keys, in 64 kB. A key replaces any other key in its slot, which
-// can only delay a detection. It is safe for concurrent use.
+// keyPartitions remembers the partitions of recent ordering keys, in 64 kB. A key replaces any other key in its slot,
+// which can only delay a detection. It is safe for concurrent use.
 type keyPartitions struct {
 	mu    sync.Mutex
 	found bool

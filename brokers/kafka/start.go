@@ -61,8 +61,8 @@ func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
 }
 
 // start handles a claim for which the group has no offset, or an offset that is out of range. sarama then starts at
-// Consumer.Offsets.Initial without a word, so start logs which records are skipped or repeated. It returns the first offset
-// to deliver.
+// Consumer.Offsets.Initial without a word, so start logs which records are skipped or repeated. It returns the first
+// offset to deliver.
 func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
 	partition := claim.Partition()
 	end := claim.HighWaterMarkOffset()

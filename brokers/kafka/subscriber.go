@@ -225,12 +225,12 @@ func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic s
 	return preset.Wrap("kafka", errors.Join(ensureTopic(ctx, client, topic), client.Close()))
 }
 
-// Ready returns nil if every subscription can read its partitions. Use it in a readiness probe, with a deadline in ctx. It
-// returns an error while a subscription cannot reach its group, while its topic is missing or forbidden, while one of its
-// partitions has no leader, after the last subscription has ended, and after Close. A rebalance is no error.
+// Ready returns nil if every subscription can read its partitions. Use it in a readiness probe, with a deadline in ctx.
+// It returns an error while a subscription cannot reach its group, while its topic is missing or forbidden, while one
+// of its partitions has no leader, after the last subscription has ended, and after Close. A rebalance is no error.
 //
-// Subscriptions check their topic every 5 s, and notice a frozen broker after Net.ReadTimeout. Before the first Subscribe,
-// Ready connects to a broker.
+// Subscriptions check their topic every 5 s, and notice a frozen broker after Net.ReadTimeout. Before the first
+// Subscribe, Ready connects to a broker.
 func (s *Subscriber) Ready(ctx context.Context) error {
 	if s.lifetime.Closed() {
 		return errClosed

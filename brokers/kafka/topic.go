@@ -21,7 +21,8 @@ var errDeleted = errors.New("the topic was deleted: create it again, or restart 
 
 func isUnknownTopic(err error) bool { return errors.Is(err, sarama.ErrUnknownTopicOrPartition) }
 
-// ensureTopic creates the topic if it is missing. Errors of single partitions are left to the consumer, which retries them.
+// ensureTopic creates the topic if it is missing. Errors of single partitions are left to the consumer, which retries
+// them.
 func ensureTopic(ctx context.Context, client sarama.Client, topic string) error {
 	switch _, err := client.Partitions(topic); {
 	case err == nil, errors.Is(err, sarama.ErrLeaderNotAvailable):

@@ -55,8 +55,8 @@ func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState
 	return state, nil
 }
 
-// watch reports the health of the subscription during a session. It ends the session when the topic has a new stamp, and
-// the next session rewinds the offsets.
+// watch reports the health of the subscription during a session. It ends the session when the topic has a new stamp,
+// and the next session rewinds the offsets.
 func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 	ctx := session.Context()
 

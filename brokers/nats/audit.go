@@ -38,8 +38,8 @@ func (c *consumer) newAudit() audit {
 	}
 }
 
-// review takes the server's latest reports, and why the subscription has refused the consumer's settings, if it has. stream
-// is nil if it cannot be looked up. review returns an error if no new message can arrive.
+// review takes the server's latest reports, and why the subscription has refused the consumer's settings, if it has.
+// stream is nil if it cannot be looked up. review returns an error if no new message can arrive.
 func (a *audit) review(stream *nats.StreamInfo, consumer *nats.ConsumerInfo, unfit error) error {
 	var text string
 

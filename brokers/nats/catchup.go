@@ -30,11 +30,12 @@ type link struct {
 	reconnects uint64
 }
 
-// catchUp keeps the order of ordering keys after a restart, a crash or a lost connection. The server sends new messages at
-// once, but unacked messages only after their NakDelay or AckWait. So the messages of a new link are withheld until all of the
-// consumer's unacked messages have arrived, and are then released in the order of the stream.
+// catchUp keeps the order of ordering keys after a restart, a crash or a lost connection. The server sends new messages
+// at once, but unacked messages only after their NakDelay or AckWait. So the messages of a new link are withheld until
+// all of the consumer's unacked messages have arrived, and are then released in the order of the stream.
 //
-// A delivery to another member of the queue group ends the catch-up: members share no order, and would wait for each other.
+// A delivery to another member of the queue group ends the catch-up: members share no order, and would wait for each
+// other.
 type catchUp struct {
 	link         link
 	stream, name string // of the server's consumer

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// The presets leave a server that has stopped answering after 15 to 20 s. The client's defaults take 4 to 6 minutes.
+	// The presets leave a server that has stopped answering after 15 to 20 s. The client's defaults take 4 to 6
+	// minutes.
 	pingInterval = 5 * time.Second
 	maxPingsOut  = 3
 	// writeTimeout limits a write to such a server. The write holds the client's lock, and so delays the pings.
@@ -141,7 +142,8 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 	})
 }
 
-// withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied request.
+// withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied
+// request.
 func withRefusal(conn *nats.Conn, err error) error {
 	if last := conn.LastError(); isTimeout(err) && errors.Is(last, nats.ErrPermissionViolation) && !isOptional(last) && !errors.Is(err, last) {
 		return fmt.Errorf("%w: %w", err, last)

@@ -12,7 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// signaturePrefix begins a signature at the end of a consumer's description. Consumers have no metadata before NATS 2.10.
+// signaturePrefix begins a signature at the end of a consumer's description. Consumers have no metadata before NATS
+// 2.10.
 const signaturePrefix = " active-instance="
 
 var (
@@ -23,7 +24,8 @@ var (
 	presetSubject = regexp.MustCompile(`\.[0-9A-Za-z]{22}\.(active|successor)$|\.\d{19}\.successor$`)
 )
 
-// hasGeneratedSubject reports whether the client or a preset has chosen the deliver subject, so that no set-up depends on it.
+// hasGeneratedSubject reports whether the client or a preset has chosen the deliver subject, so that no set-up depends
+// on it.
 func (s *Subscriber) hasGeneratedSubject(info *nats.ConsumerInfo) bool {
 	subject := info.Config.DeliverSubject
 	if presetSubject.MatchString(subject) {
@@ -64,9 +66,9 @@ type consumerReply struct {
 	config map[string]json.RawMessage // includes the settings that the client does not know
 }
 
-// recordHolder updates the consumer, after the caller has subscribed to the holder's subject. It returns errContested if the
-// consumer has changed since the report, or if its deliver subject cannot move. It returns errUpdateRefused if no later
-// attempt can succeed either.
+// recordHolder updates the consumer, after the caller has subscribed to the holder's subject. It returns errContested
+// if the consumer has changed since the report, or if its deliver subject cannot move. It returns errUpdateRefused if
+// no later attempt can succeed either.
 func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 	current, err := s.requestConsumer("$JS.API.CONSUMER.INFO."+report.Stream+"."+report.Name, nil)
 	if err != nil {
@@ -94,7 +96,8 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 		return classifyUpdateError(err)
 	}
 
-	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the stream.
+	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the
+	// stream.
 	if !updated.info.Created.Equal(current.info.Created) && ackFloorOf(&updated.info) < ackFloorOf(&current.info) {
 		return cmp.Or(s.js.DeleteConsumer(report.Stream, report.Name), errContested)
 	}
@@ -136,8 +139,8 @@ func classifyUpdateError(err error) error {
 // codeConsumerDoesNotExist is the server's answer to an update of a deleted consumer (JSConsumerDoesNotExist).
 const codeConsumerDoesNotExist nats.ErrorCode = 10149
 
-// requestConsumer sends a request of the JetStream API. Unlike the client, it does not wait for the answer to a request that the
-// user's permissions deny.
+// requestConsumer sends a request of the JetStream API. Unlike the client, it does not wait for the answer to a request
+// that the user's permissions deny.
 func (s *Subscriber) requestConsumer(subject string, request []byte) (*consumerReply, error) {
 	replies, err := s.conn.SubscribeSync(s.conn.NewInbox() + ".reply")
 	if err != nil {

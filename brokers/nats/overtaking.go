@@ -8,8 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// frontier finds out whether a gap in the numbers of a subscription's deliveries has skipped a new message. A change of the
-// consumer's leader can also leave a gap, but often loses only redeliveries of handled messages.
+// frontier finds out whether a gap in the numbers of a subscription's deliveries has skipped a new message. A change of
+// the consumer's leader can also leave a gap, but often loses only redeliveries of handled messages.
 type frontier struct {
 	sub    *nats.Subscription
 	newest uint64 // the highest stream sequence that sub has received
@@ -33,7 +33,8 @@ func (f *frontier) advance(sub *nats.Subscription, sequence uint64, afterGap boo
 	return overtakes
 }
 
-// warnOfOvertaking logs once per subscription. WithPrefetch(1) alone stays quiet, because it also serves to limit the load.
+// warnOfOvertaking logs once per subscription. WithPrefetch(1) alone stays quiet, because it also serves to limit the
+// load.
 func (c *consumer) warnOfOvertaking() {
 	if c.hasUserKey && !c.warnedOfOvertaking.Swap(true) {
 		bridge.LogError(c.logger, "nats-missed-deliveries",

@@ -10,9 +10,9 @@ import (
 // maxEarlyAcks limits position.early. Deliveries to other members, and redeliveries, leave gaps that never close.
 const maxEarlyAcks = 4096
 
-// position is a lower bound of a consumer's ack floor, from which a deleted consumer is recreated. It follows the server's
-// reports. Between two reports, it advances over this process's acks as long as they follow a report without pending
-// acks, and leave no gap in the consumer's delivery sequence.
+// position is a lower bound of a consumer's ack floor, from which a deleted consumer is recreated. It follows the
+// server's reports. Between two reports, it advances over this process's acks as long as they follow a report without
+// pending acks, and leave no gap in the consumer's delivery sequence.
 type position struct {
 	floor    uint64 // all of the consumer's messages up to this stream sequence are acked; 0 if none is known
 	reported uint64 // the floor in the last report
@@ -86,8 +86,8 @@ func (c *consumer) knownFloor() uint64 {
 	return c.position.floor
 }
 
-// resumeConfig returns the configuration of a consumer that continues where a deleted consumer stopped. Without proof that
-// the stream's sequences still mean the same messages, the consumer starts at the oldest message: the inbox skips
+// resumeConfig returns the configuration of a consumer that continues where a deleted consumer stopped. Without proof
+// that the stream's sequences still mean the same messages, the consumer starts at the oldest message: the inbox skips
 // duplicates, but cannot recover a skipped event. stream is nil if the old stream is gone or cannot be looked up.
 func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamInfo) nats.ConsumerConfig {
 	config := deleted.Config

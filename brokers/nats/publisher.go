@@ -26,9 +26,10 @@ type Publisher struct {
 
 var _ message.Publisher = (*Publisher)(nil)
 
-// NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber]. It sends messages in
-// Watermill's format, and reconnects without limit. If no stream stores a topic's first message, it creates a stream as the
-// subscriber does. It does not replace a stream that is deleted later, because that would prevent the stream's restore.
+// NewDurablePublisher connects to url and returns the publisher that matches [NewDurableSubscriber]. It sends messages
+// in Watermill's format, and reconnects without limit. If no stream stores a topic's first message, it creates a stream
+// as the subscriber does. It does not replace a stream that is deleted later, because that would prevent the stream's
+// restore.
 //
 // It does not set Nats-Msg-Id: the stream would silently drop a message that is published again on purpose, as from a
 // poison queue.
@@ -78,8 +79,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	return nil
 }
 
-// connection replaces a connection that the client has closed for good. The client does so after a protocol error, such as
-// a subject longer than the server's max_control_line.
+// connection replaces a connection that the client has closed for good. The client does so after a protocol error, such
+// as a subject longer than the server's max_control_line.
 func (p *Publisher) connection() (*nats.Conn, nats.JetStreamContext, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

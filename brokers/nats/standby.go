@@ -24,7 +24,8 @@ const (
 	silent              // the active instance is subscribed, but does not answer
 )
 
-// standby infers the state of the active instance from successive reports of the server. The zero value has seen no report.
+// standby infers the state of the active instance from successive reports of the server. The zero value has seen no
+// report.
 type standby struct {
 	last   *nats.ConsumerInfo
 	lastAt time.Time
@@ -64,8 +65,8 @@ func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 	return occupied
 }
 
-// isNeglected reports whether the server has redelivered messages between two reports, while its ack floor stood still. A
-// running active instance prevents that: it retries messages itself, and reports them as in progress.
+// isNeglected reports whether the server has redelivered messages between two reports, while its ack floor stood still.
+// A running active instance prevents that: it retries messages itself, and reports them as in progress.
 func isNeglected(before, after *nats.ConsumerInfo) bool {
 	redelivered := after.NumRedelivered > before.NumRedelivered ||
 		(after.Delivered.Stream == before.Delivered.Stream && after.Delivered.Consumer > before.Delivered.Consumer)

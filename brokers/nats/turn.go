@@ -10,12 +10,12 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/preset"
 )
 
-// pullPatience is how long a preset waits for a pull consumer whose messages nobody handles. The server normally deletes
-// such a consumer after 5 s.
+// pullPatience is how long a preset waits for a pull consumer whose messages nobody handles. The server normally
+// deletes such a consumer after 5 s.
 const pullPatience = 15 * time.Second
 
-// awaitTurn handles the consumers of Watermill that a preset cannot share: a pull consumer, and a push consumer without a
-// deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
+// awaitTurn handles the consumers of Watermill that a preset cannot share: a pull consumer, and a push consumer without
+// a deliver group. The preset waits for the other subscriber, and follows its position meanwhile. If Subscribe failed
 // instead, a rolling deployment would stall, or lose the position when the old version stops.
 //
 // It returns false if the preset should subscribe as usual.
@@ -55,8 +55,8 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 	return true, nil
 }
 
-// keepWaiting takes the next report of the consumer that the preset waits for. If the subscriber of a pull consumer is only
-// slow, ending the wait costs duplicates.
+// keepWaiting takes the next report of the consumer that the preset waits for. If the subscriber of a pull consumer is
+// only slow, ending the wait costs duplicates.
 func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) error {
 	if isPush(info) {
 		return w.resubscribe(info)
@@ -81,8 +81,8 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 	return err
 }
 
-// takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances. On
-// a common subject, each instance would receive every message.
+// takeTurn moves the consumer to a new deliver subject, which the server allows to only one of the waiting instances.
+// On a common subject, each instance would receive every message.
 func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
 	if !c.hasGeneratedSubject(info) {
 		return errUpdateRefused

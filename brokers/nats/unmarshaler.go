@@ -22,9 +22,9 @@ const MetadataCoordinates = "nats_coordinates"
 // topic if the topic contains a wildcard.
 const MetadataSubject = "nats_subject"
 
-// MetadataRedelivered is the metadata key that is "true" if JetStream has delivered the message before. [Subscriber] and
-// the unmarshalers set it. With inbox.WithStoreOnFailure, such a message is stored before it is handled, since it may have
-// crashed the process.
+// MetadataRedelivered is the metadata key that is "true" if JetStream has delivered the message before. [Subscriber]
+// and the unmarshalers set it. With inbox.WithStoreOnFailure, such a message is stored before it is handled, since it
+// may have crashed the process.
 const MetadataRedelivered = "nats_redelivered"
 
 // instructions are the beginnings of headers with which a publisher tells the stream what to do.

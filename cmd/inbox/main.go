@@ -1,5 +1,6 @@
-// Command inbox inspects and maintains the inbox of a Watermill service: it shows events and their history, edits, requeues and
-// discards dead letters, and deletes old events. `inbox help` lists its commands; the page [Command line] has examples.
+// Command inbox inspects and maintains the inbox of a Watermill service: it shows events and their history, edits,
+// requeues and discards dead letters, and deletes old events. `inbox help` lists its commands; the page [Command line]
+// has examples.
 //
 // [Command line]: https://github.com/watermill-inbox/inbox/blob/main/docs/command-line.md
 package main

@@ -12,7 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// alarmingStreak is the number of different events that must fail in a row before a missing circuit breaker is reported.
+// alarmingStreak is the number of different events that must fail in a row before a missing circuit breaker is
+// reported.
 const alarmingStreak = 20
 
 var errStreak = fmt.Errorf("%d different events have failed in a row", alarmingStreak)
@@ -62,7 +63,8 @@ func (s *Streak) NoteSuccess() {
 // maxOvertakable limits the failed events that a subscription remembers. A few events suffice for a warning.
 const maxOvertakable = 64
 
-// Overtaking detects a message that is handled before an earlier message that has failed. It is safe for concurrent use.
+// Overtaking detects a message that is handled before an earlier message that has failed. It is safe for concurrent
+// use.
 type Overtaking struct {
 	Off     atomic.Bool // set after the warning, or if the messages have ordering keys
 	waiting atomic.Bool // failed is not empty
@@ -86,8 +88,8 @@ func (o *Overtaking) NoteFailure(key identity.Key, arrived time.Time) {
 	}
 }
 
-// NoteEnd records that an event gets no further retry. direct says that it was committed straight from the broker. NoteEnd
-// warns if such an event has arrived after an event that still waits for its retry.
+// NoteEnd records that an event gets no further retry. direct says that it was committed straight from the broker.
+// NoteEnd warns if such an event has arrived after an event that still waits for its retry.
 func (o *Overtaking) NoteEnd(log *Log, ev identity.Event, key identity.Key, arrived time.Time, direct bool) {
 	if o.end(key, arrived, direct) {
 		log.WarnAt(Overtaken, ev, nil)

@@ -6,11 +6,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// minSequential is how many messages a broker must have delivered one at a time before it is taken for a sequential subscriber.
+// minSequential is how many messages a broker must have delivered one at a time before it is taken for a sequential
+// subscriber.
 const minSequential = 10
 
-// Overlap detects a handler that its broker calls one message at a time, and that stored messages make concurrent. It is safe for
-// concurrent use.
+// Overlap detects a handler that its broker calls one message at a time, and that stored messages make concurrent. It
+// is safe for concurrent use.
 type Overlap struct {
 	off atomic.Bool // set after the warning, or once the broker has delivered concurrently
 
@@ -18,8 +19,8 @@ type Overlap struct {
 	direct, running atomic.Int32
 }
 
-// Begin records the start of a call, and warns if it is the first that overlaps with another. direct says that the message comes
-// straight from the broker. The caller must call End.
+// Begin records the start of a call, and warns if it is the first that overlaps with another. direct says that the
+// message comes straight from the broker. The caller must call End.
 func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
 	if o.off.Load() {
 		return

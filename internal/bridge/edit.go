@@ -7,7 +7,8 @@ import (
 	"fmt"
 )
 
-// CheckEdit returns an error if an operator's edit of a payload looks like a mistake. The error does not quote the payload.
+// CheckEdit returns an error if an operator's edit of a payload looks like a mistake. The error does not quote the
+// payload.
 func CheckEdit(original, edited []byte) error {
 	if len(bytes.TrimSpace(edited)) == 0 {
 		return errors.New("the edited payload is empty")

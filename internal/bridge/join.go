@@ -75,9 +75,9 @@ func (b *Bypass) Borrow(ctx context.Context, size int, connect func(ctx context.
 	return b.BorrowFrom(ctx, size, nil, connect)
 }
 
-// BorrowFrom calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding the
-// whole pool. isExhausted reports whether all connections have stayed in use since its previous call. The caller calls
-// giveBack when it has returned the connection.
+// BorrowFrom calls connect, which takes a connection from a pool of the given size, and fails if handlers keep holding
+// the whole pool. isExhausted reports whether all connections have stayed in use since its previous call. The caller
+// calls giveBack when it has returned the connection.
 func (b *Bypass) BorrowFrom(
 	ctx context.Context, size int, isExhausted func() bool, connect func(ctx context.Context) error,
 ) (giveBack func(), err error) {

@@ -21,7 +21,8 @@ func ObservePublishers(pub message.Publisher, observe func(msg *message.Message,
 	pub.(*publish.Publisher).SetObserver(observe)
 }
 
-// DescribeDestination returns the topic and publisher of a message in Entry.Outputs, or "" if a handler returned the message.
+// DescribeDestination returns the topic and publisher of a message in Entry.Outputs, or "" if a handler returned the
+// message.
 func DescribeDestination(output *message.Message) string {
 	d, ok := publish.DestinationOf(output)
 	if !ok {

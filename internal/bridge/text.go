@@ -7,8 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// Escape replaces control, bidirectional and invisible characters and invalid UTF-8 with Go escape sequences. The result is one
-// line that cannot control a terminal or reorder the text around it. Unlike [Printable], Escape does not truncate.
+// Escape replaces control, bidirectional and invisible characters and invalid UTF-8 with Go escape sequences. The
+// result is one line that cannot control a terminal or reorder the text around it. Unlike [Printable], Escape does not
+// truncate.
 func Escape(text string) string { return escape(text, false) }
 
 // EscapeLines is like [Escape], but keeps tabs and the line endings LF and CRLF.

@@ -6,8 +6,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/advice"
 )
 
-// LogError logs the line that docs/warnings.md lists under name, with the fields for its name and link. The core has the text, so
-// that one test can compare all lines with the page.
+// LogError logs the line that docs/warnings.md lists under name, with the fields for its name and link. The core has
+// the text, so that one test can compare all lines with the page.
 func LogError(logger watermill.LoggerAdapter, name string, cause error, fields watermill.LogFields) {
 	advice.LogNamed(logger, name, cause, fields)
 }

@@ -169,8 +169,8 @@ func anyTimeOf(id string) (time.Time, bool) {
 // isNumber recognises an id that only resembles a ULID, such as a date followed by a counter.
 func isNumber(id string) bool { return strings.Trim(id, "0123456789") == "" }
 
-// A time is plausible from 2^40 to 2^42 milliseconds, November 2004 to May 2109. An id with any other time only looks like
-// a UUIDv7 or ULID.
+// A time is plausible from 2^40 to 2^42 milliseconds, November 2004 to May 2109. An id with any other time only looks
+// like a UUIDv7 or ULID.
 const (
 	firstMillisecond = 1 << 40
 	endMillisecond   = 1 << 42

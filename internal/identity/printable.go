@@ -38,8 +38,8 @@ func Usable(err error) (usable error) {
 
 var errNone = errors.New("none")
 
-// LastError returns the text of an error in a form that can be stored. A long text loses its middle, because the root cause of
-// a wrapped error comes last.
+// LastError returns the text of an error in a form that can be stored. A long text loses its middle, because the root
+// cause of a wrapped error comes last.
 func LastError(err error) string {
 	const tail = MaxLastError / 2
 
@@ -59,7 +59,8 @@ func LastError(err error) string {
 	return strings.ToValidUTF8(text[:MaxLastError-tail-len(ellipsis)]+ellipsis+text[len(text)-tail:], "")
 }
 
-// unescapeQuotes restores printable characters, so that a search finds a text whether or not its error has several lines.
+// unescapeQuotes restores printable characters, so that a search finds a text whether or not its error has several
+// lines.
 var unescapeQuotes = strings.NewReplacer(`\"`, `"`, `\\`, `\`)
 
 const ellipsis = "…"

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. If the driver
-// allows it, Autocommit first runs fn without a transaction, which saves the statements that begin, set up and commit. After any
-// failure it repeats fn in a transaction, and only that transaction's error counts.
+// Autocommit is [DB.Within] for periodic work whose statements can be repeated, and need not be committed together. If
+// the driver allows it, Autocommit first runs fn without a transaction, which saves the statements that begin, set up
+// and commit. After any failure it repeats fn in a transaction, and only that transaction's error counts.
 //
 // fn must use the context that it gets, and no query with arguments.
 func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
@@ -26,7 +26,8 @@ func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ct
 	return db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
 }
 
-// mayAutocommit is false without prepared statements, where only a transaction keeps a pooler from changing the server's connection.
+// mayAutocommit is false without prepared statements, where only a transaction keeps a pooler from changing the
+// server's connection.
 func (db *DB) mayAutocommit() bool {
 	driver := db.driver.Load()
 	failed := time.Unix(0, db.autocommitFailed.Load())
@@ -34,8 +35,8 @@ func (db *DB) mayAutocommit() bool {
 	return driver != nil && driver.Autocommits && !db.Settings.Unprepared && time.Since(failed) >= db.Timing.AutocommitPause
 }
 
-// withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have written an outdated
-// time, or its wait for a standby may have been cancelled.
+// withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have
+// written an outdated time, or its wait for a standby may have been cancelled.
 func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
 	return db.withConnection(ctx, func(conn Connection) error {
 		limited, cancel := context.WithTimeout(ctx, lockWait) // replaces the transaction's lock timeout
@@ -70,8 +71,8 @@ func (tx *Tx) execText(ctx context.Context, statement string, args []any) (sql.R
 		return tx.SQL.ExecContext(ctx, statement, args...)
 	}
 
-	// A driver may send an unnamed statement and its arguments in two requests, which a pooler may pass to different connections
-	// of the server. A pooler follows a named statement.
+	// A driver may send an unnamed statement and its arguments in two requests, which a pooler may pass to different
+	// connections of the server. A pooler follows a named statement.
 	stmt, err := tx.Conn.PrepareContext(ctx, statement)
 	if err != nil {
 		return nil, err

@@ -35,6 +35,7 @@ type LockInspector interface {
 
 // WaitLimiter is a dialect with one writer, in which every other write waits for a handler's transaction.
 type WaitLimiter interface {
-	// LimitWait shortens the connection's wait for the write lock until restore is called. It does nothing after an error.
+	// LimitWait shortens the connection's wait for the write lock until restore is called. It does nothing after an
+	// error.
 	LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration) (restore func())
 }

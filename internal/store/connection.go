@@ -25,8 +25,8 @@ var errNoTransaction = errors.New("cannot begin a transaction")
 // besides its transaction needs a second connection.
 var ErrPoolInUse = errors.New("all connections of the pool are in use, perhaps by handlers that do not use their transaction")
 
-// poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a connection
-// as in use while it waits for a silent server to accept it, but that is an outage.
+// poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a
+// connection as in use while it waits for a silent server to accept it, but that is an outage.
 func (db *DB) poolInUse() (size int, all bool) {
 	pool := db.Pool.Stats()
 
@@ -227,7 +227,8 @@ func (db *DB) isBackendLost(err error) bool {
 	return ok && proxied.IsBackendLost(err)
 }
 
-// withConnection calls fn with a connection outside any transaction. Its errors count as failures to begin a transaction.
+// withConnection calls fn with a connection outside any transaction. Its errors count as failures to begin a
+// transaction.
 func (db *DB) withConnection(ctx context.Context, fn func(conn Connection) error) error {
 	conn, err := db.connectForInbox(ctx)
 	if err == nil {

@@ -18,7 +18,8 @@ type DeprecatedStatements interface {
 	MarkExhausted(ctx context.Context, tx *Tx, key identity.Key, attempts int) error
 }
 
-// LimitClaimWait returns a ledger whose Claim and ClaimBatch fail with [ErrInFlight] after they have waited d for a lock.
+// LimitClaimWait returns a ledger whose Claim and ClaimBatch fail with [ErrInFlight] after they have waited d for a
+// lock.
 func LimitClaimWait(ledger Ledger, d time.Duration) Ledger { return limitedLedger{ledger, d} }
 
 type limitedLedger struct {
@@ -42,7 +43,8 @@ func limitClaim[T any](ctx context.Context, tx *Tx, l limitedLedger, claim func(
 		return err
 	})
 
-	// SQLite reports the timeout as a conflict, which would be retried. The caller recognises the other engines' errors.
+	// SQLite reports the timeout as a conflict, which would be retried. The caller recognises the other engines'
+	// errors.
 	if engine := tx.db.Engine; err != nil && engine.OneWriter() && engine.ClassifyError(err) == Conflict {
 		err = fmt.Errorf("%w: %w", ErrInFlight, err)
 	}

@@ -19,16 +19,16 @@ type Driver struct {
 	WaitsForServer bool
 	// ReportsResults means that the driver tells whether a result is open; see [Tx.IfIdle].
 	ReportsResults bool
-	// Autocommits means that [DB.Autocommit] may do without a transaction: each statement is then committed, and the end of
-	// its context ends a wait for a lock. MySQL's autocommit may be off, and nothing ends SQLite's wait.
+	// Autocommits means that [DB.Autocommit] may do without a transaction: each statement is then committed, and the
+	// end of its context ends a wait for a lock. MySQL's autocommit may be off, and nothing ends SQLite's wait.
 	Autocommits bool
-	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has a
-	// weakness if the linked version lacks something that the engine finds by reflection.
+	// Weakness says which guarantees are weaker with an unknown driver, and names the known drivers. A known driver has
+	// a weakness if the linked version lacks something that the engine finds by reflection.
 	Weakness string
 }
 
-// PackageOf returns the import path of the package that declares a value's type. Engines recognise drivers by it, so that the
-// module depends on no driver.
+// PackageOf returns the import path of the package that declares a value's type. Engines recognise drivers by it, so
+// that the module depends on no driver.
 func PackageOf(v any) string {
 	t := reflect.TypeOf(v)
 	if t == nil {
@@ -59,8 +59,8 @@ func (db *DB) unwrapConn(conn any) any {
 	return conn
 }
 
-// innerConn returns the connection that a wrapper wraps, or nil. database/sql has no interface for this, so wrappers have a
-// method by convention, or an exported or embedded field.
+// innerConn returns the connection that a wrapper wraps, or nil. database/sql has no interface for this, so wrappers
+// have a method by convention, or an exported or embedded field.
 func innerConn(wrapper any) driver.Conn {
 	switch w := wrapper.(type) {
 	case interface{ Unwrap() driver.Conn }:
@@ -131,8 +131,8 @@ func (db *DB) warnOfDriverVersion(weakness string) {
 	db.Settings.Advice.WarnAlways(advice.UnknownDriverVersion, errors.New(weakness), db.logFields())
 }
 
-// checkErrorCode warns once if the code of a server's error cannot be read. Only an error shows its type, so this check cannot be
-// part of detectDriver.
+// checkErrorCode warns once if the code of a server's error cannot be read. Only an error shows its type, so this check
+// cannot be part of detectDriver.
 func (db *DB) checkErrorCode(err error) {
 	FindCode(err, func(err error) uint64 {
 		if db.Engine.LacksCode(err) && !db.lacksCodes.Swap(true) {

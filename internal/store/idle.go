@@ -16,11 +16,12 @@ import (
 // statement that is sent while a result is open corrupts that result. The inbox knows its own results and those of
 // ib.DB(). But once user code has the sql.Tx itself, the transaction is "exposed", and only the driver can know.
 //
-// pgx tells whether a result is open. lib/pq does not notice the results of prepared statements, and go-sql-driver/mysql
-// notices a result only while a part of it is buffered. So the inbox leaves their exposed connections alone.
+// pgx tells whether a result is open. lib/pq does not notice the results of prepared statements, and
+// go-sql-driver/mysql notices a result only while a part of it is buffered. So the inbox leaves their exposed
+// connections alone.
 
-// IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for the
-// transaction's end after a driver.ErrBadConn.
+// IdleConn is a connection without an open result. It calls the driver directly, because database/sql would wait for
+// the transaction's end after a driver.ErrBadConn.
 type IdleConn struct {
 	Tx *Tx // the handler's transaction, for its description only
 
@@ -52,8 +53,8 @@ func (db *DB) isBusy(driverConn any) (busy, known bool) {
 	return false, false
 }
 
-// IfIdle calls fn with exclusive use of the connection, unless a result may be open. It reports whether it has called fn.
-// IfIdle is safe for concurrent use with the handler: isExposed is called while no statement can start.
+// IfIdle calls fn with exclusive use of the connection, unless a result may be open. It reports whether it has called
+// fn. IfIdle is safe for concurrent use with the handler: isExposed is called while no statement can start.
 func (tx *Tx) IfIdle(isExposed func() bool, fn func(conn IdleConn)) (called bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not idle
 		busy, known := tx.db.isBusy(driverConn)
@@ -104,7 +105,8 @@ func (tx *Tx) NeedsBackendID() bool {
 	return inspects && d.Known && !d.ReportsResults
 }
 
-// LearnBackendID prepares for [Tx.OnOtherConn], if [Tx.NeedsBackendID]. It costs one round trip in the life of a connection.
+// LearnBackendID prepares for [Tx.OnOtherConn], if [Tx.NeedsBackendID]. It costs one round trip in the life of a
+// connection.
 func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
 	backends := StateOf[backendIDs](tx.db)
 
@@ -116,8 +118,8 @@ func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
 	}
 }
 
-// OnOtherConn calls fn with another connection of the pool, from which fn can inspect the transaction's locks. ctx limits
-// the wait for that connection.
+// OnOtherConn calls fn with another connection of the pool, from which fn can inspect the transaction's locks. ctx
+// limits the wait for that connection.
 func (tx *Tx) OnOtherConn(ctx context.Context, fn func(conn IdleConn)) error {
 	conn, err := tx.db.connect(ctx)
 	if err != nil {

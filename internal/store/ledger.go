@@ -19,11 +19,11 @@ type Ledger interface {
 	OutputStatements
 	DeprecatedStatements
 
-	// Claim records the only event of a transaction as processed, and returns false if the event is already on record. If
-	// another open transaction has claimed the event, Claim waits for that transaction.
+	// Claim records the only event of a transaction as processed, and returns false if the event is already on record.
+	// If another open transaction has claimed the event, Claim waits for that transaction.
 	Claim(ctx context.Context, tx *Tx, event Event) (bool, error)
-	// ClaimBatch is Claim for a transaction with [Tx].Batch, and returns the keys of the new events. It waits only briefly,
-	// because the batch's other events wait too.
+	// ClaimBatch is Claim for a transaction with [Tx].Batch, and returns the keys of the new events. It waits only
+	// briefly, because the batch's other events wait too.
 	ClaimBatch(ctx context.Context, tx *Tx, events []Event) (Keys, error)
 	// ClaimLeased claims events whose messages are stored, and locks the messages. It returns the keys of the events
 	// that were unprocessed and whose tokens are still valid.
@@ -128,7 +128,8 @@ func (e *Event) SetShardKey(key ShardKey) {
 // id. 0 means unknown. Fingerprints are stored data: do not change how they are computed.
 type Fingerprint int32
 
-// castagnoli selects CRC-32C, which processors compute at many gigabytes per second. Deduplication does not depend on it.
+// castagnoli selects CRC-32C, which processors compute at many gigabytes per second. Deduplication does not depend on
+// it.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // FingerprintOf returns the fingerprint of a payload, which is never 0.

@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// LastLegacyVersion is the last version that the legacy format recorded. The current format began again at 1, and continues at 7.
+// LastLegacyVersion is the last version that the legacy format recorded. The current format began again at 1, and
+// continues at 7.
 const LastLegacyVersion = 6
 
 // IsLegacyVersion reports whether only the legacy format has recorded a version.
@@ -29,9 +30,9 @@ type LegacyRecords interface {
 // KeyChange has two keys of one event.
 type KeyChange struct{ Old, New identity.Key }
 
-// formerKeyEngine recognises events that a converted database holds under a former key, see [identity.FormerKeys]. Before such
-// an event is claimed or stored, its record is copied to the current key, which makes the delivery a duplicate. An unfinished
-// event stays in the queue under its former key. Events without former keys cost no statement.
+// formerKeyEngine recognises events that a converted database holds under a former key, see [identity.FormerKeys].
+// Before such an event is claimed or stored, its record is copied to the current key, which makes the delivery a
+// duplicate. An unfinished event stays in the queue under its former key. Events without former keys cost no statement.
 type formerKeyEngine struct {
 	Engine
 
@@ -88,7 +89,8 @@ func (e *formerKeyEngine) copyFormerRecords(ctx context.Context, tx *Tx, events 
 	return nil
 }
 
-// wasConverted fails while the tables still have the legacy format: a legacy process would not see a claim of the current key.
+// wasConverted fails while the tables still have the legacy format: a legacy process would not see a claim of the
+// current key.
 func (e *formerKeyEngine) wasConverted(ctx context.Context, tx *Tx) (bool, error) {
 	if known := e.converted.Load(); known != nil {
 		return *known, nil

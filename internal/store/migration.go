@@ -15,8 +15,8 @@ func LacksTables(err error) bool {
 	return errors.Is(err, ErrNotMigrated) && !errors.Is(err, ErrPending)
 }
 
-// AwaitMigration repeats check while it reports [ErrPending], and returns its last result. It returns ctx's error if ctx ends first.
-// Unlike an outage, this wait does not hold up the work that the old tables allow.
+// AwaitMigration repeats check while it reports [ErrPending], and returns its last result. It returns ctx's error if
+// ctx ends first. Unlike an outage, this wait does not hold up the work that the old tables allow.
 func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Context) error) error {
 	if err := o.migrating.Acquire(ctx, 1); err != nil {
 		return err

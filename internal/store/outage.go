@@ -217,7 +217,8 @@ func (o *Outages) mayLog() bool {
 	return due
 }
 
-// spaceProbeBytes is the size of the probe's message after a "disk full" error. A small row would fit into an existing page.
+// spaceProbeBytes is the size of the probe's message after a "disk full" error. A small row would fit into an existing
+// page.
 const spaceProbeBytes = 256 << 10
 
 // probeKind says how thorough a probe is.
@@ -242,7 +243,8 @@ func (o *Outages) probe(ctx context.Context, kind probeKind) error {
 			return nil
 		}
 
-		// After a restart or failover, every idle connection may be useless. Each try discards the connection that it used.
+		// After a restart or failover, every idle connection may be useless. Each try discards the connection that it
+		// used.
 		stale := errors.As(err, new(*Failure)) || o.db.Engine.ClassifyError(err) == Outage
 		if !stale || o.db.isBackendLost(err) || tries <= 0 || ctx.Err() != nil {
 			return err
@@ -284,8 +286,8 @@ func (o *Outages) CheckWritable(ctx context.Context) error {
 // errProbed ends a successful probe with a rollback.
 var errProbed = errors.New("the probe has succeeded")
 
-// tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With synchronous
-// replication it rolls back to a savepoint and commits, which waits for the standby.
+// tryWriting stores a made-up event and rolls it back, so it meets the obstacles that a real event would meet. With
+// synchronous replication it rolls back to a savepoint and commits, which waits for the standby.
 func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	err := o.db.inTx(ctx, Limits{Lock: time.Second}, func(tx *Tx) error {
 		if err := tx.Run(ctx, "SAVEPOINT inbox_probe"); err != nil {

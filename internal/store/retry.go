@@ -235,7 +235,8 @@ func (h *holdState) awaitRecovery(ctx context.Context) (recovered time.Time, err
 	return h.outages.awaitRecovery(ctx)
 }
 
-// awaitMigration follows an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the deadline of the hold.
+// awaitMigration follows an [ErrNotMigrated]. It returns nil if the tables have been migrated since, within the
+// deadline of the hold.
 func (h *holdState) awaitMigration(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithDeadline(ctx, h.deadline)
 	defer cancel()

@@ -46,7 +46,8 @@ var (
 	ErrResharded = errors.New("the shards have changed")
 )
 
-// topologyTTL is how long a list of shards is used. An outdated list is safe, because a replaced shard refuses all statements.
+// topologyTTL is how long a list of shards is used. An outdated list is safe, because a replaced shard refuses all
+// statements.
 const topologyTTL = time.Second
 
 // cluster keeps track of the shards of an inbox.
@@ -302,8 +303,8 @@ func (db *DB) pinnedShard(ctx context.Context, limits *Limits) (string, error) {
 // auditSample is the number of keys that each shard looks up in an audit, however many shards there are.
 const auditSample = 5000
 
-// FindOnSeveralShards returns the sorted keys of recently processed events that more than one shard has on record. Their deliveries
-// had different shard keys. A claim cannot notice that, because it reads only its own shard.
+// FindOnSeveralShards returns the sorted keys of recently processed events that more than one shard has on record.
+// Their deliveries had different shard keys. A claim cannot notice that, because it reads only its own shard.
 func (db *DB) FindOnSeveralShards(ctx context.Context) (doubled []identity.Key, err error) {
 	shards, err := db.Shards(ctx)
 	if err != nil || len(shards) < 2 {

@@ -282,10 +282,10 @@ func (tx *Tx) statementContext(ctx context.Context) context.Context {
 // server.
 const prepareTimeout = 10 * time.Second
 
-// prepare prepares the statements that run often, once for the pool; database/sql then prepares each on a connection when
-// it is first used there. Concurrent calls share one attempt, so that a burst of messages on a new pool does not prepare
-// everything once per message. If it fails, for example because there are no tables yet, the next call tries again, and
-// the statements run unprepared.
+// prepare prepares the statements that run often, once for the pool; database/sql then prepares each on a connection
+// when it is first used there. Concurrent calls share one attempt, so that a burst of messages on a new pool does not
+// prepare everything once per message. If it fails, for example because there are no tables yet, the next call tries
+// again, and the statements run unprepared.
 func (db *DB) prepare(ctx context.Context) {
 	if db.Settings.Unprepared || db.prepared.Load() != nil {
 		return
@@ -321,7 +321,8 @@ func (db *DB) prepareAlso(ctx context.Context, statement string) {
 	_ = db.addPrepared(ctx, before, statement)
 }
 
-// addPrepared prepares statements, and adds them to before, which may be nil. It does nothing if another call has replaced before.
+// addPrepared prepares statements, and adds them to before, which may be nil. It does nothing if another call has
+// replaced before.
 func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, statements ...string) error {
 	if db.prepared.Load() != before {
 		return nil
@@ -351,7 +352,8 @@ func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, sta
 		return nil
 	}
 
-	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must not.
+	// An inbox has no Close, and the pool would keep its statements for ever. Closing may block, which a cleanup must
+	// not.
 	runtime.AddCleanup(db, func(stmts map[string]*sql.Stmt) { go closeStatements(stmts) }, added)
 
 	return nil

@@ -19,8 +19,8 @@ type StepKeeper struct {
 	conn *sqlx.Conn
 }
 
-// StepKeeper returns a StepKeeper. If the caller is in a transaction, it has a connection of its own from now on, so that it need
-// not wait when there is something to keep.
+// StepKeeper returns a StepKeeper. If the caller is in a transaction, it has a connection of its own from now on, so
+// that it need not wait when there is something to keep.
 func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 	if !inTx {
 		return &StepKeeper{db: db}, nil
@@ -68,9 +68,10 @@ func (k *StepKeeper) Keep(ctx context.Context, event Event, step Step, unleased 
 	})
 }
 
-// KeepStep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event may have been
-// erased. A caller that may have outlived its lease sets unleased, so that KeepStep waits for a concurrent erasure. KeepStep also
-// waits for locks and for the end of an outage, so a caller that is in a transaction must limit ctx.
+// KeepStep keeps the result of a step, unless the event is finished: no attempt would read the result, and the event
+// may have been erased. A caller that may have outlived its lease sets unleased, so that KeepStep waits for a
+// concurrent erasure. KeepStep also waits for locks and for the end of an outage, so a caller that is in a transaction
+// must limit ctx.
 func (db *DB) KeepStep(ctx context.Context, event Event, step Step, unleased bool) error {
 	return db.Outages.For(event.ShardKey).Hold(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, keepTimeout)
@@ -90,11 +91,12 @@ func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, un
 	return tx.db.Ledger.KeepStep(ctx, tx, event.Key, step.Name, append([]byte{}, step.Result...)) // never NULL
 }
 
-// ErrStepTimeout means that work beside a handler's open transaction has exceeded Timing.Step or a timeout of the server.
+// ErrStepTimeout means that work beside a handler's open transaction has exceeded Timing.Step or a timeout of the
+// server.
 var ErrStepTimeout = errors.New("the second connection did not finish in time, and may be waiting for a lock of the handler's transaction")
 
-// limitStep runs work for a caller that is in a transaction. If the work waits for that transaction, directly or behind a third
-// session, no server sees the deadlock.
+// limitStep runs work for a caller that is in a transaction. If the work waits for that transaction, directly or behind
+// a third session, no server sees the deadlock.
 func (db *DB) limitStep(ctx context.Context, work func(ctx context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, db.Timing.Step)
 	defer cancel()
@@ -147,8 +149,9 @@ func (db *DB) ReadSteps(ctx context.Context, event Event) ([]Step, error) {
 	return queryEvent(ctx, db, event, func(tx *Tx) ([]Step, error) { return db.Ledger.Steps(ctx, tx, event.Key) })
 }
 
-// ReadStepsBeside is ReadSteps for a caller that is in a transaction, and needs a second connection as a [StepKeeper] does. In the
-// caller's transaction, MySQL would fix the snapshot before the step, or at SERIALIZABLE lock the gap that Keep has to fill.
+// ReadStepsBeside is ReadSteps for a caller that is in a transaction, and needs a second connection as a [StepKeeper]
+// does. In the caller's transaction, MySQL would fix the snapshot before the step, or at SERIALIZABLE lock the gap that
+// Keep has to fill.
 func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, err error) {
 	keeper, err := db.StepKeeper(ctx, true)
 	if err != nil {
@@ -166,9 +169,9 @@ func (db *DB) ReadStepsBeside(ctx context.Context, event Event) (kept []Step, er
 	return kept, err
 }
 
-// A link is a step whose result is another key under which data of the event is stored. Erasing a key follows its links. The
-// step's name has the prefix, the other key and the relation. These names are stored data, and earlier versions recognise a link
-// by the prefix alone.
+// A link is a step whose result is another key under which data of the event is stored. Erasing a key follows its
+// links. The step's name has the prefix, the other key and the relation. These names are stored data, and earlier
+// versions recognise a link by the prefix alone.
 //
 // The tab keeps the names apart from the printable names of handlers' steps.
 const linkPrefix = "\tsame event as "

@@ -32,8 +32,8 @@ type Tables struct {
 	Ledger Table
 }
 
-// The side tables and the indexes share a namespace. With the longest suffix, a name must fit into the 63 bytes to which
-// PostgreSQL truncates.
+// The side tables and the indexes share a namespace. With the longest suffix, a name must fit into the 63 bytes to
+// which PostgreSQL truncates.
 var (
 	sideTables = []string{"outputs", "payloads", "steps", "upkeep", "migrations"}
 	indexes    = []string{"unprocessed", "untimed", "due", "ordering", "turn", "requeued", "dead", "idle", "made"}
@@ -96,8 +96,8 @@ func (t Tables) In(schema string) Tables {
 	return t
 }
 
-// Fill replaces placeholders in a statement: {ledger} and {outputs} are quoted tables, {:ledger} and {:due} quoted names of
-// tables and indexes without the schema, and {schema} is the quoted schema.
+// Fill replaces placeholders in a statement: {ledger} and {outputs} are quoted tables, {:ledger} and {:due} quoted
+// names of tables and indexes without the schema, and {schema} is the quoted schema.
 func (t Tables) Fill(statement string) string {
 	names := []string{"{ledger}", t.Ledger.String(), "{:ledger}", Quote(t.Ledger.Name), "{schema}", Quote(t.Ledger.Schema)}
 	for _, suffix := range slices.Concat(suffixes, laterSuffixes) {

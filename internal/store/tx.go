@@ -42,15 +42,16 @@ type Tx struct {
 	// WantsSpare asks the claim to set a spare savepoint, if that costs no round trip. See [SpareKeeper].
 	WantsSpare bool
 
-	// Inline writes the arguments into a statement, so that the driver does not prepare it. It may be nil. A routed transaction
-	// still uses the statements of [Dialect.Prepared].
+	// Inline writes the arguments into a statement, so that the driver does not prepare it. It may be nil. A routed
+	// transaction still uses the statements of [Dialect.Prepared].
 	Inline func(statement string, args []any) (string, error)
 
 	// Replicated is set by statements that find events on record, if commits wait for a standby. See ConfirmRecord.
 	Replicated bool
 
 	// MayCommit is set by Commit and End. Until then, an engine may refuse a commit, because it comes from the handler.
-	// Only such an engine creates it. It is a separate allocation, so that a driver's commit hook does not keep the inbox alive.
+	// Only such an engine creates it. It is a separate allocation, so that a driver's commit hook does not keep the
+	// inbox alive.
 	MayCommit *atomic.Bool
 
 	db              *DB
@@ -87,8 +88,8 @@ type Guard interface {
 	IsEngaged() bool
 }
 
-// Replicator is an engine on which a commit can be visible before a synchronous standby has it: when the commit's wait for the
-// standby is cancelled, which the server reports as success, or when the server restarts during that wait.
+// Replicator is an engine on which a commit can be visible before a synchronous standby has it: when the commit's wait
+// for the standby is cancelled, which the server reports as success, or when the server restarts during that wait.
 type Replicator interface {
 	// TouchRecord makes the transaction's commit wait until the standby has an event's record and everything before it.
 	TouchRecord(ctx context.Context, tx *Tx, key identity.Key) error
@@ -149,8 +150,8 @@ func (tx *Tx) confirmCommit(ctx context.Context, start time.Time) (err error) {
 	return nil
 }
 
-// ConfirmRecord prepares the ack of an event that the transaction has found on record. If [Tx].Replicated is set, the record
-// may be missing on the standby, and the message must not be acked before this transaction is committed.
+// ConfirmRecord prepares the ack of an event that the transaction has found on record. If [Tx].Replicated is set, the
+// record may be missing on the standby, and the message must not be acked before this transaction is committed.
 func (tx *Tx) ConfirmRecord(ctx context.Context, key identity.Key) error {
 	if replicator, ok := tx.db.Engine.(Replicator); ok && tx.Replicated {
 		return replicator.TouchRecord(ctx, tx, key)
@@ -206,8 +207,8 @@ func (tx *Tx) end(err error) (lost bool) {
 	return lost
 }
 
-// Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next user
-// must not inherit them, so [Tx.End] closes a connection that has leftovers. It is safe for concurrent use.
+// Leftovers counts the locks and settings that a transaction may leave in its connection's session. The pool's next
+// user must not inherit them, so [Tx.End] closes a connection that has leftovers. It is safe for concurrent use.
 type Leftovers struct {
 	count           atomic.Int32
 	unlessCommitted atomic.Bool
@@ -267,7 +268,8 @@ const SpareName = "inbox_1"
 type SpareKeeper interface {
 	// CanKeepSpare reports, without a round trip, whether a release would succeed and RenewSpare could replace it.
 	CanKeepSpare(tx *Tx) bool
-	// RenewSpare returns one statement that ends the spare, keeps its writes, and sets a new savepoint of the same name.
+	// RenewSpare returns one statement that ends the spare, keeps its writes, and sets a new savepoint of the same
+	// name.
 	RenewSpare() string
 	// ReleaseSpare returns the statement that ends the spare, or "" if writes cost the same inside a savepoint.
 	ReleaseSpare() string
@@ -302,7 +304,8 @@ func (tx *Tx) TakeSpare() (exists, empty bool) {
 	return taken.exists, taken.emptyAt > 0 && taken.emptyAt == tx.sent.Load()
 }
 
-// SendOnConn calls send with the driver's connection and the SQL of a statement, for requests that database/sql cannot make.
+// SendOnConn calls send with the driver's connection and the SQL of a statement, for requests that database/sql cannot
+// make.
 func (tx *Tx) SendOnConn(statement string, send func(driverConn any, sql string) error) error {
 	tx.NoteStatement()
 

@@ -11,7 +11,8 @@ import (
 )
 
 // BlocksStatement reports whether a statement of the service waits for a lock of the transaction. The inbox's own
-// statements do not count, such as the claim of a duplicate: no handler waits for them. If in doubt, the result is false.
+// statements do not count, such as the claim of a duplicate: no handler waits for them. If in doubt, the result is
+// false.
 func (c IdleConn) BlocksStatement(ctx context.Context, minWait time.Duration) bool {
 	db := c.Tx.db
 
@@ -55,8 +56,9 @@ func InBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
-// connectForInbox is connect for the inbox's own statements. Their wait is no demand for a handler's connection if it is in the
-// background or ends soon by itself. Any other wait may be part of a deadlock, as when a handler calls Inbox.Stats.
+// connectForInbox is connect for the inbox's own statements. Their wait is no demand for a handler's connection if it
+// is in the background or ends soon by itself. Any other wait may be part of a deadlock, as when a handler calls
+// Inbox.Stats.
 func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
 	deadline, ends := ctx.Deadline()
 	ends = ends && time.Until(deadline) <= db.Timing.Statement

@@ -84,8 +84,8 @@ func (s *subscription) complete(c completion) {
 	s.completions <- c
 }
 
-// backoff returns a pause that grows from WithBackoff's initial to its max: with the attempts or, if they do not count, with the
-// time for which handlers have been refused.
+// backoff returns a pause that grows from WithBackoff's initial to its max: with the attempts or, if they do not count,
+// with the time for which handlers have been refused.
 func (s *subscription) backoff(c completion) time.Duration {
 	if c.Outcome == queue.Postponed {
 		return jitter(min(max(s.settings.InitialBackoff, s.postponing.noteRefusal(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
@@ -107,14 +107,16 @@ func (s Settings) backoffAfter(earlier int) time.Duration {
 // jitter makes half of a pause random ("equal jitter", https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 
-// postponing is how long attempts have been failing for reasons that are not the fault of their messages, as while a circuit breaker is open.
+// postponing is how long attempts have been failing for reasons that are not the fault of their messages, as while a
+// circuit breaker is open.
 type postponing struct {
 	mu    sync.Mutex
 	since time.Time // the first refusal after a success, or after a long time without any; zero: there is none
 	last  time.Time
 }
 
-// noteRefusal records a refusal, and returns the time since the first refusal. longest is the longest pause between two attempts.
+// noteRefusal records a refusal, and returns the time since the first refusal. longest is the longest pause between two
+// attempts.
 func (r *postponing) noteRefusal(longest time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,8 +139,8 @@ func (r *postponing) noteSuccess() {
 	r.since = time.Time{}
 }
 
-// completeAll writes completions until there are no more, together with those that are waiting. If a message occurs twice,
-// because its lease was lost and it was leased again, the second one starts the next batch.
+// completeAll writes completions until there are no more, together with those that are waiting. If a message occurs
+// twice, because its lease was lost and it was leased again, the second one starts the next batch.
 func (s *subscription) completeAll() {
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -324,7 +326,8 @@ var historyKinds = map[queue.Outcome]wire.Kind{
 	queue.Undeliverable: wire.Dead,
 }
 
-// pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See [queue.Arrival].DiesInTurn.
+// pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See
+// [queue.Arrival].DiesInTurn.
 func pendingRefusal(history []wire.Record) error {
 	if len(history) != 1 || history[0].Kind != wire.Refused {
 		return nil
@@ -333,8 +336,8 @@ func pendingRefusal(history []wire.Record) error {
 	return errors.New(history[0].Error)
 }
 
-// republish publishes the kept messages of a processed event, without its handler. Only returned messages need the router,
-// so the delivery is dispatched afterwards if the event has any.
+// republish publishes the kept messages of a processed event, without its handler. Only returned messages need the
+// router, so the delivery is dispatched afterwards if the event has any.
 func (s *subscription) republish(d *delivery) {
 	var (
 		outputs wire.Outputs

@@ -22,8 +22,8 @@ import (
 // suspect when its lease expires repeatedly, and suspects run alone. Only a message whose lease expired
 // while it ran alone becomes a dead letter for that. All processes read this state from the message's last error.
 
-// suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes, and
-// must not slow the consumer down.
+// suspectAfter is the number of expired leases in a row that makes a suspect. A single crash usually has other causes,
+// and must not slow the consumer down.
 const suspectAfter = 2
 
 // errSuspect is the last error of a suspect. Its text is stored data: do not change it.
@@ -46,7 +46,8 @@ func parseCrashRecord(lastError string) (r crashRecord) {
 	return r
 }
 
-// lastErrorOf returns the text to store for an error. A handler's error must not read as a crash record, whatever its text.
+// lastErrorOf returns the text to store for an error. A handler's error must not read as a crash record, whatever its
+// text.
 func lastErrorOf(err error) string {
 	text := identity.LastError(err)
 	if !errors.Is(err, errSuspect) && parseCrashRecord(text) != (crashRecord{}) {
@@ -56,8 +57,8 @@ func lastErrorOf(err error) string {
 	return text
 }
 
-// judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message whose last
-// allowed attempt died beside other messages gets an extra attempt.
+// judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message
+// whose last allowed attempt died beside other messages gets an extra attempt.
 func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted error) {
 	switch r := parseCrashRecord(l.LastError); {
 	case l.Processed: // only its outputs remain to be published
@@ -73,13 +74,14 @@ func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted erro
 	}
 }
 
-// isRedelivered reports whether the broker has delivered a message before, perhaps to a process that it crashed. Watermill's
-// AMQP subscriber and the modules in brokers/ set these keys.
+// isRedelivered reports whether the broker has delivered a message before, perhaps to a process that it crashed.
+// Watermill's AMQP subscriber and the modules in brokers/ set these keys.
 func isRedelivered(msg *message.Message) bool {
 	return msg.Metadata["_watermill_amqp_redelivered"] == "true" || msg.Metadata["nats_redelivered"] == "true"
 }
 
-// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other messages.
+// isolationPoll is how often an isolation checks its conditions. Polling keeps its cost out of the path of other
+// messages.
 const isolationPoll = 5 * time.Millisecond
 
 // isolation lets one suspect of an inbox run at a time, while no other handler starts.
@@ -153,8 +155,8 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 	return false
 }
 
-// isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would count
-// against them. The caller has set isolation.taken.
+// isolate runs messages one at a time. They wait at the front of the queue and not under leases, where a crash would
+// count against them. The caller has set isolation.taken.
 func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 	s.workers.isolation.exclusive.Store(true)
 	advice.CrashSuspects.Log(s.host.Logger, errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))

@@ -19,8 +19,9 @@ type answer struct {
 	Excused     bool  // the infrastructure has caused the error
 }
 
-// judgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes a dead
-// letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a batch together.
+// judgePublishing returns the outcome of a processed event whose outputs could not be published. An outage never makes
+// a dead letter, although it counts attempts. Nor does a single refusal after an outage: Kafka refuses all records of a
+// batch together.
 func judgePublishing(claim attempt.Claim, maxAttempts int, err error) queue.Outcome {
 	if errors.Is(err, publish.ErrRefused) && claim.Number() >= maxAttempts && (claim.Retries == 0 || claim.WasRefused) {
 		return queue.Undeliverable

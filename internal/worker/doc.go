@@ -1,7 +1,7 @@
-// Package worker retries messages from the database instead of from the broker. It receives messages from a broker, stores
-// them, and dispatches them to a router, with leases, retries and dead letters. The inbox presents it as a
-// [message.Subscriber]. With WithStoreOnFailure, as under Inbox.AddHandler, a message is dispatched first, and is stored
-// only if it fails.
+// Package worker retries messages from the database instead of from the broker. It receives messages from a broker,
+// stores them, and dispatches them to a router, with leases, retries and dead letters. The inbox presents it as a
+// [message.Subscriber]. With WithStoreOnFailure, as under Inbox.AddHandler, a message is dispatched first, and is
+// stored only if it fails.
 //
 // In one Subscribe, a message takes this path:
 //

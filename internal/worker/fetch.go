@@ -83,7 +83,8 @@ func (s *subscription) fetchAll(b *backlog) {
 	}
 }
 
-// fetchLimit leaves slots for the other shards, because a fetch from a shard that has just gone down takes long to fail.
+// fetchLimit leaves slots for the other shards, because a fetch from a shard that has just gone down takes long to
+// fail.
 func (s *subscription) fetchLimit() int {
 	if len(s.host.DB.KnownShards()) > 1 {
 		return min(maxFetch, (s.settings.Concurrency+1)/2)
@@ -140,7 +141,8 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 	return deliveries, nil
 }
 
-// admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns nil.
+// admit returns the delivery of a leased message. If the outcome is already known, it completes the message and returns
+// nil.
 func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 	stored, err := wire.DecodeStored(l.Data)
 
@@ -236,7 +238,8 @@ func (b *backlog) stopTimer() {
 	}
 }
 
-// backlogs has a backlog for each shard. Each has a goroutine that fetches, so a shard that is down holds up no other shard.
+// backlogs has a backlog for each shard. Each has a goroutine that fetches, so a shard that is down holds up no other
+// shard.
 type backlogs struct {
 	mu       sync.Mutex
 	list     []*backlog // replaced, never changed

@@ -32,8 +32,8 @@ func (s *subscription) ackStored(a queue.Arrival) {
 // ackUnstored acks the broker's message of a delivery that was dispatched without being stored first.
 func (s *subscription) ackUnstored(d *delivery) { s.ack(d.arrived, d.Event, d.State().Collides) }
 
-// ack acks a broker's message. If its event is on record with another payload, ack first reports the collision, and nacks a message
-// that should be kept and cannot be stored.
+// ack acks a broker's message. If its event is on record with another payload, ack first reports the collision, and
+// nacks a message that should be kept and cannot be stored.
 func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) {
 	if collides {
 		s.host.Hooks.Collision(msg.Context(), ev.Event)
@@ -46,8 +46,9 @@ func (s *subscription) ack(msg *message.Message, ev store.Event, collides bool) 
 	}
 }
 
-// keepCollision stores a dead letter whose id depends on the payload, so that its redeliveries are duplicates. The id decides
-// the key: do not change its form. The letter gets no poison copy, which would announce the first event as failed.
+// keepCollision stores a dead letter whose id depends on the payload, so that its redeliveries are duplicates. The id
+// decides the key: do not change its form. The letter gets no poison copy, which would announce the first event as
+// failed.
 func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error {
 	if err := s.sizeLimit.check(msg); err != nil {
 		return err
@@ -65,8 +66,8 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 	return s.linkCollision(ev, letter.Key)
 }
 
-// linkCollision lets an erasure of the event find its dead letter. The link is written second, because a concurrent erasure
-// would delete a link that leads nowhere yet. After a crash in between, the redelivery writes the link.
+// linkCollision lets an erasure of the event find its dead letter. The link is written second, because a concurrent
+// erasure would delete a link that leads nowhere yet. After a crash in between, the redelivery writes the link.
 func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error {
 	db := s.host.DB
 
@@ -118,9 +119,9 @@ func hasGeneratedID(ev identity.Event) bool {
 	return timed
 }
 
-// storeUnderRealID replaces a requeued dead letter whose real id can now be found, so that its copies are deduplicated. It
-// reports whether it has completed the delivery. After a crash between storing and completing, the next attempt stores a
-// duplicate, which is skipped.
+// storeUnderRealID replaces a requeued dead letter whose real id can now be found, so that its copies are deduplicated.
+// It reports whether it has completed the delivery. After a crash between storing and completing, the next attempt
+// stores a duplicate, which is skipped.
 func (s *subscription) storeUnderRealID(d *delivery) bool {
 	if !hasGeneratedID(d.Event.Event) || d.claim().Unpublished {
 		return false

@@ -10,8 +10,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// lanes divide work among shards. Each shard has a queue and, while that is not empty, a goroutine. So no batch spans shards, and
-// a shard that is down holds up only its own items. The items of a shard key stay in order, also through resharding.
+// lanes divide work among shards. Each shard has a queue and, while that is not empty, a goroutine. So no batch spans
+// shards, and a shard that is down holds up only its own items. The items of a shard key stay in order, also through
+// resharding.
 type lanes[T any] struct {
 	db      *store.DB
 	eventOf func(T) store.Event
@@ -85,7 +86,8 @@ func (l *lanes[T]) drain(shard *store.DB) {
 	}
 }
 
-// nextBatch records that a batch is finished, and takes the next batch from the queue. If there is none, the goroutine must end.
+// nextBatch records that a batch is finished, and takes the next batch from the queue. If there is none, the goroutine
+// must end.
 func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,7 +43,8 @@ func (t turn) precedes(next *ordering.Ticket) bool {
 	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
 }
 
-// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that is over.
+// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that is
+// over.
 func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous turn) {
 	const smallestSweep = 256
 
@@ -65,8 +66,8 @@ func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous tur
 	return previous
 }
 
-// takeInTurn takes a message that has just arrived (WithStoreOnFailure). It returns false if the caller has to store the message
-// now.
+// takeInTurn takes a message that has just arrived (WithStoreOnFailure). It returns false if the caller has to store
+// the message now.
 func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	a := s.identify(arrived)
 	if a.OrderingKey == 0 {
@@ -117,13 +118,15 @@ func nackInOrder(arrived *message.Message) {
 	}
 }
 
-// needsLookup reports whether the handler might start although the message's key is held. The middleware claims the event before
-// it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests its key.
+// needsLookup reports whether the handler might start although the message's key is held. The middleware claims the
+// event before it calls the handler, but InTx comes later, or never. A redelivered message is stored first, which tests
+// its key.
 func (s *subscription) needsLookup(a queue.Arrival) bool {
 	return !s.wrapped && !s.underMiddleware.Load() && !isRedelivered(a.Message)
 }
 
-// mayBeHeld looks an ordering key up. It returns true after an error: storing is always in order, and it handles outages.
+// mayBeHeld looks an ordering key up. It returns true after an error: storing is always in order, and it handles
+// outages.
 func (s *subscription) mayBeHeld(a queue.Arrival) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.Statement)
 	defer cancel()
@@ -163,8 +166,9 @@ func (s *subscription) storeHeld(d *delivery) {
 	}
 }
 
-// completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for the database:
-// otherwise the next message could find the key held by a finished message, and a busy key might never be handled directly again.
+// completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for
+// the database: otherwise the next message could find the key held by a finished message, and a busy key might never be
+// handled directly again.
 func (s *subscription) completeInTurn(c completion) {
 	s.complete(c)
 
@@ -189,8 +193,8 @@ const sequenceKey = "\x00sequence"
 var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
 	"must be the shard key, or begin with the shard key and a slash")
 
-// orderingKeyOf returns the ordering key of a message that has just arrived: that of WithOrderingKey or, with WithStoreOnFailure,
-// that of the broker's subscriber.
+// orderingKeyOf returns the ordering key of a message that has just arrived: that of WithOrderingKey or, with
+// WithStoreOnFailure, that of the broker's subscriber.
 func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardKey) (store.OrderingKey, error) {
 	var (
 		ticket = ticketOf(msg)
@@ -227,8 +231,8 @@ func staysOnShard(orderingKey string, shardKey store.ShardKey) bool {
 	return shardKey == nil || orderingKey == "" || strings.HasPrefix(orderingKey+"/", fmt.Sprint(shardKey)+"/")
 }
 
-// ticketOf returns the ticket of a broker's message. An in-memory Pub/Sub may pass on the context of another message, with that
-// message's ticket.
+// ticketOf returns the ticket of a broker's message. An in-memory Pub/Sub may pass on the context of another message,
+// with that message's ticket.
 func ticketOf(arrived *message.Message) *ordering.Ticket {
 	if ticket := ordering.FromContext(arrived.Context()); ticket.BelongsTo(arrived) {
 		return ticket
@@ -237,8 +241,9 @@ func ticketOf(arrived *message.Message) *ordering.Ticket {
 	return ordering.Unordered
 }
 
-// nameOrderingKey returns the printable ordering key of a message that is about to block it, since the table has only its hash.
-// It returns "" if the user's function no longer finds that key, for example because it needs the broker's context.
+// nameOrderingKey returns the printable ordering key of a message that is about to block it, since the table has only
+// its hash. It returns "" if the user's function no longer finds that key, for example because it needs the broker's
+// context.
 func (d *delivery) nameOrderingKey() (name string) {
 	s := d.sub
 	if d.original == nil {

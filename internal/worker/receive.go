@@ -151,8 +151,8 @@ func sizeOf(msg *message.Message) int {
 	return size
 }
 
-// keepInBroker waits before the broker gets an answer. It returns false early if the broker or the subscription wants the
-// message back.
+// keepInBroker waits before the broker gets an answer. It returns false early if the broker or the subscription wants
+// the message back.
 func (s *subscription) keepInBroker(arrived *message.Message, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):

@@ -13,19 +13,19 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Only its context connects a stored message to its attempt. If a decorator or a middleware replaces that context, the inbox's
-// middleware takes the message for a duplicate from the broker, and acks it because the event is in the queue. That ack must not
-// complete the event.
+// Only its context connects a stored message to its attempt. If a decorator or a middleware replaces that context, the
+// inbox's middleware takes the message for a duplicate from the broker, and acks it because the event is in the queue.
+// That ack must not complete the event.
 //
-// The middleware cannot tell such a stray message from a real duplicate, so it only reports what it has skipped. The report matters
-// only if the stored message is then acked although nothing has completed its event. After a real duplicate, that takes a handler
-// without a transaction, which is repeated.
+// The middleware cannot tell such a stray message from a real duplicate, so it only reports what it has skipped. The
+// report matters only if the stored message is then acked although nothing has completed its event. After a real
+// duplicate, that takes a handler without a transaction, which is repeated.
 
 var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has replaced the " +
 	"message's context; derive the new context from msg.Context()")
 
-// unanswered has the stored messages that await an ack or a nack, as a *delivery by *message.Message and by eventInTables. It covers
-// the process, because the middleware may belong to another inbox on the same tables.
+// unanswered has the stored messages that await an ack or a nack, as a *delivery by *message.Message and by
+// eventInTables. It covers the process, because the middleware may belong to another inbox on the same tables.
 var unanswered sync.Map
 
 // eventInTables finds the delivery if a decorator has replaced the whole message.
@@ -39,7 +39,8 @@ func eventIn(db *store.DB, key identity.Key) eventInTables {
 	return eventInTables{pool: db.Pool.DB, tables: db.Tables, key: key}
 }
 
-// NoteSkipped is called when the middleware acks msg without calling the handler, because the attempt's event is in the queue.
+// NoteSkipped is called when the middleware acks msg without calling the handler, because the attempt's event is in the
+// queue.
 func NoteSkipped(a *attempt.Attempt, msg *message.Message) {
 	if a.IsDispatched() {
 		return
@@ -67,7 +68,8 @@ func (d *delivery) stopWatchingForStray() {
 	}
 }
 
-// refuseStrayAck follows an ack. It reports whether the attempt has failed instead, because the middleware has skipped the handler.
+// refuseStrayAck follows an ack. It reports whether the attempt has failed instead, because the middleware has skipped
+// the handler.
 func (d *delivery) refuseStrayAck() bool {
 	if !d.skipped.Load() {
 		return false

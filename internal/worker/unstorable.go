@@ -41,8 +41,8 @@ func (l sizeLimit) check(msg *message.Message) error {
 
 type oversizeError struct{ error }
 
-// maxOversizePause limits the backoff of a message that is too large to store. The message keeps its place in the broker's
-// window meanwhile, and the heartbeat shows it for only a minute after each refusal.
+// maxOversizePause limits the backoff of a message that is too large to store. The message keeps its place in the
+// broker's window meanwhile, and the heartbeat shows it for only a minute after each refusal.
 const maxOversizePause = 30 * time.Second
 
 // unstorable counts the deliveries of messages that could not be stored, for which the database cannot count attempts.

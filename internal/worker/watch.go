@@ -14,9 +14,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// watch looks for consumers that are paused, and for due messages of all subscriptions that have nothing to do. One look for all
-// of them costs the database the same whether there are one or a hundred. While a look is slow, it rests like the fetches, see
-// cursor.
+// watch looks for consumers that are paused, and for due messages of all subscriptions that have nothing to do. One
+// look for all of them costs the database the same whether there are one or a hundred. While a look is slow, it rests
+// like the fetches, see cursor.
 func (w *Workers) watch(ctx context.Context) {
 	if db := w.host.DB; !db.IsSharded() {
 		w.watchShard(ctx, db)

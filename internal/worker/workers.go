@@ -58,8 +58,8 @@ func (w *Workers) register(s *subscriber, subscriptions int) error {
 	return nil
 }
 
-// release counts the end of a subscription, and forgets the subscriber with its last subscription: a router does not close the
-// subscriber of a handler that is stopped.
+// release counts the end of a subscription, and forgets the subscriber with its last subscription: a router does not
+// close the subscriber of a handler that is stopped.
 func (w *Workers) release(s *subscriber) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -70,7 +70,8 @@ func (w *Workers) release(s *subscriber) {
 	}
 }
 
-// Discard forgets a result of Subscriber that is not going to subscribe any more, without closing the broker's subscriber.
+// Discard forgets a result of Subscriber that is not going to subscribe any more, without closing the broker's
+// subscriber.
 func (w *Workers) Discard(sub message.Subscriber) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -104,8 +105,8 @@ func (w *Workers) areIdle() bool {
 	return true
 }
 
-// start adds a subscription, and reports whether another running subscription has the same queue. With the first subscription, the
-// watch begins.
+// start adds a subscription, and reports whether another running subscription has the same queue. With the first
+// subscription, the watch begins.
 func (w *Workers) start(s *subscription) (shared bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -32,8 +32,8 @@ type Delivery struct {
 	Retain func() bool
 }
 
-// BrokerMessage is a message as the client of its broker has it. Ack, Nack or Return tells the broker the outcome, once. These
-// methods may block.
+// BrokerMessage is a message as the client of its broker has it. Ack, Nack or Return tells the broker the outcome,
+// once. These methods may block.
 type BrokerMessage interface {
 	// Unmarshal is called each time that the message is dispatched.
 	Unmarshal() (*message.Message, error)
@@ -102,8 +102,8 @@ const (
 	finished
 )
 
-// unmarshal returns the message and, if it was not known before, its ordering key. A panic is an error like any other, so
-// that one message cannot end the process again and again.
+// unmarshal returns the message and, if it was not known before, its ordering key. A panic is an error like any other,
+// so that one message cannot end the process again and again.
 func (e *Entry) unmarshal() (msg *message.Message, key string, err error) {
 	defer func() {
 		if reason := recover(); reason != nil {

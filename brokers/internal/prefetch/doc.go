@@ -1,6 +1,6 @@
 // Package prefetch is the common part of the subscribers in brokers/kafka, brokers/amqp and brokers/nats. It keeps many
-// messages in flight, but only one for each ordering key, unless the inbox takes care of their order (see internal/ordering). It
-// loses none when a partition, a channel or the process goes away.
+// messages in flight, but only one for each ordering key, unless the inbox takes care of their order (see
+// internal/ordering). It loses none when a partition, a channel or the process goes away.
 //
 // A [Subscription] is one Subscribe. It has a [Source] for each group of deliveries that end together: those of one
 // assignment of a Kafka partition, of one AMQP channel, or of one NATS subscription. A message takes these steps:
@@ -25,6 +25,6 @@
 // them have ended.
 //
 // A source belongs to one assignment, channel or subscription of the broker, and is never reused for another. So an ack
-// that comes too late finds its source ended and does nothing, without comparing numbers or offsets. Only brokers/nats goes
-// on with its source when the server has lost a consumer, since what was delivered may not come again.
+// that comes too late finds its source ended and does nothing, without comparing numbers or offsets. Only brokers/nats
+// goes on with its source when the server has lost a consumer, since what was delivered may not come again.
 package prefetch

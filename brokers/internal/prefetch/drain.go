@@ -31,8 +31,8 @@ func (src *Source) stop() {
 	}
 }
 
-// Wait stops the source, and waits until no handler is running or the timeout is over. After grace, the contexts of running
-// handlers end, with the cause why.
+// Wait stops the source, and waits until no handler is running or the timeout is over. After grace, the contexts of
+// running handlers end, with the cause why.
 func (src *Source) Wait(why error, grace, timeout time.Duration) {
 	src.wait(why, grace, timeout, func() {})
 }
@@ -62,8 +62,8 @@ func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 
 // Drain ends the source, and returns how many messages still have a running handler.
 //
-// Messages are returned to the broker as soon as no handler has them; those with an ordering key only when no handler is
-// running any more, since it could be working on the same key. Drain waits for handlers like [Source.Wait]. What was
+// Messages are returned to the broker as soon as no handler has them; those with an ordering key only when no handler
+// is running any more, since it could be working on the same key. Drain waits for handlers like [Source.Wait]. What was
 // acked until then is acked to the broker, and the rest is returned. Later acks do nothing.
 //
 // If the broker still delivers to this source, what is returned may come back to it.

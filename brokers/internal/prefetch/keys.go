@@ -7,8 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
-// keys releases the entries of each ordering key for dispatch, in the order of arrival: one after another or, as far as the
-// inbox has those before (see package ordering), one behind another.
+// keys releases the entries of each ordering key for dispatch, in the order of arrival: one after another or, as far as
+// the inbox has those before (see package ordering), one behind another.
 type keys map[string]*keyQueue
 
 // keyQueue has the entries with one ordering key. An entry is out from its release until it is finished or waits again.
@@ -37,7 +37,8 @@ func (r *redelivery) stopTimer() {
 	}
 }
 
-// add adds an entry and reports whether it is released at once. An entry without a key waits for no other, and has no queue.
+// add adds an entry and reports whether it is released at once. An entry without a key waits for no other, and has no
+// queue.
 func (k keys) add(e *Entry) bool {
 	if e.key == "" {
 		return true
@@ -68,7 +69,8 @@ func (k keys) isAwaited(e *Entry) bool {
 	return q != nil && q.awaited != nil && e.delivery.Redelivered && e.delivery.ID == q.awaited.id
 }
 
-// releaseNext is called when the inbox has the message with this ticket. It returns the entry that this releases, if any.
+// releaseNext is called when the inbox has the message with this ticket. It returns the entry that this releases, if
+// any.
 func (k keys) releaseNext(key string, p *ordering.Ticket) *Entry {
 	q := k[key]
 	if q == nil || q.last != p {
@@ -106,8 +108,8 @@ func (k keys) remove(e *Entry) *Entry {
 	return k.advance(e.key, q)
 }
 
-// awaitRedelivery removes an entry, and has its key wait until the message comes again, or until stopAwaiting. It returns nil
-// for an entry without a key.
+// awaitRedelivery removes an entry, and has its key wait until the message comes again, or until stopAwaiting. It
+// returns nil for an entry without a key.
 func (k keys) awaitRedelivery(e *Entry) *redelivery {
 	q := k[e.key]
 	if q == nil {

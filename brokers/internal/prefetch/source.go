@@ -119,8 +119,8 @@ func (src *Source) Offer(e *Entry) bool {
 	return true
 }
 
-// IsAwaited reports whether an ordering key is waiting for this very message to come again. Others may have arrived in the
-// meantime, and must not hold it up.
+// IsAwaited reports whether an ordering key is waiting for this very message to come again. Others may have arrived in
+// the meantime, and must not hold it up.
 func (src *Source) IsAwaited(e *Entry) bool {
 	src.s.mu.Lock()
 	defer src.s.mu.Unlock()

@@ -2,12 +2,12 @@ package prefetch
 
 import "fmt"
 
-// failuresOfAStall is how often in a row a key must have failed before it counts as stalled, so that a single failure in a burst
-// causes no warning.
+// failuresOfAStall is how often in a row a key must have failed before it counts as stalled, so that a single failure
+// in a burst causes no warning.
 const failuresOfAStall = 3
 
-// noteFailure counts a failure of an entry's key. It returns an error the first time that the source's window is filled with the
-// messages of stalled keys, which keeps the messages of all other keys out.
+// noteFailure counts a failure of an entry's key. It returns an error the first time that the source's window is filled
+// with the messages of stalled keys, which keeps the messages of all other keys out.
 func (s *Subscription) noteFailure(e *Entry) error {
 	q := s.keys[e.key]
 	if q == nil {

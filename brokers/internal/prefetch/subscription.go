@@ -128,8 +128,8 @@ func (s *Subscription) dispatch() {
 	}
 }
 
-// setKey sets the ordering key of a message that could not be unmarshaled before. It returns false if the message has to
-// wait for others with that key.
+// setKey sets the ordering key of a message that could not be unmarshaled before. It returns false if the message has
+// to wait for others with that key.
 func (s *Subscription) setKey(e *Entry, msg *message.Message, key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

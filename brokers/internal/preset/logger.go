@@ -35,7 +35,8 @@ func (l quietLogger) With(fields watermill.LogFields) watermill.LoggerAdapter {
 	return quietLogger{LoggerAdapter: l.LoggerAdapter.With(fields), notices: l.notices.With(fields)}
 }
 
-// LogLimit allows one line a minute for each kind of error. The zero value is ready to use, and safe for concurrent use.
+// LogLimit allows one line a minute for each kind of error. The zero value is ready to use, and safe for concurrent
+// use.
 type LogLimit struct {
 	mu     sync.Mutex
 	logged map[any]time.Time // by kind

@@ -62,8 +62,8 @@ func (c *Consumer) SubscribeOnce(ctx context.Context, topic string, subscribe Su
 	return messages, nil
 }
 
-// Subscribe calls start, and tells the inbox's heartbeats to ask ready about the subscription. consumer is nil unless the
-// subscriber is a preset, which subscribes with [Consumer.SubscribeOnce].
+// Subscribe calls start, and tells the inbox's heartbeats to ask ready about the subscription. consumer is nil unless
+// the subscriber is a preset, which subscribes with [Consumer.SubscribeOnce].
 func Subscribe(
 	ctx context.Context, topic string, consumer *Consumer, ready func(context.Context) error, start SubscribeFunc,
 ) (<-chan *message.Message, error) {

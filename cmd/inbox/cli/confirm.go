@@ -12,7 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// confirmPurge asks on a terminal, and warns elsewhere, before a purge deletes records that still protect against redeliveries.
+// confirmPurge asks on a terminal, and warns elsewhere, before a purge deletes records that still protect against
+// redeliveries.
 func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Duration) error {
 	stats, err := ib.Stats(ctx)
 	if err != nil {

@@ -37,7 +37,8 @@ var (
 
 func (d decision) noMatch() error { return answerNo("no %s matches%s", d.noun, d.hint) }
 
-// apply returns the number of events that a decision has changed. Only decisions that give events up record their author.
+// apply returns the number of events that a decision has changed. Only decisions that give events up record their
+// author.
 func (a *app) apply(ctx context.Context, ib *inbox.Inbox, d decision, events []inbox.Entry) (int64, error) {
 	if d.kind == "" {
 		return ib.Requeue(ctx, keysOf(events)...)
@@ -257,7 +258,8 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 	return a.printDone(d, done)
 }
 
-// inBatches passes on at most total events. It skips dead letters after newest, which were not counted or have failed again.
+// inBatches passes on at most total events. It skips dead letters after newest, which were not counted or have failed
+// again.
 func inBatches(events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error) error {
 	const batchSize = 200
 

@@ -17,7 +17,8 @@ var (
 	mysqlScheme  = regexp.MustCompile(`^mysql://(.*@(tcp|unix)\()`) // before a DSN in the driver's syntax
 )
 
-// normalizeDSN converts a DSN from a service's configuration, an env file or a migration tool to a form that connectTo recognises.
+// normalizeDSN converts a DSN from a service's configuration, an env file or a migration tool to a form that connectTo
+// recognises.
 func normalizeDSN(dsn string) string {
 	dsn = trimPasted(dsn)
 
@@ -35,13 +36,15 @@ func normalizeDSN(dsn string) string {
 	return mysqlScheme.ReplaceAllString(dsn, "$1")
 }
 
-// clientParameter matches settings of other PostgreSQL clients and tools that pgx would send to the server, which refuses
-// them. Settings that select the server or secure the connection are not listed, because ignoring them would be unsafe.
+// clientParameter matches settings of other PostgreSQL clients and tools that pgx would send to the server, which
+// refuses them. Settings that select the server or secure the connection are not listed, because ignoring them would be
+// unsafe.
 var clientParameter = regexp.MustCompile(
 	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|keepalives\w*|` +
 		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
 
-// withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another PostgreSQL client.
+// withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another
+// PostgreSQL client.
 func withoutClientParameters(dsn string) string {
 	config, err := pgx.ParseConfig(dsn)
 	if err != nil {

@@ -190,7 +190,8 @@ func isText(payload []byte) bool {
 	return utf8.Valid(payload) && !bytes.ContainsFunc(payload, func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\r\n", r) })
 }
 
-// editInteractively opens a payload in the user's editor, and passes the result to save. It keeps the draft if save refuses it.
+// editInteractively opens a payload in the user's editor, and passes the result to save. It keeps the draft if save
+// refuses it.
 func (a *app) editInteractively(payload []byte, save func(edited []byte) error) error {
 	if !isText(payload) {
 		return answerNo("the payload is binary, and a text editor could corrupt it: use --file")

@@ -41,8 +41,8 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 	c.Flags().Var((*durationFlag)(&f.newerThan), "newer-than", "only events that have been dead for less than this")
 }
 
-// refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty filter would
-// match everything.
+// refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty
+// filter would match everything.
 func refuseEmpty(c *cobra.Command) error {
 	for _, name := range []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"} {
 		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
@@ -95,8 +95,8 @@ func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.
 	}
 }
 
-// candidates iterates over the events that may match, oldest first. A search and the listing of blocking dead letters have another
-// order, so they are read to their end first.
+// candidates iterates over the events that may match, oldest first. A search and the listing of blocking dead letters
+// have another order, so they are read to their end first.
 func (f *filter) candidates(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbox.Entry, error] {
 	var (
 		listing = ib.Entries(ctx, inbox.Filter{State: f.states[0], Blocking: f.blocking, Brief: true})
@@ -131,8 +131,8 @@ func (f *filter) candidates(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbo
 	}
 }
 
-// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default, because
-// scripts delete what it selects.
+// warnOfOtherCase reports skipped events that the console's search would find. --error is case-sensitive by default,
+// because scripts delete what it selects.
 func (a *app) warnOfOtherCase(f *filter) {
 	if f.otherCase > 0 {
 		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))

@@ -46,7 +46,8 @@ resolutions and step results, so it may take long.`,
 	return c
 }
 
-// latestGivenUp reads all matches, because no index orders them by the time of their resolutions. A limit of 0 keeps all.
+// latestGivenUp reads all matches, because no index orders them by the time of their resolutions. A limit of 0 keeps
+// all.
 func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, limit int) (latest []inbox.Entry, more bool, err error) {
 	trim := func() {
 		slices.SortStableFunc(latest, func(a, b inbox.Entry) int { return b.Resolution.At.Compare(a.Resolution.At) })

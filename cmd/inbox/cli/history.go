@@ -23,7 +23,8 @@ func historyRecordOf(r inbox.HistoryRecord) historyRecord {
 	return historyRecord{r.At, string(r.Kind), r.Attempt, r.Duration.Seconds(), r.Error, r.Stack}
 }
 
-// writeHistory lists attempts and operator actions. Of a series of identical panics, only the last shows its stack trace.
+// writeHistory lists attempts and operator actions. Of a series of identical panics, only the last shows its stack
+// trace.
 func writeHistory(b *strings.Builder, history []inbox.HistoryRecord) {
 	if len(history) > 0 {
 		b.WriteString("\nhistory\n")

@@ -88,7 +88,8 @@ func newCSVReader(text io.Reader, delimiter rune) *csv.Reader {
 // idColumn matches the folded names that a column of event ids usually has.
 var idColumn = regexp.MustCompile(`^(event|message|msg)?(id|uuid|guid)$`)
 
-// mayBeRowID reports whether a column may be the table's own key: "id" beside any column, or "uuid" beside another id or key.
+// mayBeRowID reports whether a column may be the table's own key: "id" beside any column, or "uuid" beside another id
+// or key.
 func mayBeRowID(header []string, column int) bool {
 	name := bridge.FoldName(header[column])
 
@@ -219,7 +220,8 @@ func isNull(text string) bool {
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 
-// mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their errors.
+// mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their
+// errors.
 var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)
 
 // decoration matches the label of a summary row, and a Markdown fence.

@@ -11,8 +11,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/bridge"
 )
 
-// rowFilter selects the rows of a file to import. Another inbox's table may have unfinished rows, and rows of other consumers
-// and sources, whose events the consumer would skip for ever. Any column may mark such rows, so the operator has to decide.
+// rowFilter selects the rows of a file to import. Another inbox's table may have unfinished rows, and rows of other
+// consumers and sources, whose events the consumer would skip for ever. Any column may mark such rows, so the operator
+// has to decide.
 type rowFilter struct {
 	column        string
 	where, ignore []string
@@ -77,7 +78,8 @@ var (
 	never = regexp.MustCompile(`^(\w{1,3}[-/., ]+){0,3}(0000|0001|1970)`)
 )
 
-// checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with --column or
+// checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with
+// --column or
 // --where. The error has no values, because a column may hold payloads.
 func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
 	var others []string

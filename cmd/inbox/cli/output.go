@@ -26,7 +26,8 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON allows.
+// printJSON prints an object as one line of JSON. It also escapes the control and bidirectional characters that JSON
+// allows.
 func (a *app) printJSON(object any) error {
 	var line strings.Builder
 
@@ -146,8 +147,8 @@ func (a *app) formatTable(head string, rows [][]string) string {
 	return b.String()
 }
 
-// indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped error ends in
-// its root cause. A pipe gets the whole line, for grep.
+// indent indents a line. A terminal gets it wrapped and, if it is very long, without its middle, because a wrapped
+// error ends in its root cause. A pipe gets the whole line, for grep.
 func (a *app) indent(text string) string {
 	const (
 		margin     = "    "

@@ -83,8 +83,8 @@ The consumer then handles the messages that were stored during the pause.`,
 	}
 }
 
-// checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be paused
-// before its first start.
+// checkConsumer refuses a name that looks mistyped. It only warns of other unknown names, because a consumer may be
+// paused before its first start.
 func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer string, stats inbox.Stats) error {
 	if slices.ContainsFunc(stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == consumer }) {
 		return nil

@@ -18,7 +18,8 @@ import (
 const namesHelp = `Name events by key or by event id; "-" reads a list, a CSV file or the output of
 --json from standard input. If an id is ambiguous, add --consumer or --source.`
 
-// readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is standard input.
+// readNames returns the keys and event ids in a command's arguments. An argument may have several lines, and "-" is
+// standard input.
 func (a *app) readNames(args []string) (names []string, err error) {
 	add := func(name string) error {
 		if name == "" {
@@ -45,7 +46,8 @@ func (a *app) readNames(args []string) (names []string, err error) {
 	return names, nil
 }
 
-// splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part of an id.
+// splitNames splits an argument into lines, and a line that contains only keys into keys. Spaces and commas may be part
+// of an id.
 func splitNames(arg string) (names []string) {
 	for line := range strings.FieldsFuncSeq(trimLineEnd(arg), func(r rune) bool { return r == '\r' || r == '\n' }) {
 		words := strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,;"'`, r) })
@@ -106,8 +108,8 @@ func (s *scope) listings() (filters []inbox.Filter) {
 	return filters
 }
 
-// resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope. For an
-// ambiguous id it lists the candidates and fails.
+// resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
+// For an ambiguous id it lists the candidates and fails.
 func (a *app) resolve(ctx context.Context, ib *inbox.Inbox, s scope, names []string) (events []inbox.Entry, missing []string, err error) {
 	candidates, err := s.findCandidates(ctx, ib, names)
 	if err != nil {
@@ -207,7 +209,8 @@ func hasID(e inbox.Entry, id string) bool {
 	return slices.Contains(bridge.Spellings(id), e.Event.ID) || inbox.KeyOf(named) == e.Key
 }
 
-// preferGivenCase drops an event whose UUID differs in case if its consumer and source also have the id as it was given.
+// preferGivenCase drops an event whose UUID differs in case if its consumer and source also have the id as it was
+// given.
 func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 	return slices.DeleteFunc(slices.Clone(events), func(e inbox.Entry) bool {
 		return e.Event.ID != id && slices.ContainsFunc(events, func(other inbox.Entry) bool {

@@ -10,8 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// migrationFormat describes the files of a migration tool. There are no down migrations: dropping the tables would make the
-// service handle redelivered events again.
+// migrationFormat describes the files of a migration tool. There are no down migrations: dropping the tables would make
+// the service handle redelivered events again.
 type migrationFormat struct {
 	extension, header string
 	statement         string // a format for fmt
@@ -22,8 +22,8 @@ var migrationFormats = map[string]migrationFormat{
 	"golang-migrate": {".up.sql", "", "\n%s;\n"},
 }
 
-// writeMigrationFiles adds the versions that the directory lacks after its last migration, and prints the new paths. It never
-// changes an existing file.
+// writeMigrationFiles adds the versions that the directory lacks after its last migration, and prints the new paths. It
+// never changes an existing file.
 func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersion) error {
 	format, ok := migrationFormats[tool]
 

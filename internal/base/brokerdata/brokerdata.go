@@ -1,5 +1,6 @@
-// Package brokerdata stores the values that a broker's subscriber puts into a message's context, such as Kafka's partition, so
-// that every attempt at a stored message has them. A context cannot list its values, so each broker's module registers its keys.
+// Package brokerdata stores the values that a broker's subscriber puts into a message's context, such as Kafka's
+// partition, so that every attempt at a stored message has them. A context cannot list its values, so each broker's
+// module registers its keys.
 //
 // Registration happens only during package initialization, so the package needs no lock.
 package brokerdata
@@ -18,8 +19,8 @@ type field struct {
 
 var fields []field
 
-// Register makes the value of a context key part of stored messages. T must survive a round trip through JSON. name is stored
-// data. Call Register only from an init function.
+// Register makes the value of a context key part of stored messages. T must survive a round trip through JSON. name is
+// stored data. Call Register only from an init function.
 func Register[T any](name string, key any) {
 	fields = append(fields, field{name: name, key: key, decode: func(encoded json.RawMessage) (any, error) {
 		var value T
@@ -56,8 +57,8 @@ func Encode(ctx context.Context) []byte {
 	return encoded
 }
 
-// Restore returns ctx with the values that [Encode] has found. It leaves out values that are damaged or not registered in this
-// process, which must not keep a message from being handled.
+// Restore returns ctx with the values that [Encode] has found. It leaves out values that are damaged or not registered
+// in this process, which must not keep a message from being handled.
 func Restore(ctx context.Context, encoded []byte) context.Context {
 	var values map[string]json.RawMessage
 	if len(encoded) == 0 || json.Unmarshal(encoded, &values) != nil {

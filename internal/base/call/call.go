@@ -1,5 +1,5 @@
-// Package call runs and observes the user's functions. It tells a return, a panic and [runtime.Goexit] apart, identifies
-// the calling goroutine, and schedules checks at intervals or for a sample of the calls.
+// Package call runs and observes the user's functions. It tells a return, a panic and [runtime.Goexit] apart,
+// identifies the calling goroutine, and schedules checks at intervals or for a sample of the calls.
 package call
 
 import "errors"

@@ -2,8 +2,8 @@ package call
 
 import "sync/atomic"
 
-// Sampler selects the calls of a handler that get an expensive check: the first calls, and a few later calls in case the
-// handler's behaviour depends on the message. The zero value is ready to use, and is safe for concurrent use.
+// Sampler selects the calls of a handler that get an expensive check: the first calls, and a few later calls in case
+// the handler's behaviour depends on the message. The zero value is ready to use, and is safe for concurrent use.
 type Sampler struct{ count atomic.Uint64 }
 
 // Next counts a call, and reports whether it is selected.

@@ -28,8 +28,8 @@ func StackOf(err error) string {
 	return ""
 }
 
-// panicStack returns the frames from the original panic outwards, without the frames that have recovered it and panicked again.
-// Unlike debug.Stack, it prints no arguments, which may be parts of a payload.
+// panicStack returns the frames from the original panic outwards, without the frames that have recovered it and
+// panicked again. Unlike debug.Stack, it prints no arguments, which may be parts of a payload.
 func panicStack() string {
 	const maxFrames, maxBytes = 256, 4000
 
@@ -54,7 +54,8 @@ func panicStack() string {
 	return string(stack)
 }
 
-// Goroutine identifies the calling goroutine. It costs microseconds, so use it only where contexts cannot tell callers apart.
+// Goroutine identifies the calling goroutine. It costs microseconds, so use it only where contexts cannot tell callers
+// apart.
 //
 // Unless [IdentifiesGoroutines], each call returns another id. Work then counts as another goroutine's, so a rollback
 // that would undo it fails the attempt instead of losing the work.
@@ -79,7 +80,8 @@ func traceID() string {
 	return string(id)
 }
 
-// IdentifiesGoroutines reports whether [Goroutine] works with the linked runtime, which does not promise the format of its traces.
+// IdentifiesGoroutines reports whether [Goroutine] works with the linked runtime, which does not promise the format of
+// its traces.
 var IdentifiesGoroutines = sync.OnceValue(func() bool {
 	other := make(chan string)
 

@@ -1,7 +1,8 @@
 // Package readiness tells the heartbeat whether subscriptions can receive messages.
 //
-// The middleware sees neither its router nor its subscriber. So the subscribers of the broker modules announce each subscription
-// with [Subscribe], which puts the subscription's [Probe] into the context of its messages, and lists it in [Announced].
+// The middleware sees neither its router nor its subscriber. So the subscribers of the broker modules announce each
+// subscription with [Subscribe], which puts the subscription's [Probe] into the context of its messages, and lists it
+// in [Announced].
 //
 // Probe.mu guards a probe's answer, and announced.mu the list.
 package readiness
@@ -19,7 +20,8 @@ import (
 // ErrEnded is the error of a subscription whose context has ended, usually with its router.
 var ErrEnded = errors.New("the subscription has ended")
 
-// Probe has the latest answer of a subscriber's Ready method. It is safe for concurrent use. A nil probe is always ready.
+// Probe has the latest answer of a subscriber's Ready method. It is safe for concurrent use. A nil probe is always
+// ready.
 type Probe struct {
 	Topic string
 

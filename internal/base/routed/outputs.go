@@ -6,12 +6,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Offer prepares a handler's returned message for [IsTaken]. The router adds its publish topic to the context of each message that
-// it is about to publish, so Offer hides the topic that the context has inherited from the handled message.
+// Offer prepares a handler's returned message for [IsTaken]. The router adds its publish topic to the context of each
+// message that it is about to publish, so Offer hides the topic that the context has inherited from the handled
+// message.
 func Offer(msg *message.Message) { msg.SetContext(offered{msg.Context()}) }
 
-// IsTaken reports whether a router has passed an offered message to its publisher. It returns false if a middleware has dropped the
-// message, or has replaced the message or its context. The router must have finished with the message.
+// IsTaken reports whether a router has passed an offered message to its publisher. It returns false if a middleware has
+// dropped the message, or has replaced the message or its context. The router must have finished with the message.
 func IsTaken(msg *message.Message) bool {
 	ctx := msg.Context()
 

@@ -55,7 +55,8 @@ func LacksPublisher(ctx context.Context) bool {
 	return name != "" && name == absentPublisher()
 }
 
-// absentPublisher returns the name of the router's unexported stand-in for a publisher, or "" if that cannot be found out.
+// absentPublisher returns the name of the router's unexported stand-in for a publisher, or "" if that cannot be found
+// out.
 var absentPublisher = sync.OnceValue(func() string {
 	ctx, err := Context("probe", "probe")
 	if err != nil {
@@ -65,7 +66,8 @@ var absentPublisher = sync.OnceValue(func() string {
 	return message.PublisherNameFromCtx(ctx)
 })
 
-// KeyOf returns the unexported context key that one of Watermill's functions reads, such as message.PublishTopicFromCtx.
+// KeyOf returns the unexported context key that one of Watermill's functions reads, such as
+// message.PublishTopicFromCtx.
 func KeyOf(read func(context.Context) string) any {
 	probe := &keyProbe{Context: context.Background()}
 	read(probe)

@@ -10,8 +10,8 @@ import (
 
 // Durations are the fixed durations of one inbox. All must be positive.
 type Durations struct {
-	// Poll is how often a process looks for messages that it was not told about: stored by a process that died or is busy,
-	// requeued by another process, or due again after a pause.
+	// Poll is how often a process looks for messages that it was not told about: stored by a process that died or is
+	// busy, requeued by another process, or due again after a pause.
 	Poll time.Duration
 	// RedeliveryQuiet is how long no redelivery must have arrived before a suspect runs. After a restart, this lets the
 	// broker's redeliveries be stored first: each crash costs an unacked message one of its limited deliveries.
@@ -22,21 +22,24 @@ type Durations struct {
 	SlowCompletion time.Duration
 	// Statement limits a subscription's own transactions, in case the database does not answer.
 	Statement time.Duration
-	// CloseGrace is how long running handlers' contexts remain valid, and messages can be stored, when a subscription ends.
+	// CloseGrace is how long running handlers' contexts remain valid, and messages can be stored, when a subscription
+	// ends.
 	CloseGrace time.Duration
 	// CloseTimeout is how long an ending subscription waits for handlers. Afterwards their leases expire.
 	CloseTimeout time.Duration
 
-	// Slot is how long a function may run before its batch slot is given away, and the events that share its transaction
-	// are processed without it. The function may be waiting for one of them. A slower commit only gives its slot away.
+	// Slot is how long a function may run before its batch slot is given away, and the events that share its
+	// transaction are processed without it. The function may be waiting for one of them. A slower commit only gives its
+	// slot away.
 	Slot time.Duration
-	// Throttle is how long a transaction of a consumer with conflicts waits for other transactions while none of them ends. The
-	// running handler may be waiting for it.
+	// Throttle is how long a transaction of a consumer with conflicts waits for other transactions while none of them
+	// ends. The running handler may be waiting for it.
 	Throttle time.Duration
 	// Reserve is how long a step waits for a second connection. If all handlers need one, the pool may have none left.
 	// It is also how long a handler leaves the pool's last connection to others while no further handler is admitted.
 	Reserve time.Duration
-	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the handler.
+	// Step is how long a step's second connection may take to read or save results. It may be waiting for a lock of the
+	// handler.
 	Step time.Duration
 	// Idle is how long a handler's transaction may be silent before the server ends it, unless WithTxTimeout is longer.
 	Idle time.Duration
@@ -44,7 +47,8 @@ type Durations struct {
 	Resume time.Duration
 	// Bypass is how often a statement that a handler has sent to the pool is checked for waiting for that handler.
 	Bypass time.Duration
-	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting for its end.
+	// Turn is how long a handler's nested transaction may be idle before the handler's other goroutines stop waiting
+	// for its end.
 	Turn time.Duration
 	// LongTurn replaces Turn when the handler is repeated because that transaction has continued afterwards.
 	LongTurn time.Duration
@@ -53,11 +57,11 @@ type Durations struct {
 
 	// Forget is the pause between the writes that delete published outputs.
 	Forget time.Duration
-	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's outputs, from
-	// that delivery's latest call of a publisher.
+	// Publish is how long a duplicate waits for another delivery in this process that is publishing the event's
+	// outputs, from that delivery's latest call of a publisher.
 	Publish time.Duration
-	// Resend is how long unpublished outputs wait for a redelivery before Inbox.Run publishes them. Run looks for them three times
-	// as often.
+	// Resend is how long unpublished outputs wait for a redelivery before Inbox.Run publishes them. Run looks for them
+	// three times as often.
 	Resend time.Duration
 	// Send limits a publisher's call for one message.
 	Send time.Duration
@@ -79,14 +83,15 @@ type Durations struct {
 	UpkeepRetry time.Duration
 	// Resign limits giving up the upkeep's lease. If that fails, the lease expires. It is also the plugin's Grace.
 	Resign time.Duration
-	// AutocommitPause is how long heartbeats and the lease keep to transactions after a run without a transaction has failed. A slow
-	// run costs a connection, and a pool that sets a role in each transaction fails every run.
+	// AutocommitPause is how long heartbeats and the lease keep to transactions after a run without a transaction has
+	// failed. A slow run costs a connection, and a pool that sets a role in each transaction fails every run.
 	AutocommitPause time.Duration
 	// UpkeepWarning is how long after its creation an inbox with a retention checks that some process runs the upkeep.
 	UpkeepWarning time.Duration
 	// LockPause is the longest pause between two attempts to lock the ledger for a change of its partitions.
 	LockPause time.Duration
-	// Settle is how long a consumer's registration waits for the other handlers of its topic to get their first message.
+	// Settle is how long a consumer's registration waits for the other handlers of its topic to get their first
+	// message.
 	Settle time.Duration
 }
 

@@ -2,8 +2,8 @@
 //
 // The encoding is a sequence of length-prefixed strings (identity.AppendPrefixed). Each message has its UUID, its
 // payload, the number of metadata entries, and these as keys and values ordered by key. Unlike JSON, this preserves
-// every byte, and tells a payload that is nil, such as that of a tombstone in Kafka, from an empty one. Bytes at the end are
-// ignored, so that later versions can add something.
+// every byte, and tells a payload that is nil, such as that of a tombstone in Kafka, from an empty one. Bytes at the
+// end are ignored, so that later versions can add something.
 package wire
 
 import (
@@ -123,15 +123,16 @@ type Outputs struct {
 	Returned []*message.Message // by the handler; the router publishes them to the handler's topic
 	Kept     []Publication      // by inbox.Publisher, in the order of the calls
 
-	// Stamp is a random number that tells the outputs of this commit from those of another commit of the event, which follows
-	// Inbox.Forget or the retention. If it is 0, an earlier version has stored the outputs, and the fields below are empty too.
+	// Stamp is a random number that tells the outputs of this commit from those of another commit of the event, which
+	// follows Inbox.Forget or the retention. If it is 0, an earlier version has stored the outputs, and the fields
+	// below are empty too.
 	Stamp int64
 	// Program is a hash of the main package that has stored the outputs.
 	Program uint32
 	// ReturnedFailed is set once a delivery has ended without publishing the returned messages.
 	ReturnedFailed bool
-	// Routed is the router's failed call of an inbox.Publisher, or nil. It has the returned messages as the router's middlewares and
-	// decorators have left them, so that Inbox.Run can repeat the call if no redelivery comes.
+	// Routed is the router's failed call of an inbox.Publisher, or nil. It has the returned messages as the router's
+	// middlewares and decorators have left them, so that Inbox.Run can repeat the call if no redelivery comes.
 	Routed *Publication
 }
 
@@ -153,8 +154,8 @@ const keptVersion = 1
 
 var errOutputsVersion = errors.New("outputs were written by a newer version of the library")
 
-// AppendOutputs appends the encoding of outputs. Without publications it begins with that of [AppendMessages], which every
-// version reads. The stamp and its fields come last, where earlier versions ignore them.
+// AppendOutputs appends the encoding of outputs. Without publications it begins with that of [AppendMessages], which
+// every version reads. The stamp and its fields come last, where earlier versions ignore them.
 func AppendOutputs(b []byte, o Outputs) []byte {
 	b = appendOutputMessages(b, o)
 	if o.Stamp == 0 {

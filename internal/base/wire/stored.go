@@ -28,8 +28,8 @@ type Stored struct {
 	Message *message.Message
 	History []Record
 
-	// BrokerData is the result of brokerdata.Encode. It is stored in front of the history, as a record that is not JSON, which
-	// older versions skip as damaged.
+	// BrokerData is the result of brokerdata.Encode. It is stored in front of the history, as a record that is not
+	// JSON, which older versions skip as damaged.
 	BrokerData []byte
 
 	// HistoryOffset is set by DecodeStored if anything follows the message, to the number of bytes before the history.
@@ -125,8 +125,8 @@ func DecodeStored(b []byte) (Stored, error) {
 
 // Record is an entry in the history of a stored message. inbox.HistoryRecord documents its fields.
 //
-// Records follow the encoded message, each as length-prefixed JSON. So the history is copied and deleted with its message,
-// a record can be appended without reading the message, and versions that keep no history ignore it.
+// Records follow the encoded message, each as length-prefixed JSON. So the history is copied and deleted with its
+// message, a record can be appended without reading the message, and versions that keep no history ignore it.
 type Record struct {
 	At       time.Time     `json:"at"`
 	Kind     Kind          `json:"kind"`
@@ -166,7 +166,8 @@ func AppendRecords(b []byte, records ...Record) []byte {
 	return b
 }
 
-// records reads the rest of the input. It leaves out damaged records, which must not keep the message from being handled.
+// records reads the rest of the input. It leaves out damaged records, which must not keep the message from being
+// handled.
 func (d *decoder) records() (records []Record) {
 	for len(d.rest) > 0 {
 		var r Record
@@ -178,8 +179,8 @@ func (d *decoder) records() (records []Record) {
 	return records
 }
 
-// Trim shortens a history in place. It keeps the first record and the newer half. Of the remaining records, it drops ordinary
-// failures before deaths and operator actions.
+// Trim shortens a history in place. It keeps the first record and the newer half. Of the remaining records, it drops
+// ordinary failures before deaths and operator actions.
 func Trim(history []Record) []Record {
 	for len(history) > MaxRecords {
 		older := history[1 : len(history)-MaxRecords/2]
@@ -190,8 +191,8 @@ func Trim(history []Record) []Record {
 	return history
 }
 
-// Resolution records that an event was given up, erased or edited. inbox.Resolution documents its fields. It is stored as JSON
-// that other versions read, so fields may only be added.
+// Resolution records that an event was given up, erased or edited. inbox.Resolution documents its fields. It is stored
+// as JSON that other versions read, so fields may only be added.
 type Resolution struct {
 	Kind   ResolutionKind `json:"kind"`
 	At     time.Time      `json:"at"`
@@ -200,8 +201,8 @@ type Resolution struct {
 
 	Handled bool `json:"handled,omitempty"`
 
-	// Finished is set if the action did not give the event up: it was an edit, or the erasure of an event that was already
-	// processed or given up. Earlier versions therefore ignore edits.
+	// Finished is set if the action did not give the event up: it was an edit, or the erasure of an event that was
+	// already processed or given up. Earlier versions therefore ignore edits.
 	Finished bool `json:"finished,omitempty"`
 
 	// These fields come from the deleted message.

@@ -1,8 +1,8 @@
-// Package admit turns a message into a [process.Call]: it finds the message's event and attempt, waits for the message's turn, and
-// attaches the features that the message needs.
+// Package admit turns a message into a [process.Call]: it finds the message's event and attempt, waits for the
+// message's turn, and attaches the features that the message needs.
 //
-// A plain message, which comes straight from a broker's subscriber, needs only this file. related.go admits the messages that a
-// subscriber of the inbox has dispatched, or that come from inside another handler.
+// A plain message, which comes straight from a broker's subscriber, needs only this file. related.go admits the
+// messages that a subscriber of the inbox has dispatched, or that come from inside another handler.
 package admit
 
 import (
@@ -34,8 +34,8 @@ type Admission struct {
 	Claimer   process.Claimer // for plain messages
 }
 
-// Admit returns the call for a message. The caller must pass the call to [process.Processor.Process]. If both results are nil, the
-// message's subscriber stores or nacks the message.
+// Admit returns the call for a message. The caller must pass the call to [process.Processor.Process]. If both results
+// are nil, the message's subscriber stores or nacks the message.
 func (a *Admission) Admit(msg *message.Message) (*process.Call, error) {
 	if routed.IsAcked(msg) || routed.IsNacked(msg) {
 		a.Advice.Warn(advice.AlreadyAcked, message.HandlerNameFromCtx(msg.Context()))

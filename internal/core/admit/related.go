@@ -38,7 +38,8 @@ func (a *Admission) admitRelated(c *process.Call, position *attempt.Position) (_
 	return c, nil
 }
 
-// findAttempt returns the attempt with which a subscriber of this inbox has dispatched the message's event, or else a new attempt.
+// findAttempt returns the attempt with which a subscriber of this inbox has dispatched the message's event, or else a
+// new attempt.
 func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ *attempt.Attempt, err error) {
 	var origin *attempt.Attempt // the dispatched attempt from which the message comes, or nil
 	if p := position.Origin(func(p *attempt.Position) bool { return p.Attempt.IsDispatched() }); p != nil {
@@ -82,8 +83,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 	return attempt.New(setup, attempt.State{Claim: claim}), nil
 }
 
-// InTx returns the call for an inbox.InTx that completes a dispatched message, and the attempt's state before the call. The caller
-// sets Run, and must pass the call to [process.Processor.Process].
+// InTx returns the call for an inbox.InTx that completes a dispatched message, and the attempt's state before the call.
+// The caller sets Run, and must pass the call to [process.Processor.Process].
 func InTx(ctx context.Context, a *attempt.Attempt, msg *message.Message, s process.Scheduler) (*process.Call, attempt.State, error) {
 	c := &process.Call{
 		Attempt: a, Context: ctx, Message: msg, InTx: true, Nested: isNested(attempt.From(ctx)), Scheduler: s, Ticket: ordering.Unordered,
@@ -117,8 +118,8 @@ type completed struct{ process.Scheduler }
 // Run implements [process.Scheduler].
 func (completed) Run(*process.Call) attempt.Result { return attempt.Result{Outcome: attempt.Duplicate} }
 
-// watched is a scheduler during which the attempt's watchdog counts only the time in the user's code. A run that the inbox repeats
-// gets its time back. A run that outlasts the watchdog fails, whatever it returns.
+// watched is a scheduler during which the attempt's watchdog counts only the time in the user's code. A run that the
+// inbox repeats gets its time back. A run that outlasts the watchdog fails, whatever it returns.
 type watched struct{ process.Scheduler }
 
 // Run implements [process.Scheduler].
@@ -151,22 +152,22 @@ func isNested(position *attempt.Position) bool {
 	return position.Origin(func(p *attempt.Position) bool { return p.Call != nil }) != nil
 }
 
-// RunningCall returns the position of the innermost handler that is running in a transaction of db, and from which a context comes.
-// It returns nil if there is no such handler.
+// RunningCall returns the position of the innermost handler that is running in a transaction of db, and from which a
+// context comes. It returns nil if there is no such handler.
 func RunningCall(position *attempt.Position, db *store.DB) *attempt.Position {
 	return position.Origin(func(p *attempt.Position) bool { return p.Call != nil && p.Call.Open() && p.Attempt.DB.Same(db) })
 }
 
-// IsAdmitted reports whether the handler that has got msg is already running in a transaction of this inbox. That happens if both the
-// router and the handler have the middleware.
+// IsAdmitted reports whether the handler that has got msg is already running in a transaction of this inbox. That
+// happens if both the router and the handler have the middleware.
 func (a *Admission) IsAdmitted(msg *message.Message) bool {
 	running := RunningCall(attempt.From(msg.Context()), a.DB)
 
 	return running != nil && running.Message == msg
 }
 
-// PrecedesWrappedHandler reports whether a message is on its way to a handler of inbox.AddHandler, which opens its own transaction
-// in db.
+// PrecedesWrappedHandler reports whether a message is on its way to a handler of inbox.AddHandler, which opens its own
+// transaction in db.
 func PrecedesWrappedHandler(position *attempt.Position, db *store.DB) bool {
 	p := position.Enclosing(func(p *attempt.Position) bool { return p.Attempt.DB.Same(db) })
 

@@ -9,8 +9,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Position is the place of a context in an attempt: in front of the handler, inside a call of the handler, or detached from
-// the transaction. A position never changes.
+// Position is the place of a context in an attempt: in front of the handler, inside a call of the handler, or detached
+// from the transaction. A position never changes.
 type Position struct {
 	Attempt  *Attempt         // nil if the context belongs to no attempt
 	Call     Member           // the member whose handler call got the context; nil in front of the handler
@@ -37,8 +37,8 @@ var nowhere = &Position{}
 
 // From returns the position of a context. It never returns nil.
 //
-// An in-memory Pub/Sub may pass the context of a published message on to another handler. Such a context belongs to no attempt,
-// and only [Position.Origin] leads to the publisher's attempt.
+// An in-memory Pub/Sub may pass the context of a published message on to another handler. Such a context belongs to no
+// attempt, and only [Position.Origin] leads to the publisher's attempt.
 func From(ctx context.Context) *Position {
 	p, ok := ctx.Value(contextKey{}).(*Position)
 
@@ -58,7 +58,8 @@ func (p *Position) isOn(r route) bool {
 		return r == p.route
 	}
 
-	// A subscriber dispatches before the router has set its names, and the handler need not be named after the consumer.
+	// A subscriber dispatches before the router has set its names, and the handler need not be named after the
+	// consumer.
 	return r.topic == "" || r.topic == p.route.topic || r.handler == p.route.handler
 }
 
@@ -128,8 +129,8 @@ func EnterOnce(ctx context.Context) context.Context {
 	return p.into(ctx)
 }
 
-// Leave returns the context for a message that the attempt publishes. The context still names the event, but no receiver can
-// join or decide the attempt through it, and it does not end with ctx.
+// Leave returns the context for a message that the attempt publishes. The context still names the event, but no
+// receiver can join or decide the attempt through it, and it does not end with ctx.
 func Leave(ctx context.Context) context.Context {
 	p := *From(ctx)
 	p.Detached = true
@@ -159,8 +160,8 @@ func (p *Position) Dispatched() (*Attempt, bool) {
 	return nil, false
 }
 
-// Enclosing returns the innermost position that matches, or nil. It tests p and the positions around p: the front of the
-// same attempt, and the attempts of outer middlewares. Every tested position has an attempt.
+// Enclosing returns the innermost position that matches, or nil. It tests p and the positions around p: the front of
+// the same attempt, and the attempts of outer middlewares. Every tested position has an attempt.
 func (p *Position) Enclosing(match func(*Position) bool) *Position {
 	for q := p; q != nil && q.Attempt != nil && !q.left; q = q.outer {
 		if match(q) {
@@ -171,7 +172,8 @@ func (p *Position) Enclosing(match func(*Position) bool) *Position {
 	return nil
 }
 
-// Origin is like Enclosing, but also searches the attempts that have published the message through an in-memory Pub/Sub.
+// Origin is like Enclosing, but also searches the attempts that have published the message through an in-memory
+// Pub/Sub.
 func (p *Position) Origin(match func(*Position) bool) *Position {
 	for q := p; q != nil && !q.left; q = q.outer {
 		if q.Attempt != nil && match(q) {
@@ -182,8 +184,8 @@ func (p *Position) Origin(match func(*Position) bool) *Position {
 	return nil
 }
 
-// KeepValues returns ctx with the values that a handler has put into handlerCtx, for the middlewares and the subscriber in front
-// of the handler. The position, the deadline and the cancellation remain those of ctx.
+// KeepValues returns ctx with the values that a handler has put into handlerCtx, for the middlewares and the subscriber
+// in front of the handler. The position, the deadline and the cancellation remain those of ctx.
 func KeepValues(ctx, handlerCtx context.Context) context.Context {
 	_, derived := handlerCtx.Value(contextKey{}).(*Position)
 
@@ -212,8 +214,9 @@ func (k keptValues) Value(key any) any {
 	return value
 }
 
-// ErrOuterWrite is returned for a handler that runs in two inboxes and writes to the transaction of the outer inbox. The inner
-// transaction commits first. If the outer transaction then failed, the next attempt would skip the handler as a duplicate.
+// ErrOuterWrite is returned for a handler that runs in two inboxes and writes to the transaction of the outer inbox.
+// The inner transaction commits first. If the outer transaction then failed, the next attempt would skip the handler as
+// a duplicate.
 var ErrOuterWrite = errors.New("the handler wrote to the transaction of another inbox around it, where a failure would lose the write: " +
 	"use one inbox per handler; for retries with Pick, use Inbox.Subscriber instead of AddHandler")
 
@@ -244,8 +247,8 @@ func (a *Attempt) DeferHosts(ctx context.Context, msg *message.Message) {
 	a.forEachHost(ctx, msg, func(host *Attempt) { host.deferred.Store(true) })
 }
 
-// IsDeferred reports whether an inbox inside the current handler call has left the event to its queue. This attempt must then
-// leave no record, which would turn the later attempt of that queue into a duplicate.
+// IsDeferred reports whether an inbox inside the current handler call has left the event to its queue. This attempt
+// must then leave no record, which would turn the later attempt of that queue into a duplicate.
 func (a *Attempt) IsDeferred() bool { return a.deferred.Load() }
 
 // forEachHost calls fn for the hosts of a: the other attempts in whose handler call for msg the context was made.

@@ -15,7 +15,8 @@ type State struct {
 	Stage Stage
 	Claim Claim
 
-	// Wrapped is set for a handler of Inbox.WrapHandler, which opens its own transaction behind the router's middlewares.
+	// Wrapped is set for a handler of Inbox.WrapHandler, which opens its own transaction behind the router's
+	// middlewares.
 	Wrapped bool
 	// Entered is set once the message has reached the inbox's middleware or RecordErrors.
 	Entered bool
@@ -35,7 +36,8 @@ type State struct {
 	Partial error // see NotePartialCommit
 }
 
-// Call is the part of the state that belongs to one call of the handler. Watermill's Retry makes several calls in one attempt.
+// Call is the part of the state that belongs to one call of the handler. Watermill's Retry makes several calls in one
+// attempt.
 type Call struct {
 	Failed    bool // the handler has returned an error
 	Completed bool // a transaction has completed the event, or has found it complete
@@ -91,8 +93,8 @@ type Claim struct {
 	Kind       Kind
 	UnlessHeld store.OrderingKey // an unstored message must not overtake the stored messages of this key; 0 if it has no key
 
-	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil. That
-	// inbox may use the same tables.
+	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil.
+	// That inbox may use the same tables.
 	ForeignLease *store.Token
 
 	// The remaining fields describe a leased message.
@@ -279,11 +281,12 @@ func (a *Attempt) NoteVerdict(v Verdict, err error) {
 	})
 }
 
-// noteHeldKey records that the message's ordering key is held. The attempt does not count, whatever the handler answers.
+// noteHeldKey records that the message's ordering key is held. The attempt does not count, whatever the handler
+// answers.
 func (a *Attempt) noteHeldKey() { a.update(func(s *State) { s.Held = true }) }
 
-// NotePartialCommit records that a failed handler has committed a part of its work. No further transaction may repeat that part,
-// and the message becomes a dead letter.
+// NotePartialCommit records that a failed handler has committed a part of its work. No further transaction may repeat
+// that part, and the message becomes a dead letter.
 func (a *Attempt) NotePartialCommit(err error) {
 	a.update(func(s *State) {
 		s.Partial = err
@@ -313,8 +316,8 @@ func (a *Attempt) DropOutputs() error {
 	return a.updateIf("DropOutputs", func(s *State) bool { return s.Claim.Unpublished && s.Stage != Settled }, func(s *State) { s.Stage = Processed })
 }
 
-// NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still unstored if the
-// event was on record.
+// NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still
+// unstored if the event was on record.
 func (a *Attempt) NoteStored(claim Claim, collides bool) error {
 	return a.updateIf("NoteStored", func(s *State) bool { return s.Claim.Kind == Unstored }, func(s *State) {
 		s.Claim = claim

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Watchdog limits the time of one attempt at a message (inbox.WithHandlerTimeout). It is paused while the inbox waits for the
-// database or for a batch, so outages and slow neighbours cost no attempts, and it never fires during a commit. It is safe for
-// concurrent use.
+// Watchdog limits the time of one attempt at a message (inbox.WithHandlerTimeout). It is paused while the inbox waits
+// for the database or for a batch, so outages and slow neighbours cost no attempts, and it never fires during a commit.
+// It is safe for concurrent use.
 type Watchdog struct {
 	expired context.Context
 	expire  func()
@@ -33,7 +33,8 @@ func NewWatchdog(limit time.Duration) *Watchdog {
 // Context returns a context that ends when the time is used up.
 func (w *Watchdog) Context() context.Context { return w.expired }
 
-// Err returns an error once the time is used up. Its result does not change during a pause. A nil watchdog never expires.
+// Err returns an error once the time is used up. Its result does not change during a pause. A nil watchdog never
+// expires.
 func (w *Watchdog) Err() error {
 	if w == nil {
 		return nil

@@ -1,8 +1,8 @@
 // Package batch lets several events of one handler share a transaction, see inbox.WithBatching. [Batches] is a
 // [process.Scheduler], which the inbox attaches to a handler only if that option is set.
 //
-// batches.go queues the events and fills the slots. transaction.go runs one shared transaction. scheduler.go and sizer.go choose
-// the number of slots and the batch size, and budget.go divides the connection pool among the handlers.
+// batches.go queues the events and fills the slots. transaction.go runs one shared transaction. scheduler.go and
+// sizer.go choose the number of slots and the batch size, and budget.go divides the connection pool among the handlers.
 //
 // Batches.mu guards the queue, the scheduler and the progress of each batch.
 //
@@ -25,10 +25,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Batches decides which events of one handler share a transaction. There is no timer. While there is a free slot, an event
-// is processed at once. Otherwise it waits until a slot becomes free, which then takes a batch of waiting events. So at low
-// load each event has its own transaction. The scheduler sets the number of slots and the batch size.
-// Batches is safe for concurrent use, and has goroutines only while batches run.
+// Batches decides which events of one handler share a transaction. There is no timer. While there is a free slot, an
+// event is processed at once. Otherwise it waits until a slot becomes free, which then takes a batch of waiting events.
+// So at low load each event has its own transaction. The scheduler sets the number of slots and the batch size. Batches
+// is safe for concurrent use, and has goroutines only while batches run.
 //
 // Databases write their logs in the same way, see Helland and others, "Group Commit Timers and High Volume Transaction
 // Systems", 1987. The timers described there are not needed if the next batch forms while the last one is running.
@@ -47,12 +47,12 @@ type Batches struct {
 	suspects   map[identity.Key]struct{} // events that failed alone, and would therefore fail a batch
 }
 
-// maxSuspects limits the memory for events that failed. At the limit, all suspects are forgotten. The next batch with such an
-// event fails, and finds it again.
+// maxSuspects limits the memory for events that failed. At the limit, all suspects are forgotten. The next batch with
+// such an event fails, and finds it again.
 const maxSuspects = 10_000
 
-// Schedulers returns a function that creates the scheduler of a handler, with batches of up to maxSize events. The schedulers
-// share the connections of p's pool.
+// Schedulers returns a function that creates the scheduler of a handler, with batches of up to maxSize events. The
+// schedulers share the connections of p's pool.
 func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 	budget := new(connectionBudget)
 	limiter, _ := p.DB.Engine.(batchLimiter)
@@ -64,8 +64,8 @@ func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 	}
 }
 
-// AwaitTurn implements [process.Scheduler]. It leaves the waiting to the queue, so that the messages of an ordering key can share a
-// transaction. A part that a middleware has split from a message has no ticket of its own.
+// AwaitTurn implements [process.Scheduler]. It leaves the waiting to the queue, so that the messages of an ordering key
+// can share a transaction. A part that a middleware has split from a message has no ticket of its own.
 func (b *Batches) AwaitTurn(c *process.Call) bool {
 	ticket := ordering.FromContext(c.Context)
 	if !c.IsDispatched() && !ticket.BelongsTo(c.Message) {
@@ -160,8 +160,8 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 	}
 }
 
-// join waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the context
-// ends the waiting, unless the batch has started.
+// join waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the
+// context ends the waiting, unless the batch has started.
 func (b *Batches) join(c *process.Call) (turn, error) {
 	w := &waiter{call: c, turn: make(chan turn, 1)}
 
@@ -186,8 +186,8 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 		ended = c.Context.Done()
 	}
 
-	// After a batch, the next messages arrive all at once. Let them join before the first of them starts alone. If there are
-	// none, this takes no time.
+	// After a batch, the next messages arrive all at once. Let them join before the first of them starts alone. If
+	// there are none, this takes no time.
 	runtime.Gosched()
 	b.fillSlots()
 
@@ -263,8 +263,8 @@ func (b *Batches) fillSlotsLocked() {
 	}
 }
 
-// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. The successors of a
-// large batch arrive gradually, and the first few would occupy its slot.
+// awaitsMore reports whether a free slot stays empty until more events arrive or another transaction ends. The
+// successors of a large batch arrive gradually, and the first few would occupy its slot.
 func (b *Batches) awaitsMore(slots, size int) bool {
 	busy := b.slotsInUse >= max(2, slots/2)
 
@@ -273,8 +273,9 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 
 // take removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
 //
-// A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all members wait for
-// the database's lock. A message also waits for the previous message of its ordering key, unless both are in the same batch.
+// A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all
+// members wait for the database's lock. A message also waits for the previous message of its ordering key, unless both
+// are in the same batch.
 func (b *Batches) take(size int) (waiters []*waiter) {
 	var (
 		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken waiters that a successor may join
@@ -377,7 +378,8 @@ func (b *Batches) forgetRunning(c *process.Call) *waiter {
 	return w
 }
 
-// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may start.
+// abandon stops waiting for a function that may never return: its slot times out now, and the event's next attempt may
+// start.
 func (b *Batches) abandon(c *process.Call) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

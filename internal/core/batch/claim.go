@@ -13,8 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an event that
-// needs more than that unclaimed, and the event then runs alone.
+// A batch does not call the claimers of its members, but claims all events with one or two statements. It leaves an
+// event that needs more than that unclaimed, and the event then runs alone.
 
 // orderingKeyOf returns the key that must not be held when a member is claimed, or 0.
 func orderingKeyOf(m *process.Member) store.OrderingKey {
@@ -83,7 +83,8 @@ func (r *batch) claim(ctx context.Context) error {
 	return nil
 }
 
-// claimNew inserts the records of new events, and claims stored messages under their leases. It returns the claimed keys.
+// claimNew inserts the records of new events, and claims stored messages under their leases. It returns the claimed
+// keys.
 func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh store.Keys, err error) {
 	var (
 		ledger = r.batches.p.DB.Ledger
@@ -115,8 +116,8 @@ func (r *batch) claimNew(ctx context.Context, members []*process.Member) (fresh 
 	return inserted, err
 }
 
-// markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If the batch
-// has claimed another event of the same key, the key is free, and the member stays unclaimed.
+// markHeld marks the unclaimed members that have an ordering key as held, so that a held key does not end the batch. If
+// the batch has claimed another event of the same key, the key is free, and the member stays unclaimed.
 func markHeld(members []*process.Member) {
 	for _, m := range members {
 		key := orderingKeyOf(m)
@@ -141,9 +142,9 @@ func (r *batch) setWrote(m *process.Member, wrote bool) {
 	r.wrote[m] = wrote
 }
 
-// unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of members for
-// which nothing was written. unclaim makes these events unprocessed again. They are lost if the process dies first, or on PostgreSQL
-// if the handler has begun another transaction.
+// unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of
+// members for which nothing was written. unclaim makes these events unprocessed again. They are lost if the process
+// dies first, or on PostgreSQL if the handler has begun another transaction.
 func (r *batch) unclaim() error {
 	var keys []identity.Key
 

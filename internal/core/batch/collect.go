@@ -18,16 +18,16 @@ type collection struct {
 	messages []*message.Message // copies of the messages as the handlers had them
 }
 
-// Collect implements [process.Collector] for an event that runs alone. From now on, the handler gets only one message of each
-// ordering key at a time.
+// Collect implements [process.Collector] for an event that runs alone. From now on, the handler gets only one message
+// of each ordering key at a time.
 func (b *Batches) Collect(*process.Member, *process.BatchFunc, *message.Message) bool {
 	b.collects.Store(true)
 
 	return false
 }
 
-// Collect implements [process.Collector]. It takes no message inside a savepoint, whose rollback must undo the function's writes,
-// or if the batch has several messages of one ordering key, which would get out of order.
+// Collect implements [process.Collector]. It takes no message inside a savepoint, whose rollback must undo the
+// function's writes, or if the batch has several messages of one ordering key, which would get out of order.
 func (r *batch) Collect(m *process.Member, fn *process.BatchFunc, msg *message.Message) bool {
 	r.batches.collects.Store(true)
 

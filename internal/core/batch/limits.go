@@ -18,8 +18,8 @@ const maxHold = time.Second
 
 var errOversized = errors.New("the batch would take too long or have too many subtransactions")
 
-// batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive. Its claims apply
-// [store.Tx].LockTimeout.
+// batchLimiter is an engine that detects deadlocks late, and on which many subtransactions are expensive. Its claims
+// apply [store.Tx].LockTimeout.
 type batchLimiter interface {
 	// RunDeferred runs the triggers that would otherwise run in the commit, and reports whether the claims still stand.
 	RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error)
@@ -83,10 +83,10 @@ func (r *batch) isOversized() bool {
 		(r.usage.inHandlers > maxHold && 2*r.usage.calls < len(r.Members)-1)
 }
 
-// Batches lock rows in arbitrary order, and PostgreSQL looks for a deadlock only after a second, so batches get a lock timeout.
-// SQL can suppress the resulting error, for example with EXCEPTION WHEN OTHERS, and thereby drop a write that would have
-// succeeded outside a batch. The server keeps no trace of that. So all of the user's code is timed, and a batch is rolled back if
-// any call lasted long enough for the timeout to expire.
+// Batches lock rows in arbitrary order, and PostgreSQL looks for a deadlock only after a second, so batches get a lock
+// timeout. SQL can suppress the resulting error, for example with EXCEPTION WHEN OTHERS, and thereby drop a write that
+// would have succeeded outside a batch. The server keeps no trace of that. So all of the user's code is timed, and a
+// batch is rolled back if any call lasted long enough for the timeout to expire.
 
 const (
 	minLockTimeout   = 25 * time.Millisecond
@@ -96,8 +96,8 @@ const (
 
 var errMayHaveTimedOut = errors.New("a call outlasted the batch's lock timeout, and may have suppressed its error")
 
-// contention chooses the lock timeout for the batches of one handler. A short timeout resolves deadlocks quickly, and a long
-// timeout lets a batch survive a slow call or a pause of the process. contention is not safe for concurrent use.
+// contention chooses the lock timeout for the batches of one handler. A short timeout resolves deadlocks quickly, and a
+// long timeout lets a batch survive a slow call or a pause of the process. contention is not safe for concurrent use.
 type contention struct {
 	lastConflict time.Time
 	floor        time.Duration
@@ -116,8 +116,8 @@ func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool
 	return min(max(c.floor, 2*expected), maxLockTimeout)
 }
 
-// forBatchFunc returns the timeout for a function for many messages, or 0 for none. Such a function can lock its rows in order, and
-// may outlast any timeout in every batch.
+// forBatchFunc returns the timeout for a function for many messages, or 0 for none. Such a function can lock its rows
+// in order, and may outlast any timeout in every batch.
 func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
 	if timeout := c.forHandlers(expected, false); timeout < maxLockTimeout {
 		return timeout
@@ -157,7 +157,8 @@ func (b *Batches) chooseLockTimeout(size int) time.Duration {
 	return b.contention.forHandlers(expected, otherEvents > otherTransactions)
 }
 
-// withinLockTimeout calls a function that runs the user's code, and fails if the lock timeout may have expired meanwhile.
+// withinLockTimeout calls a function that runs the user's code, and fails if the lock timeout may have expired
+// meanwhile.
 func (r *batch) withinLockTimeout(fn func() error) error {
 	start := time.Now()
 
@@ -169,8 +170,8 @@ func (r *batch) withinLockTimeout(fn func() error) error {
 	return err
 }
 
-// checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because timing them in
-// the commit would be too late.
+// checkBeforeCommit is the last check of a transaction. Under a lock timeout it also runs deferred triggers, because
+// timing them in the commit would be too late.
 func (r *batch) checkBeforeCommit(ctx context.Context, m *process.Member) error {
 	if r.batches.limiter == nil || r.Store.LockTimeout == 0 {
 		return m.CheckClaim(ctx, true)

@@ -18,8 +18,8 @@ const (
 	// cautiousSize is the batch size for trials after batching has proved slower.
 	cautiousSize = 4
 
-	// A period is the unit of measurement. It has a minimum duration and a minimum number of transactions. Batches tend to
-	// finish in waves, so it also consists of whole rounds, with one transaction per slot.
+	// A period is the unit of measurement. It has a minimum duration and a minimum number of transactions. Batches tend
+	// to finish in waves, so it also consists of whole rounds, with one transaction per slot.
 	periodDuration     = 100 * time.Millisecond
 	periodTransactions = 8
 	// maxSettling bounds the wait for the previous strategy's transactions after a switch.
@@ -28,7 +28,8 @@ const (
 	// trialBudget is the share of throughput that the trials of a slower strategy should cost.
 	trialBudget   = 0.01
 	minTrialPause = time.Second
-	// maxCostlyTrialPause bounds the pause that trialBudget asks for. That pause ends when throughput changes by changeFactor.
+	// maxCostlyTrialPause bounds the pause that trialBudget asks for. That pause ends when throughput changes by
+	// changeFactor.
 	maxCostlyTrialPause = time.Minute
 	changeFactor        = 2.5
 
@@ -61,9 +62,9 @@ type observation struct {
 	duration time.Duration
 }
 
-// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the size.
-// The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was faster than
-// the incumbent in the periods before and after.
+// scheduler chooses the batch size and the number of concurrent transactions for one handler. The sizer limits the
+// size. The strategy is found by experiment: now and then a challenger runs for one period, and takes over if it was
+// faster than the incumbent in the periods before and after.
 //
 // A scheduler reads no clock and is not safe for concurrent use.
 type scheduler struct {
@@ -77,8 +78,8 @@ type scheduler struct {
 	periodStart                   time.Duration
 	round                         int // the slots in use when the period began
 
-	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks, and
-	// one round of new transactions have ended.
+	// After a switch, nothing is measured until the previous strategy's transactions, which hold connections and locks,
+	// and one round of new transactions have ended.
 	settling bool
 
 	trialStart, trialDuration time.Duration // of the last trial, including its settling

@@ -1,15 +1,16 @@
 // Package chain observes the Watermill middlewares that run between the inbox and a handler, inside the transaction.
 //
-// Retry, PoisonQueue and IgnoreErrors hide the handler's errors there, so the writes of a failed call would be committed.
-// Watermill has no API to list a handler's middlewares, but they all use the message's context, which the inbox provides:
+// Retry, PoisonQueue and IgnoreErrors hide the handler's errors there, so the writes of a failed call would be
+// committed. Watermill has no API to list a handler's middlewares, but they all use the message's context, which the
+// inbox provides:
 //
 //   - Retry calls Done before each attempt, and again while it waits after a failed attempt.
 //   - PoisonQueue reads the subscriber's name just before it publishes.
 //   - Every middleware is on the stack when the handler looks up its transaction.
 //
-// The first two signs are implementation details of Watermill, pinned by tests/watermill/wiring. If another version changes them,
-// the third sign still finds the middleware, or reports it as [Unknown], so the user gets a warning. The package only mitigates a
-// wrong middleware order: no guarantee of a correctly wired handler depends on it.
+// The first two signs are implementation details of Watermill, pinned by tests/watermill/wiring. If another version
+// changes them, the third sign still finds the middleware, or reports it as [Unknown], so the user gets a warning. The
+// package only mitigates a wrong middleware order: no guarantee of a correctly wired handler depends on it.
 package chain
 
 import (
@@ -39,8 +40,8 @@ func IsPoisoned(err error) bool { return errors.As(err, new(PoisonedError)) }
 // maxInspections limits the stack walks of one call, which cost microseconds each.
 const maxInspections = 64
 
-// observe calls h with a message whose context has a transaction. It undoes each attempt that a Retry in h repeats, and returns a
-// [PoisonedError] if a PoisonQueue in h hid a failure.
+// observe calls h with a message whose context has a transaction. It undoes each attempt that a Retry in h repeats, and
+// returns a [PoisonedError] if a PoisonQueue in h hid a failure.
 //
 // found is the known code that ran in h. Without inspect, only Retry, PoisonQueue and OuterTx are found. PoolWrite is
 // found only if h never looked up a transaction, except to publish.

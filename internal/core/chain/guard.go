@@ -96,7 +96,8 @@ func (g *Guard) warn(msg *message.Message, w advice.Warning) {
 	g.Advice.Warn(w, message.HandlerNameFromCtx(msg.Context()))
 }
 
-// ReportCalls tells the subscriber that has dispatched a message about each call of h, and about the middlewares in front of h.
+// ReportCalls tells the subscriber that has dispatched a message about each call of h, and about the middlewares in
+// front of h.
 func ReportCalls(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) (outputs []*message.Message, err error) {
 		a, ok := attempt.From(msg.Context()).Dispatched()

@@ -41,15 +41,15 @@ const (
 // Has reports whether the set contains part.
 func (p Parts) Has(part Parts) bool { return p&part != 0 }
 
-// Watermill's code is identified by the folder of its package and by its exported names, which only a breaking release can change.
-// The function's own package would not do, because inlining moves a closure into its caller's package.
+// Watermill's code is identified by the folder of its package and by its exported names, which only a breaking release
+// can change. The function's own package would not do, because inlining moves a closure into its caller's package.
 const (
 	middlewareFolder   = "/message/router/middleware"
 	requestReplyFolder = "/components/requestreply"
 )
 
-// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A middleware that does
-// not concern the inbox has no part.
+// middlewares has the names of Watermill's middlewares in lower case, because PoisonQueue's type is unexported. A
+// middleware that does not concern the inbox has no part.
 var middlewares = map[string]Parts{
 	"retry": Retry, "poisonqueue": PoisonQueue, "ignoreerrors": IgnoreErrors,
 	"deduplicator": Deduplicator, "deduplicatingpublisherdecorator": 0,
@@ -85,7 +85,8 @@ func identify(frame runtime.Frame) Parts {
 	}
 }
 
-// identifyMiddleware reads a name such as main.setUp.Retry.Middleware.func1 from its end, because inlining puts the callers first.
+// identifyMiddleware reads a name such as main.setUp.Retry.Middleware.func1 from its end, because inlining puts the
+// callers first.
 func identifyMiddleware(function string) Parts {
 	words := strings.FieldsFunc(strings.ToLower(function), func(r rune) bool { return strings.ContainsRune(".(*)-", r) })
 
@@ -186,7 +187,8 @@ func Outside() (found attempt.Middlewares) {
 	return found
 }
 
-// libraries are the packages whose frames lie between a router and a handler, besides the inbox and Watermill's middlewares.
+// libraries are the packages whose frames lie between a router and a handler, besides the inbox and Watermill's
+// middlewares.
 var libraries = []string{"runtime.", "github.com/ThreeDotsLabs/watermill/", "github.com/sony/gobreaker.", "github.com/cenkalti/backoff"}
 
 // ownFolder is the folder of the inbox's module, as stack frames name it.

@@ -1,5 +1,6 @@
-// Package claims has the ways to claim an event that only optional features need: under the lease of a stored message, unless an
-// ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses [process.Insert] instead.
+// Package claims has the ways to claim an event that only optional features need: under the lease of a stored message,
+// unless an ordering key is held, and under a former identity. Each is a [process.Claimer]. A plain message uses
+// [process.Insert] instead.
 //
 // On MySQL, no handler may run in a transaction that has read the steps, see former.go.
 package claims
@@ -84,7 +85,8 @@ func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, 
 // IsFinishedBy reports whether the commit of m leaves nothing to do for the stored message.
 func (l Leased) IsFinishedBy(m *process.Member) bool { return !l.Ordered && !m.Publishes() }
 
-// DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the ack.
+// DeleteMessages deletes the finished messages of some members of one transaction, which saves a transaction after the
+// ack.
 func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 	first := finished[0]
 	t := finished[0].Transaction()
@@ -114,8 +116,8 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 	return nil
 }
 
-// foreignLease claims an event that an inbox with another connection pool has dispatched. If both inboxes use the same tables,
-// the stored message that the claim finds is the message that is being handled.
+// foreignLease claims an event that an inbox with another connection pool has dispatched. If both inboxes use the same
+// tables, the stored message that the claim finds is the message that is being handled.
 type foreignLease struct {
 	process.Insert // for Prepare
 

@@ -8,8 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// UnlessHeld claims the event of a message that comes straight from the broker, unless a stored message holds its ordering key.
-// See [store.HeldKeys].
+// UnlessHeld claims the event of a message that comes straight from the broker, unless a stored message holds its
+// ordering key. See [store.HeldKeys].
 type UnlessHeld struct {
 	Key store.OrderingKey
 
@@ -46,8 +46,8 @@ type Holds struct {
 	found   store.HeldKeys // otherwise, the keys were read before the transaction
 }
 
-// FindHolds precedes a transaction that claims events with the given ordering keys. alone says that the transaction's first
-// statement claims a single event. FindHolds sends nothing to a database whose claim can test the keys.
+// FindHolds precedes a transaction that claims events with the given ordering keys. alone says that the transaction's
+// first statement claims a single event. FindHolds sends nothing to a database whose claim can test the keys.
 func FindHolds(ctx context.Context, db *store.DB, keys []store.OrderingKey, shardKey store.ShardKey, alone bool) (h Holds, err error) {
 	h.found, h.inClaim, err = db.PrepareClaim(ctx, keys, shardKey, alone)
 

@@ -2,8 +2,8 @@ package ordering
 
 import "github.com/ThreeDotsLabs/watermill/message"
 
-// Keyed says whether a subscriber's tickets have ordering keys. The subscribers of brokers/ embed it, which adds nothing to
-// their public API.
+// Keyed says whether a subscriber's tickets have ordering keys. The subscribers of brokers/ embed it, which adds
+// nothing to their public API.
 type Keyed bool
 
 func (k Keyed) hasKeys() bool { return bool(k) }

@@ -7,12 +7,12 @@
 //	has succeeded      is handled
 //	has failed         is nacked without being handled
 //
-// After a nack, the subscriber dispatches no more messages of that key until all dispatched messages are acked or nacked.
-// It then starts again with the first remaining message. Unhandled messages return without a pause, and without the
-// broker knowing.
+// After a nack, the subscriber dispatches no more messages of that key until all dispatched messages are acked or
+// nacked. It then starts again with the first remaining message. Unhandled messages return without a pause, and without
+// the broker knowing.
 //
-// A message only waits for predecessors that are already in the inbox. So they cannot need a resource that it holds, such
-// as a slot in an outer middleware that limits concurrency.
+// A message only waits for predecessors that are already in the inbox. So they cannot need a resource that it holds,
+// such as a slot in an outer middleware that limits concurrency.
 package ordering
 
 import (
@@ -88,7 +88,8 @@ func FromContext(ctx context.Context) *Ticket {
 	return Unordered
 }
 
-// BelongsTo reports whether the ticket was assigned to msg itself, and not to a message from which a middleware made msg.
+// BelongsTo reports whether the ticket was assigned to msg itself, and not to a message from which a middleware made
+// msg.
 func (t *Ticket) BelongsTo(msg *message.Message) bool { return t.msg == msg }
 
 // DispatchNext lets the subscriber dispatch the following message. The caller must call RecordOutcome later.
@@ -140,8 +141,8 @@ func (t *Ticket) AwaitTurn() bool {
 	return !t.predecessor.failed
 }
 
-// RecordOutcome records whether the message has failed. Record a success only after the predecessor is done. Only the first
-// call counts: Retry may call a handler again, but the following messages have been nacked by then.
+// RecordOutcome records whether the message has failed. Record a success only after the predecessor is done. Only the
+// first call counts: Retry may call a handler again, but the following messages have been nacked by then.
 func (t *Ticket) RecordOutcome(err error) { t.own.record(err != nil || t.PredecessorFailed()) }
 
 // NackAfterPredecessor nacks a message because an earlier message has failed. The caller returns no error to outer
@@ -155,6 +156,6 @@ func (t *Ticket) NackAfterPredecessor() {
 // WasRefused reports whether NackAfterPredecessor has nacked the message.
 func (t *Ticket) WasRefused() bool { return t.refused.Load() }
 
-// ErrTakenBack is in the cause of a message's context when a subscriber of brokers/ has taken the message back, for example after a
-// rebalance. The broker delivers it again, in order.
+// ErrTakenBack is in the cause of a message's context when a subscriber of brokers/ has taken the message back, for
+// example after a rebalance. The broker delivers it again, in order.
 var ErrTakenBack = errors.New("the subscriber has taken the message back")

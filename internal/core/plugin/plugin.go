@@ -1,6 +1,6 @@
-// Package plugin implements inbox.Plugin. It follows a router's subscriptions, which tell when the router runs and which handlers
-// it has. A router does not stop before the channels of its subscriptions are closed, so the last channel stays open until the
-// background work has ended.
+// Package plugin implements inbox.Plugin. It follows a router's subscriptions, which tell when the router runs and
+// which handlers it has. A router does not stop before the channels of its subscriptions are closed, so the last
+// channel stays open until the background work has ended.
 //
 // Routers.mu guards the state of all routers.
 package plugin
@@ -19,8 +19,9 @@ import (
 type Routers struct {
 	// Work runs once for each running router.
 	Work func(ctx context.Context)
-	// Grace limits the wait for running messages after a router's last subscription has ended. It must be short, because a message
-	// may be waiting for the router to close its publisher. The work then gets three times as long to end.
+	// Grace limits the wait for running messages after a router's last subscription has ended. It must be short,
+	// because a message may be waiting for the router to close its publisher. The work then gets three times as long to
+	// end.
 	Grace time.Duration
 
 	inUse atomic.Bool
@@ -50,8 +51,8 @@ func (rs *Routers) HaveStopped() bool {
 
 // Handlers returns the names of the running handlers, and for each handler whether it has had a message.
 //
-// Only a message tells which subscription belongs to which handler. So a handler that stops without any message stays listed while
-// a subscription that could be its own is still waiting for a first message.
+// Only a message tells which subscription belongs to which handler. So a handler that stops without any message stays
+// listed while a subscription that could be its own is still waiting for a first message.
 func (rs *Routers) Handlers() map[string]bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -124,7 +125,8 @@ func (r *router) begin() *subscription {
 	return s
 }
 
-// startWork starts the work once all handlers have subscribed, so a router that fails to start does none. The caller holds the lock.
+// startWork starts the work once all handlers have subscribed, so a router that fails to start does none. The caller
+// holds the lock.
 func (r *router) startWork() {
 	ctx, cancel := context.WithCancel(context.Background())
 
@@ -167,7 +169,8 @@ func (r *router) assign(s *subscription, handler string) {
 	delete(r.unassigned, handler)
 }
 
-// end removes a subscription. After the last subscription, it waits for the router's messages and then for the end of the work.
+// end removes a subscription. After the last subscription, it waits for the router's messages and then for the end of
+// the work.
 func (r *router) end(s *subscription, messages inFlight) {
 	r.all.mu.Lock()
 

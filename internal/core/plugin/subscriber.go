@@ -46,7 +46,8 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 	return out, nil
 }
 
-// inFlight has the answers that may be outstanding. An answer follows the publishing of the messages that the handler has returned.
+// inFlight has the answers that may be outstanding. An answer follows the publishing of the messages that the handler
+// has returned.
 type inFlight []routed.Answer
 
 // add drops the given answers whenever the slice is full.

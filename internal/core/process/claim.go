@@ -13,19 +13,20 @@ import (
 type Claimer interface {
 	// Prepare is called before each transaction begins.
 	Prepare(ctx context.Context) error
-	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Held. The outcome means nothing after
-	// an error.
+	// Claim returns Claimed if the handler is to run, and otherwise Duplicate, Stored or Held. The outcome means
+	// nothing after an error.
 	Claim(ctx context.Context, m *Member) (attempt.Outcome, error)
 }
 
-// ClaimTries limits how often a claim is repeated because the record that it has met was purged before it could be read.
+// ClaimTries limits how often a claim is repeated because the record that it has met was purged before it could be
+// read.
 const ClaimTries = 3
 
 // ErrUnreadable is returned when the tries are used up.
 var ErrUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
 
-// ErrClaimAgain is a [Claimer]'s request to roll back and to claim in a new transaction. It is no failure, and is not reported. The
-// claimer must first replace the call's Claimer by a claimer that gets further.
+// ErrClaimAgain is a [Claimer]'s request to roll back and to claim in a new transaction. It is no failure, and is not
+// reported. The claimer must first replace the call's Claimer by a claimer that gets further.
 var ErrClaimAgain = errors.New("the claim needs a new transaction")
 
 // InsertRecord records an event as processed, and returns false if the event already has a record.
@@ -33,8 +34,8 @@ func (m *Member) InsertRecord(ctx context.Context, ev store.Event) (inserted boo
 	return m.DB().Ledger.Claim(ctx, m.StoreTx(), ev)
 }
 
-// LookUp reads a record into m.Record. It returns Duplicate if the event is processed, Stored if it is not, and Unclaimed if it
-// has no record.
+// LookUp reads a record into m.Record. It returns Duplicate if the event is processed, Stored if it is not, and
+// Unclaimed if it has no record.
 func (m *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.Outcome, err error) {
 	m.Record, err = m.DB().Ledger.Record(ctx, m.StoreTx(), key, true)
 	switch {
@@ -47,8 +48,8 @@ func (m *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.
 	}
 }
 
-// ClaimOrphan claims an unprocessed event whose stored message is gone, because no worker would handle it. It returns Stored
-// if the message exists.
+// ClaimOrphan claims an unprocessed event whose stored message is gone, because no worker would handle it. It returns
+// Stored if the message exists.
 func (m *Member) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Outcome, error) {
 	if claimed, err := m.DB().Ledger.ClaimOrphan(ctx, m.StoreTx(), key); err != nil || !claimed {
 		return attempt.Stored, err
@@ -57,8 +58,8 @@ func (m *Member) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Out
 	return attempt.Claimed, nil
 }
 
-// ConfirmDuplicates finishes a transaction that has claimed nothing. With synchronous replication, the records that it has
-// found may exist only on the primary, so it waits for the standby before their messages are acked.
+// ConfirmDuplicates finishes a transaction that has claimed nothing. With synchronous replication, the records that it
+// has found may exist only on the primary, so it waits for the standby before their messages are acked.
 func (t *Transaction) ConfirmDuplicates(ctx context.Context) error {
 	if !t.Store.Replicated {
 		return nil

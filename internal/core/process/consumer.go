@@ -9,11 +9,11 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// Code that was written for a connection pool can fail only because it runs in one transaction. The inbox then repeats the
-// transaction with other settings, and remembers them for the consumer's next events.
+// Code that was written for a connection pool can fail only because it runs in one transaction. The inbox then repeats
+// the transaction with other settings, and remembers them for the consumer's next events.
 
-// consumer is what the inbox has learned about a handler. Each finding saves a later event a repeated transaction or a round
-// trip, and no guarantee depends on it. It is safe for concurrent use.
+// consumer is what the inbox has learned about a handler. Each finding saves a later event a repeated transaction or a
+// round trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
 	guarded         atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
 	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
@@ -70,7 +70,8 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 	if t.Session.NeedsLongerTurns() && !s.longTurns {
 		s.longTurns = true
 
-		// Later events get a limit that fits this event, because a transaction that waits for a goroutine uses up the whole limit.
+		// Later events get a limit that fits this event, because a transaction that waits for a goroutine uses up the
+		// whole limit.
 		longest := p.DB.Timing.LongTurn
 		if c.consumer.turn.Swap(int64(min(longest/10+2*time.Since(t.began), longest))) == 0 {
 			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, and now runs "+
@@ -101,8 +102,8 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 	return true
 }
 
-// learnGuards follows a successful transaction. Guards cost two round trips for each statement, so a consumer keeps them only
-// if they have helped.
+// learnGuards follows a successful transaction. Guards cost two round trips for each statement, so a consumer keeps
+// them only if they have helped.
 func (p *Processor) learnGuards(c *Call) {
 	if c.settings.guarded && !c.consumer.guarded.Swap(true) {
 		p.DB.Settings.Logger.Info("Inbox now sets a savepoint for each statement of a handler that continues after failed statements; "+
@@ -113,8 +114,8 @@ func (p *Processor) learnGuards(c *Call) {
 // HasPublished reports whether the call's consumer has given a message to inbox.Publisher.
 func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
 
-// cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a savepoint.
-// Omitting savepoints again risks one failed batch, which wastes far fewer calls.
+// cautiousCalls is the number of calls for which a consumer's batches set savepoints after its handler has needed a
+// savepoint. Omitting savepoints again risks one failed batch, which wastes far fewer calls.
 const cautiousCalls = 1000
 
 // learnSavepoints follows a successful call. A failing handler ends its batch with or without savepoints.

@@ -26,7 +26,8 @@ const (
 	slowMargin = 4
 )
 
-// deadlockWatch is the state of the search for such a deadlock in one transaction. It belongs to the pings until they stop.
+// deadlockWatch is the state of the search for such a deadlock in one transaction. It belongs to the pings until they
+// stop.
 type deadlockWatch struct {
 	statements int64     // of the transaction, at the latest check
 	checks     int       // in a row that have found the transaction unused and in demand

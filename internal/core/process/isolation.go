@@ -13,8 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/session"
 )
 
-// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the snapshot of the
-// first. It asks for the server's level once per consumer.
+// chooseBatchIsolation replaces the server's REPEATABLE READ for a batch, whose later members would read from the
+// snapshot of the first. It asks for the server's level once per consumer.
 func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
 	if len(t.Members) == 1 || !ok || (t.options != nil && t.options.Isolation != sql.LevelDefault) {
@@ -53,8 +53,8 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	return nil
 }
 
-// learnForBatches follows a transaction. SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps its batches
-// unless it also reads. Alone, it may need no other level than the server's.
+// learnForBatches follows a transaction. SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps
+// its batches unless it also reads. Alone, it may need no other level than the server's.
 func (t *Transaction) learnForBatches() {
 	m := t.running.Load()
 	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
@@ -87,15 +87,16 @@ func (t *Transaction) learnForBatches() {
 	}
 }
 
-// AvoidsBatches reports whether no isolation level gives a batch of the call's consumer current rows without further locks.
+// AvoidsBatches reports whether no isolation level gives a batch of the call's consumer current rows without further
+// locks.
 func (c *Call) AvoidsBatches() bool {
 	learned := c.consumer.isolation.Load()
 
 	return c.consumer.avoidsBatches.Load() || (learned != nil && *learned == sql.LevelSerializable)
 }
 
-// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again, because a
-// handler may take another path.
+// learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again,
+// because a handler may take another path.
 func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
 	if before := c.consumer.isolation.Load(); (before != nil && level <= *before) || !c.consumer.isolation.CompareAndSwap(before, &level) {
 		return
@@ -123,8 +124,8 @@ func (m *Member) NoteUnfitIsolation(kept sql.IsolationLevel) {
 	m.transaction.p.Advice.WarnAt(warning, m.Call.Event.Event, nil)
 }
 
-// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it, and
-// otherwise sql.LevelDefault.
+// txOptions returns the options for a call's transaction. chosen is their isolation level if the inbox has chosen it,
+// and otherwise sql.LevelDefault.
 func (p *Processor) txOptions(c *Call) (opts *sql.TxOptions, chosen sql.IsolationLevel) {
 	chosen = c.settings.isolation
 	if learned := c.consumer.isolation.Load(); learned != nil && chosen == sql.LevelDefault {

@@ -18,8 +18,8 @@ import (
 // pingsPerIdleLimit is more than 1, because a ping is omitted while the connection is busy.
 const pingsPerIdleLimit = 4
 
-// keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle transaction,
-// unless the handler seems to be deadlocked, and lets package bypass find the handler.
+// keepAlive calls fn, which runs user code in the transaction. Meanwhile it keeps the server from ending the idle
+// transaction, unless the handler seems to be deadlocked, and lets package bypass find the handler.
 func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	db := t.p.DB
 	t.began = time.Now()
@@ -46,8 +46,8 @@ func (t *Transaction) keepAlive(ctx context.Context, fn func() error) error {
 	return t.handler.Run(fn)
 }
 
-// pingInterval is slightly random. Otherwise deadlocked handlers would all be rolled back at once, and a slow handler could
-// happen to return right after the rollback in every attempt.
+// pingInterval is slightly random. Otherwise deadlocked handlers would all be rolled back at once, and a slow handler
+// could happen to return right after the rollback in every attempt.
 func pingInterval(idleLimit time.Duration) time.Duration {
 	longest := idleLimit / pingsPerIdleLimit
 
@@ -74,7 +74,8 @@ func (t *Transaction) ping() {
 	}
 }
 
-// wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be repeated.
+// wasCutShort reports whether the transaction was ended without any sign of a fault in the handler, and is to be
+// repeated.
 func (t *Transaction) wasCutShort() bool {
 	return t.hitIdleLimit() || (t.Session.HasGivenWay() && !t.deadlocked)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/attempt"
 )
 
-// CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the transaction's
-// context.
+// CallHandler calls a handler with the call's message, whose context leads to the transaction meanwhile. ctx is the
+// transaction's context.
 func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*message.Message, error) {
 	c := m.Call
 	start := m.transaction.p.Timed.Now()
@@ -45,9 +45,9 @@ func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*mes
 
 // loan has what is needed to take a message back from its handler.
 //
-// Handlers may change a message. That must not reach the next attempt, the middlewares in front of the inbox, or a subscriber that
-// delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of the metadata and the
-// payload, and the message is restored afterwards.
+// Handlers may change a message. That must not reach the next attempt, the middlewares in front of the inbox, or a
+// subscriber that delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of
+// the metadata and the payload, and the message is restored afterwards.
 type loan struct {
 	ctx    context.Context // the context that the handler gets
 	cancel context.CancelFunc
@@ -82,8 +82,8 @@ func (m *Member) lend(ctx context.Context) loan {
 	return l
 }
 
-// interruptible returns a context that ends when the transaction cannot continue. That stops a repository which retries every
-// error until its context ends.
+// interruptible returns a context that ends when the transaction cannot continue. That stops a repository which retries
+// every error until its context ends.
 func (m *Member) interruptible(parent context.Context) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
 	m.transaction.Session.SetInterrupt(cancel)
@@ -95,8 +95,8 @@ func (m *Member) interruptible(parent context.Context) context.Context {
 	return ctx
 }
 
-// detach prepares returned messages for being published after the commit. By then the handler's context has ended, and the
-// incoming message, which the handler may have returned, has its original contents again.
+// detach prepares returned messages for being published after the commit. By then the handler's context has ended, and
+// the incoming message, which the handler may have returned, has its original contents again.
 func (m *Member) detach(outputs []*message.Message) []*message.Message {
 	isThisCall := func(p *attempt.Position) bool { return p.Call == m }
 
@@ -142,15 +142,16 @@ func (m *Member) takeBack(l *loan) {
 	}
 }
 
-// KeepHandlerValues gives the message the context values that the handler has set, for the middlewares in front of the inbox.
+// KeepHandlerValues gives the message the context values that the handler has set, for the middlewares in front of the
+// inbox.
 func (c *Call) KeepHandlerValues() {
 	if c.handlerContext != nil {
 		c.Message.SetContext(attempt.KeepValues(c.Context, c.handlerContext))
 	}
 }
 
-// EndContexts cancels the contexts that the handler has got, which a long-lived parent would otherwise keep alive. It must follow
-// the AfterCommit functions, which may have captured such a context.
+// EndContexts cancels the contexts that the handler has got, which a long-lived parent would otherwise keep alive. It
+// must follow the AfterCommit functions, which may have captured such a context.
 func (c *Call) EndContexts() {
 	for _, cancel := range c.interrupts {
 		cancel(nil)

@@ -20,8 +20,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Member is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can reach are safe for
-// concurrent use.
+// Member is one event's part of a [Transaction]. The handler's context leads to it. The methods that a handler can
+// reach are safe for concurrent use.
 type Member struct {
 	Call *Call
 
@@ -84,7 +84,8 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 // HasRun reports whether RunHandler was called.
 func (m *Member) HasRun() bool { return m.ran }
 
-// CheckOpen returns an error if the handler has ended the transaction, or has left it in a state that must not be committed.
+// CheckOpen returns an error if the handler has ended the transaction, or has left it in a state that must not be
+// committed.
 func (m *Member) CheckOpen(ctx context.Context) error {
 	return m.CheckClaim(ctx, false)
 }
@@ -143,7 +144,8 @@ func (m *Member) collides() bool {
 // Grant lets user code use the transaction.
 func (m *Member) Grant() { m.open.Store(true) }
 
-// Revoke takes the transaction away from the user's code. It waits for a running statement, but does not end the transaction.
+// Revoke takes the transaction away from the user's code. It waits for a running statement, but does not end the
+// transaction.
 func (m *Member) Revoke() {
 	if !m.Open() {
 		return
@@ -225,7 +227,8 @@ func (m *Member) afterCommitFuncs() []func(context.Context) {
 	return m.afterCommit
 }
 
-// AfterRollback calls fn once the transaction has ended without committing the event. If it already has, fn runs at once.
+// AfterRollback calls fn once the transaction has ended without committing the event. If it already has, fn runs at
+// once.
 func (m *Member) AfterRollback(fn func()) {
 	m.mu.Lock()
 	m.afterRollback = append(m.afterRollback, fn)

@@ -9,12 +9,12 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A handler that commits the transaction by itself commits the claims before the inbox has stored any messages: its own claim, and
-// in a batch the claims of the other events. The transaction then fails, and the next attempts find duplicates, which publish only
-// the messages on record.
+// A handler that commits the transaction by itself commits the claims before the inbox has stored any messages: its own
+// claim, and in a batch the claims of the other events. The transaction then fails, and the next attempts find
+// duplicates, which publish only the messages on record.
 
-// RescueOutputs follows the Stop of a failed transaction. It stores the messages of the handlers that have succeeded, if their
-// claims are committed. Any goroutine may call it, also repeatedly.
+// RescueOutputs follows the Stop of a failed transaction. It stores the messages of the handlers that have succeeded,
+// if their claims are committed. Any goroutine may call it, also repeatedly.
 func (t *Transaction) RescueOutputs() {
 	detector, ok := t.p.DB.Engine.(store.CommitDetector)
 	if !ok {
@@ -60,8 +60,9 @@ func (t *Transaction) RescueOutputs() {
 	}
 }
 
-// mayHideCommit reports whether a commit could have escaped the session: the end of ctx has closed the connection, or a statement
-// was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's commit.
+// mayHideCommit reports whether a commit could have escaped the session: the end of ctx has closed the connection, or a
+// statement was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's
+// commit.
 func (t *Transaction) mayHideCommit(ctx context.Context) bool {
 	return t.Store.Stamp != "" && (ctx.Err() != nil || (t.Store.Guard != nil && t.Store.Guard.IsEngaged()))
 }

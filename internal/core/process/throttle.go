@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// A handler's transaction keeps the locks that a pool would release after each statement. Handlers that never conflict on a
-// pool can therefore deadlock in almost every transaction, and repeating them concurrently only causes the next deadlock.
+// A handler's transaction keeps the locks that a pool would release after each statement. Handlers that never conflict
+// on a pool can therefore deadlock in almost every transaction, and repeating them concurrently only causes the next
+// deadlock.
 
 const (
 	// Each conflict adds conflictDebt to a consumer's debt, and each other transaction subtracts 1. So the debt exceeds
@@ -17,7 +18,8 @@ const (
 	conflictDebt = 10
 	maxDebt      = 2 * conflictDebt
 
-	// The length of a serial phase, in transactions. It doubles each time the conflicts return before the debt is repaid.
+	// The length of a serial phase, in transactions. It doubles each time the conflicts return before the debt is
+	// repaid.
 	firstPhase      = 16
 	persistentPhase = 4 * firstPhase
 	longestPhase    = 64 * firstPhase
@@ -36,8 +38,9 @@ const (
 //	serial      one at a time, in order of arrival  after the phase's transactions or its time
 //	recovering  two for each transaction that ends  when the debt is repaid (open) or exceeds maxDebt again (serial)
 //
-// Recovery is gradual, like TCP's slow start, so that a relapse costs one or two transactions and not all that were waiting.
-// The throttle only delays transactions, and no guarantee depends on it. Its zero value is open. It is safe for concurrent use.
+// Recovery is gradual, like TCP's slow start, so that a relapse costs one or two transactions and not all that were
+// waiting. The throttle only delays transactions, and no guarantee depends on it. Its zero value is open. It is safe
+// for concurrent use.
 type throttle struct {
 	running atomic.Pointer[atomic.Int32] // counts the permits that a serial transaction waits for; replaced after a stall
 
@@ -68,9 +71,9 @@ func (t *throttle) isOpen() bool { return t.phase.Load() == 0 }
 
 // acquire waits until a transaction may begin. The caller must pass the permit to release.
 //
-// The running handler may be waiting for the caller, so acquire always succeeds in the end: when no transaction has ended for
-// the duration of patience, after maxWait times that duration, when ctx ends, or when half of its time is used up. A nested
-// caller does not wait at all.
+// The running handler may be waiting for the caller, so acquire always succeeds in the end: when no transaction has
+// ended for the duration of patience, after maxWait times that duration, when ctx ends, or when half of its time is
+// used up. A nested caller does not wait at all.
 func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested func() bool) permit {
 	if open := t.isOpen(); open || isNested() {
 		return t.newPermit(open)
@@ -104,11 +107,13 @@ func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested
 	}
 }
 
-// isRevoked reports whether the throttle has closed since it granted p. The holder may have waited for a connection meanwhile,
-// together with any number of other holders. It should release p and acquire another permit before it calls the handler.
+// isRevoked reports whether the throttle has closed since it granted p. The holder may have waited for a connection
+// meanwhile, together with any number of other holders. It should release p and acquire another permit before it calls
+// the handler.
 func (t *throttle) isRevoked(p permit) bool { return p.revocable && !t.isOpen() }
 
-// release follows the end of a transaction, and reports whether the transaction's conflict has outlasted several serial phases.
+// release follows the end of a transaction, and reports whether the transaction's conflict has outlasted several serial
+// phases.
 func (t *throttle) release(p permit, conflict bool) (persistent bool) {
 	p.running.Add(-1)
 	if !conflict && t.debt.Load() == 0 {
@@ -208,8 +213,8 @@ func (t *throttle) skipQueue(granted chan permit) permit {
 	return <-granted
 }
 
-// grant gives a permit to the waiting caller with index i. The time of a serial phase begins with its first permit, because the
-// earlier transactions can take long to end: PostgreSQL needs a second to detect each of their deadlocks.
+// grant gives a permit to the waiting caller with index i. The time of a serial phase begins with its first permit,
+// because the earlier transactions can take long to end: PostgreSQL needs a second to detect each of their deadlocks.
 func (t *throttle) grant(i int) {
 	if t.deadline.IsZero() {
 		t.deadline = time.Now().Add(time.Duration(t.left) * phaseTime)

@@ -20,14 +20,16 @@ import (
 // ErrUnpublished marks every error of [Publishers.PublishKept].
 var ErrUnpublished = errors.New("the transaction is committed, and its messages stay saved until they are published")
 
-// Failures has the error of each destination that has failed. Later messages for such a destination must wait, to keep their order.
+// Failures has the error of each destination that has failed. Later messages for such a destination must wait, to keep
+// their order.
 type Failures map[Destination]error
 
 // ErrBlocked marks a destination in [Failures] that has failed for an earlier event.
 var ErrBlocked = errors.New("an earlier event's message has failed")
 
-// PublishKept publishes one publication of a committed event, and does not change it. It skips the destinations in failed, and adds a
-// destination that fails. Messages that were read from the database get the values of ctx. For limit, see [CancelAfter].
+// PublishKept publishes one publication of a committed event, and does not change it. It skips the destinations in
+// failed, and adds a destination that fails. Messages that were read from the database get the values of ctx. For
+// limit, see [CancelAfter].
 //
 // It returns the publication for a later attempt, or nil if the messages are out and are no reply.
 func (ps *Publishers) PublishKept(
@@ -52,7 +54,8 @@ func (ps *Publishers) PublishKept(
 	}
 }
 
-// IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the reply again.
+// IsReply reports whether a publication belongs to a request. The caller may repeat its request, and then needs the
+// reply again.
 func IsReply(p wire.Publication) bool {
 	return slices.ContainsFunc(p.Messages, func(msg *message.Message) bool {
 		isPoisonedRequest := msg.Metadata[routed.PoisonReasonKey] != "" && msg.Metadata[hasErrorKey] == ""
@@ -89,8 +92,8 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit tim
 	return p.Messages, nil
 }
 
-// Detach returns copies of messages whose contexts have neither a transaction nor an end. Messages that were read from the database
-// get the values of ctx.
+// Detach returns copies of messages whose contexts have neither a transaction nor an end. Messages that were read from
+// the database get the values of ctx.
 func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) []*message.Message {
 	copies := Copy(messages)
 
@@ -105,9 +108,9 @@ func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) [
 	return copies
 }
 
-// WithAddedMetadata returns copies of messages with the metadata that a failed publisher has added to the given copies. A decorator
-// may have taken it from the context, which is not saved. If a payload has changed, the metadata may describe that payload, and is
-// left out.
+// WithAddedMetadata returns copies of messages with the metadata that a failed publisher has added to the given copies.
+// A decorator may have taken it from the context, which is not saved. If a payload has changed, the metadata may
+// describe that payload, and is left out.
 func WithAddedMetadata(messages, given []*message.Message) []*message.Message {
 	copies := Copy(messages)
 

@@ -119,8 +119,8 @@ var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an at
 // hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
 const hasErrorKey = "_watermill_requestreply_has_error"
 
-// IsErrorReply reports whether msg tells a waiting caller that its request has failed. Such a reply cannot wait for a commit,
-// because a failed attempt has none.
+// IsErrorReply reports whether msg tells a waiting caller that its request has failed. Such a reply cannot wait for a
+// commit, because a failed attempt has none.
 func IsErrorReply(msg *message.Message) bool {
 	return identity.IsRequest(msg.Metadata) && msg.Metadata[hasErrorKey] == "1"
 }
@@ -154,7 +154,8 @@ func List(encoded []byte) ([]*message.Message, error) {
 	return append(all, outputs.Returned...), err
 }
 
-// DestinationOf returns the destination of a message from [List]. It returns false for a message that a handler returned.
+// DestinationOf returns the destination of a message from [List]. It returns false for a message that a handler
+// returned.
 func DestinationOf(msg *message.Message) (Destination, bool) {
 	d, ok := msg.Context().Value(destinationKey{}).(Destination)
 

@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// ErrRefused marks a publisher's error that is about the message, so waiting for the broker cannot help. Its text is stored
-// data, see [WasRefused].
+// ErrRefused marks a publisher's error that is about the message, so waiting for the broker cannot help. Its text is
+// stored data, see [WasRefused].
 var ErrRefused = errors.New("the broker refuses the message as too large or invalid")
 
 // WasRefused reports whether the stored text of an error has [ErrRefused].
 func WasRefused(lastError string) bool { return strings.Contains(lastError, ErrRefused.Error()) }
 
-// refusals matches the errors with which Kafka, RabbitMQ, NATS and their clients refuse a message. Only their texts identify
-// them: several have no code, and the core links no broker's client. An error that does not match counts as an outage, which
-// costs only time. tests/brokers/retries checks the expression against real brokers.
+// refusals matches the errors with which Kafka, RabbitMQ, NATS and their clients refuse a message. Only their texts
+// identify them: several have no code, and the core links no broker's client. An error that does not match counts as an
+// outage, which costs only time. tests/brokers/retries checks the expression against real brokers.
 var refusals = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`(message|payload|record)( was| is)? too (large|big)`,
 	`(message|payload|header|metadata)\b.* (larger than|exceeds)`,

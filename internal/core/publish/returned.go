@@ -13,12 +13,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// A router publishes a handler's returned messages itself, and tells the subscriber only whether everything has succeeded. If its
-// publisher comes from [Watch] or [Publishers.Add], the inbox learns more, through the context of the messages.
+// A router publishes a handler's returned messages itself, and tells the subscriber only whether everything has
+// succeeded. If its publisher comes from [Watch] or [Publishers.Add], the inbox learns more, through the context of the
+// messages.
 
 // Result is the result of publishing returned messages.
 type Result struct {
-	// Publication has the messages as the router's middlewares and decorators have left them. Its publisher is "" for [Watch].
+	// Publication has the messages as the router's middlewares and decorators have left them. Its publisher is "" for
+	// [Watch].
 	wire.Publication
 
 	Err error
@@ -26,8 +28,8 @@ type Result struct {
 
 type watcherKey struct{}
 
-// OnResult has report called when a publisher from [Watch] or [Publishers.Add] has tried to publish any of the messages. report must
-// check the messages, because a Pub/Sub may pass their context on to other handlers.
+// OnResult has report called when a publisher from [Watch] or [Publishers.Add] has tried to publish any of the
+// messages. report must check the messages, because a Pub/Sub may pass their context on to other handlers.
 func OnResult(messages []*message.Message, report func(Result)) {
 	for _, msg := range messages {
 		msg.SetContext(context.WithValue(msg.Context(), watcherKey{}, report))

@@ -11,9 +11,10 @@ import (
 
 // blocks has the causes with which destinations have failed in one pass.
 //
-// After a failure, later events must wait if the broker is down, to keep their order. They must not wait if the broker rejects only
-// that message. No publisher tells which is the case, so the pass compares errors: a new error blocks all later events, and a repeated
-// error only the events that have had the same error. In case that is wrong, nothing is blocked once per [timing.Durations].Overtake.
+// After a failure, later events must wait if the broker is down, to keep their order. They must not wait if the broker
+// rejects only that message. No publisher tells which is the case, so the pass compares errors: a new error blocks all
+// later events, and a repeated error only the events that have had the same error. In case that is wrong, nothing is
+// blocked once per [timing.Durations].Overtake.
 type blocks map[publish.Destination][]string
 
 // anyCause is contained in every error.

@@ -10,15 +10,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/publish"
 )
 
-// handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing about them,
-// because a Timeout middleware ends that context before the router publishes.
+// handover is a delivery whose returned messages are on their way to the router. The end of its context says nothing
+// about them, because a Timeout middleware ends that context before the router publishes.
 type handover struct {
 	msg       *message.Message // gets no answer if a middleware has given the inbox a copy
 	returned  []*message.Message
 	ended     chan struct{} // also closed when the router's publisher has reported its result
 	stopLimit func() bool   // keeps the contexts of the returned messages from ending
 
-	// withError is set if the messages come with an error. They then reach the router only if a PoisonQueue passes them on.
+	// withError is set if the messages come with an error. They then reach the router only if a PoisonQueue passes them
+	// on.
 	withError bool
 }
 
@@ -44,7 +45,8 @@ const (
 	unproven // acked, but a middleware has dropped the messages or given the router others; the inbox cannot tell which
 )
 
-// answer reads the router's answer. An ack alone is no proof, because the router also acks if a middleware has dropped the messages.
+// answer reads the router's answer. An ack alone is no proof, because the router also acks if a middleware has dropped
+// the messages.
 func (h *handover) answer() answer {
 	switch {
 	case routed.IsNacked(h.msg):
@@ -53,8 +55,8 @@ func (h *handover) answer() answer {
 		return unanswered
 	}
 
-	// The repeated ack changes nothing, but takes the message's lock. That orders the following reads after the router's own ack,
-	// even if a middleware has acked earlier.
+	// The repeated ack changes nothing, but takes the message's lock. That orders the following reads after the
+	// router's own ack, even if a middleware has acked earlier.
 	h.msg.Ack()
 
 	switch {

@@ -12,8 +12,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Another service on the same tables may use a publisher's name for another broker. So a process resends only the outputs of its own
-// consumers. Without inbox.Plugin it does not know them before their first message, and the program's name is its last resort.
+// Another service on the same tables may use a publisher's name for another broker. So a process resends only the
+// outputs of its own consumers. Without inbox.Plugin it does not know them before their first message, and the
+// program's name is its last resort.
 
 // program identifies this process's main package. It is 0 if the package has no name of its own.
 var program = sync.OnceValue(func() uint32 { return hashProgram(heartbeat.Program()) })
@@ -26,8 +27,8 @@ func hashProgram(path string) uint32 {
 	return crc32.ChecksumIEEE([]byte(path))
 }
 
-// mayAdopt reports whether this process may resend the outputs that its program has saved for a consumer which it does not know.
-// Just after a database outage, live processes have no recent heartbeat.
+// mayAdopt reports whether this process may resend the outputs that its program has saved for a consumer which it does
+// not know. Just after a database outage, live processes have no recent heartbeat.
 func (p *pass) mayAdopt(consumer string) bool {
 	return !p.HasPlugin() && program() != 0 && !heartbeat.IsRun(p.processes, consumer) && p.DB.Outages.SinceOutage() > 0
 }
@@ -47,8 +48,8 @@ func (p *pass) readProcesses(ctx context.Context) error {
 	return err
 }
 
-// keepLease takes or renews a consumer's lease, which keeps the processes that have the same publishers from sending the same
-// messages. If another process has the lease, the pass skips the consumer from now on.
+// keepLease takes or renews a consumer's lease, which keeps the processes that have the same publishers from sending
+// the same messages. If another process has the lease, the pass skips the consumer from now on.
 func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err error) {
 	duration := p.DB.Timing.Resend
 	if time.Until(p.leasedUntil[consumer]) > duration/2 {

@@ -53,8 +53,9 @@ func newProgress(outputs wire.Outputs) *progress {
 	return &progress{left: outputs}
 }
 
-// takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of them. isFirst
-// reports that left consists of the messages of d.Outputs. If the other delivery makes no progress, both publish.
+// takeTurn waits until no other delivery in this process is publishing the event's outputs, and returns what is left of
+// them. isFirst reports that left consists of the messages of d.Outputs. If the other delivery makes no progress, both
+// publish.
 func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wire.Outputs, isFirst bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,8 +105,8 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	return p, p.left, isFirst
 }
 
-// await releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It returns false
-// if ctx has ended.
+// await releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It
+// returns false if ctx has ended.
 func (r *Relay) await(ctx context.Context, p *progress, patience time.Duration) bool {
 	var acked, nacked, ended <-chan struct{}
 
@@ -196,7 +197,8 @@ func (p *progress) noteKept(left []wire.Publication) {
 	p.left.Kept = left
 }
 
-// noteFailure records that a delivery has not published everything. isRouted means that a router was to publish its returned messages.
+// noteFailure records that a delivery has not published everything. isRouted means that a router was to publish its
+// returned messages.
 func (p *progress) noteFailure(text string, isRouted bool) {
 	if text != p.lastError {
 		p.changes++
@@ -224,7 +226,8 @@ func (p *progress) noteResult(result publish.Result) {
 	switch {
 	case result.Publisher == "" || !slices.Equal(message.Messages(result.Messages).IDs(), message.Messages(p.left.Returned).IDs()):
 	case errors.Is(result.Err, publish.ErrRefused) && p.left.Stamp != 0 && p.turn == nil:
-		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take the event.
+		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take
+		// the event.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
 		p.dropReturned()
 	case p.left.Routed == nil:
@@ -275,8 +278,8 @@ func (p *progress) dropReturned() {
 	p.changes++
 }
 
-// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs: returned
-// messages may have become a publication, and a middleware may have added or removed messages before that.
+// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs:
+// returned messages may have become a publication, and a middleware may have added or removed messages before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&
@@ -300,8 +303,8 @@ func shareUUID(a, b []*message.Message) bool {
 	return slices.ContainsFunc(a, func(msg *message.Message) bool { return slices.Contains(uuids, msg.UUID) })
 }
 
-// isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer saved may
-// have become a publication, which leaves the size unchanged.
+// isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer
+// saved may have become a publication, which leaves the size unchanged.
 func isAhead(saved, known wire.Outputs) bool {
 	return size(saved) < size(known) || len(saved.Returned) < len(known.Returned)
 }

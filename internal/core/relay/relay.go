@@ -1,5 +1,6 @@
-// Package relay sees a committed event's messages out. It publishes the messages of inbox.Publisher, follows the returned messages
-// until the router has acked, and then deletes the published messages from the database, so that no duplicate sends them again.
+// Package relay sees a committed event's messages out. It publishes the messages of inbox.Publisher, follows the
+// returned messages until the router has acked, and then deletes the published messages from the database, so that no
+// duplicate sends them again.
 //
 //	relay.go     one delivery of an event publishes what is left of its outputs
 //	progress.go  what this process knows beyond the database: which messages are out, and who is publishing
@@ -9,8 +10,8 @@
 //	owner.go     which process does that
 //	blocks.go    which messages wait behind a failed message
 //
-// The database always has a superset of the unpublished messages, and so does each process. Losing either side's progress therefore
-// repeats a message, and never loses it.
+// The database always has a superset of the unpublished messages, and so does each process. Losing either side's
+// progress therefore repeats a message, and never loses it.
 //
 // Relay.mu guards all progress. Events without outputs never reach this package.
 package relay
@@ -56,8 +57,8 @@ func Stamp(o *wire.Outputs) { o.Stamp, o.Program = 1+rand.Int64N(math.MaxInt64),
 
 // Row returns the row that stores outputs.
 //
-// Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a crash nobody
-// could tell whether the router had published them.
+// Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a
+// crash nobody could tell whether the router had published them.
 func Row(o wire.Outputs) store.Outputs {
 	waits := (o.ReturnedFailed && len(o.Returned) > 0) || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
 
@@ -72,12 +73,13 @@ type Delivery struct {
 
 	// ReturnTo says who gets the messages that the handler has returned.
 	ReturnTo Recipient
-	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a request.
+	// Leased is set for a stored message. Its subscriber deletes the outputs together with the message, unless it is a
+	// request.
 	Leased bool
 	// HandlerContext is the context with which the handler has ended. It is nil if Outputs were read from the database.
 	HandlerContext context.Context
-	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other subscriber, and is
-	// not needed if ReturnTo is Nobody.
+	// NoteError passes the error of the router's publisher to the inbox's subscriber. It is nil behind any other
+	// subscriber, and is not needed if ReturnTo is Nobody.
 	NoteError func(error)
 
 	shard *store.DB // that has the event, if the caller knows it
@@ -102,8 +104,8 @@ const (
 	OuterHandler           // may still fail, so an ack says nothing about them
 )
 
-// Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they have a recipient
-// and are not out; it does so even with an error, unless they would overtake a message of their topic.
+// Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they
+// have a recipient and are not out; it does so even with an error, unless they would overtake a message of their topic.
 func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
 	p, left, isFirst := r.takeTurn(ctx, d)
 
@@ -136,9 +138,9 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	return returned, err
 }
 
-// publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call. Inbox.Run also repeats
-// the router's failed call. A delivery leaves that call to its router, so that an error does not reach Retry or a PoisonQueue.
-// publishKept skips the destinations in failed, and adds the destinations that fail.
+// publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call.
+// Inbox.Run also repeats the router's failed call. A delivery leaves that call to its router, so that an error does not
+// reach Retry or a PoisonQueue. publishKept skips the destinations in failed, and adds the destinations that fail.
 func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures) (err error) {
 	call := func(publication wire.Publication) *wire.Publication {
 		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, r.beginCall(p, d, publication.Messages), failed)
@@ -173,9 +175,9 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 	return err
 }
 
-// beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a thirtieth of it
-// for each further message, but not before the handler's deadline. It returns 0 for the first attempt of a handler without a deadline,
-// whose publisher may be waiting for a slow receiver.
+// beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a
+// thirtieth of it for each further message, but not before the handler's deadline. It returns 0 for the first attempt
+// of a handler without a deadline, whose publisher may be waiting for a slow receiver.
 func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) time.Duration {
 	const share = 30
 
@@ -194,7 +196,8 @@ func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) 
 	return limit
 }
 
-// Publishing returns the events whose deliveries have been publishing for a while, which other processes must not resend.
+// Publishing returns the events whose deliveries have been publishing for a while, which other processes must not
+// resend.
 func (r *Relay) Publishing() (keys []identity.Key) {
 	const most = 256 // bounds a heartbeat
 
@@ -210,8 +213,8 @@ func (r *Relay) Publishing() (keys []identity.Key) {
 	return keys
 }
 
-// IsWithheld reports whether an event's last delivery was acked although the router had not taken its returned messages, which must
-// then stay saved.
+// IsWithheld reports whether an event's last delivery was acked although the router had not taken its returned
+// messages, which must then stay saved.
 func (r *Relay) IsWithheld(key identity.Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -226,8 +229,8 @@ func (r *Relay) IsWithheld(key identity.Key) bool {
 	return p.withheld
 }
 
-// routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they are replies,
-// which stay saved, or if no router is known to publish them.
+// routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they
+// are replies, which stay saved, or if no router is known to publish them.
 func (d Delivery) routerTopic() string {
 	if d.isResend() || identity.IsRequest(d.Message.Metadata) || message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
 		return ""
@@ -236,8 +239,8 @@ func (d Delivery) routerTopic() string {
 	return message.PublishTopicFromCtx(d.Message.Context())
 }
 
-// oldTestPublisher belongs to the released versions of inboxtest. It drops the returned messages, and their RequireOnce expects each
-// duplicate to return the messages again.
+// oldTestPublisher belongs to the released versions of inboxtest. It drops the returned messages, and their RequireOnce
+// expects each duplicate to return the messages again.
 const oldTestPublisher = "inboxtest.discard"
 
 // mayOvertake reports whether the returned messages may go out before the failed messages of inbox.Publisher.

@@ -19,15 +19,15 @@ import (
 const (
 	passesPerDelay = 3
 	pageSize       = 100
-	// restPerWork is how many times longer a pass rests than it has worked on a page in vain. During an outage of the broker, each
-	// pass reads all outputs that wait.
+	// restPerWork is how many times longer a pass rests than it has worked on a page in vain. During an outage of the
+	// broker, each pass reads all outputs that wait.
 	restPerWork = 9
 	// overtakingTime limits a pass without [blocks]. A broker that recovers meanwhile gets later messages first.
 	overtakingTime = 2 * time.Second
 )
 
-// Run publishes the outputs that have waited in vain for a redelivery, until ctx ends. It runs in every process, because the process
-// that does the upkeep may lack the publishers.
+// Run publishes the outputs that have waited in vain for a redelivery, until ctx ends. It runs in every process,
+// because the process that does the upkeep may lack the publishers.
 func (r *Relay) Run(ctx context.Context) {
 	defer r.Save()
 

@@ -16,10 +16,11 @@ import (
 )
 
 const (
-	// shortMemory is how long a saved success is remembered, for a duplicate that has read the row before it was deleted.
+	// shortMemory is how long a saved success is remembered, for a duplicate that has read the row before it was
+	// deleted.
 	shortMemory = time.Second
-	// longMemory is how long other progress is remembered: unpublished messages with their contexts, a handover without an answer, and
-	// changes that the database has not accepted.
+	// longMemory is how long other progress is remembered: unpublished messages with their contexts, a handover without
+	// an answer, and changes that the database has not accepted.
 	longMemory = 5 * time.Minute
 	// maxRemembered is the number of events above which all progress has the short memory.
 	maxRemembered = 50_000
@@ -108,7 +109,8 @@ func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) 
 	}
 }
 
-// unsaved returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot deadlock.
+// unsaved returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot
+// deadlock.
 func (r *Relay) unsaved() (changes []change) {
 	r.mu.Lock()
 
@@ -132,7 +134,8 @@ func (r *Relay) unsaved() (changes []change) {
 	return changes
 }
 
-// groupByShard keeps the order of the changes. With an error, it leaves out the changes whose shards it could not locate.
+// groupByShard keeps the order of the changes. With an error, it leaves out the changes whose shards it could not
+// locate.
 func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map[*store.DB][]change, err error) {
 	if !r.DB.IsSharded() {
 		return map[*store.DB][]change{r.DB: changes}, nil
@@ -169,8 +172,8 @@ func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map
 	return byShard, err
 }
 
-// write deletes the finished rows with one statement, and replaces the other rows in a second transaction, whose failure may be due
-// to one row.
+// write deletes the finished rows with one statement, and replaces the other rows in a second transaction, whose
+// failure may be due to one row.
 func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) error {
 	var finished, partial []change
 
@@ -233,8 +236,8 @@ func (r *Relay) commit(ctx context.Context, shard *store.DB, changes []change, s
 	return nil
 }
 
-// noteSave logs once when saving has failed for so long that Inbox.Run may repeat messages. If the pool is closed, the inbox is no
-// longer in use, and its timer stops.
+// noteSave logs once when saving has failed for so long that Inbox.Run may repeat messages. If the pool is closed, the
+// inbox is no longer in use, and its timer stops.
 func (r *Relay) noteSave(err error) {
 	switch {
 	case err == nil:

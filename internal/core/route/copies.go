@@ -17,7 +17,8 @@ import (
 var errOwnCopy = errors.New("the message has the id of the event that is being handled, so this consumer would skip it as a duplicate; " +
 	"give it a new id; if the topic is on another broker, use inbox.WithoutTx")
 
-// Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of the handled event.
+// Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of
+// the handled event.
 func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {
 	c := keeper.(*process.Member).Call
 	if topic == "" || topic != message.SubscribeTopicFromCtx(c.Context) ||
@@ -31,7 +32,8 @@ func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic 
 	return fmt.Errorf("inbox: publishing to topic %q in event %s: %w", identity.Printable(topic), c.Event.Event, errOwnCopy)
 }
 
-// brokerClient matches the names that a router gives to the subscribers and publishers of Watermill's Pub/Subs and of the presets.
+// brokerClient matches the names that a router gives to the subscribers and publishers of Watermill's Pub/Subs and of
+// the presets.
 var brokerClient = regexp.MustCompile(`^(amqp|kafka|nats|redisstream|sql|googlecloud|gochannel|http)\.[A-Z]`)
 
 // areDifferentBrokers reports whether a handler is known to be a bridge, whose two topics only have the same name.

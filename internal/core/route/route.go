@@ -1,5 +1,5 @@
-// Package route decides, from a context, whether a statement of Inbox.DB or a message of Inbox.Publisher joins a handler's
-// transaction. It warns of the writes and messages that miss the transaction by mistake.
+// Package route decides, from a context, whether a statement of Inbox.DB or a message of Inbox.Publisher joins a
+// handler's transaction. It warns of the writes and messages that miss the transaction by mistake.
 package route
 
 import (
@@ -21,8 +21,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Statements routes the statements of Inbox.DB. It has no reference to the inbox or its [store.DB], which the goroutine of the
-// sql.DB would keep alive.
+// Statements routes the statements of Inbox.DB. It has no reference to the inbox or its [store.DB], which the goroutine
+// of the sql.DB would keep alive.
 type Statements struct {
 	Pool   *sql.DB
 	Tables store.Tables
@@ -133,8 +133,8 @@ func (m *Messages) routeInTx(msg *message.Message, p *attempt.Position, member *
 	}
 }
 
-// warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no transaction. That is
-// correct for the middlewares in front of the handler.
+// warnOfPublishingWithoutTx is called for a message with the context of a subscriber's delivery that has no
+// transaction. That is correct for the middlewares in front of the handler.
 func (m *Messages) warnOfPublishingWithoutTx(msg *message.Message, a *attempt.Attempt) {
 	if state := a.State(); state.UnderMiddleware || state.Wrapped || msg.Metadata[routed.PoisonReasonKey] != "" {
 		return

@@ -45,7 +45,8 @@ var lockWaits = []string{
 		JOIN information_schema.innodb_trx AS b ON b.trx_id = w.blocking_trx_id`,
 }
 
-// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms, so the readers of a process take turns.
+// MariaDB refreshes its tables of locks only if nobody has read them for 100 ms, so the readers of a process take
+// turns.
 var lockWaitsTurn sync.Mutex
 
 const lockWaitsPause = 120 * time.Millisecond
@@ -70,8 +71,8 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (s
 	return store.NoBlocker, err
 }
 
-// FindWaiters asks for the waits for row locks. Without the privilege for that, it returns the user's own long statements
-// if anybody waits. It finds nothing on Vitess, which limits the time of transactions.
+// FindWaiters asks for the waits for row locks. Without the privilege for that, it returns the user's own long
+// statements if anybody waits. It finds nothing on Vitess, which limits the time of transactions.
 func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, minWait time.Duration) (statements []string, err error) {
 	if isVitess(conn.Tx) {
 		return nil, nil
@@ -129,7 +130,8 @@ func isBlockedByTx(wait []string, txBackend int64) bool {
 	return wait[1] == strconv.FormatInt(txBackend, 10)
 }
 
-// followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see [store.IdleConn].
+// followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see
+// [store.IdleConn].
 func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	found := store.NoBlocker
 	reached := []string{id}

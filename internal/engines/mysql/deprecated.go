@@ -10,7 +10,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// LimitLockWait sets innodb_lock_wait_timeout for fn, in whole seconds. If it cannot be restored, the connection is discarded.
+// LimitLockWait sets innodb_lock_wait_timeout for fn, in whole seconds. If it cannot be restored, the connection is
+// discarded.
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
 	const setTimeout = `SET @inbox_claim_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = %.0f`
 

@@ -46,8 +46,8 @@ func (Engine) Interrupter(any) io.Closer { return nil }
 
 const goSQLDriver = "github.com/go-sql-driver/mysql"
 
-// HangUp closes go-sql-driver's own connection. A wrapper that borrows its connections, as inboxtest's does, would return it to
-// another pool, possibly with autocommit turned off.
+// HangUp closes go-sql-driver's own connection. A wrapper that borrows its connections, as inboxtest's does, would
+// return it to another pool, possibly with autocommit turned off.
 func (Engine) HangUp(_ context.Context, driverConn any) {
 	if conn, ok := driverConn.(io.Closer); ok && store.PackageOf(driverConn) == goSQLDriver {
 		_ = conn.Close() // database/sql closes it again, which the driver allows
@@ -56,11 +56,12 @@ func (Engine) HangUp(_ context.Context, driverConn any) {
 
 var _ store.IdleLimiter = Engine{}
 
-// Ping restarts wait_timeout and MariaDB's limits for idle transactions. The inbox sets none of these, but the user may.
+// Ping restarts wait_timeout and MariaDB's limits for idle transactions. The inbox sets none of these, but the user
+// may.
 func (Engine) Ping(ctx context.Context, conn store.IdleConn) error { return conn.Ping(ctx) }
 
-// LiftIdleLimit changes the session, so the connection is closed afterwards. Only MariaDB runs the comment. The limits of
-// Vitess are not those of a session.
+// LiftIdleLimit changes the session, so the connection is closed afterwards. Only MariaDB runs the comment. The limits
+// of Vitess are not those of a session.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 	if isVitess(tx) {
 		return nil
@@ -98,8 +99,8 @@ func (Engine) LacksCode(err error) bool {
 	return !ok && store.PackageOf(err) == goSQLDriver
 }
 
-// number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is found
-// by reflection, so that this package does not depend on the driver.
+// number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is
+// found by reflection, so that this package does not depend on the driver.
 func number(err error) uint64 {
 	return store.FindCode(err, func(err error) uint64 {
 		n, _ := readNumber(err)

@@ -42,8 +42,8 @@ func (Engine) DefaultSchema() string { return "" }
 //     return a value;
 //   - messages p that are in a list of tokens, or of rows.
 //
-// A join with a list needs FORCE INDEX. The optimizer reads a table with a few rows whole, or a table that had few when it last
-// counted them, and the statement would wait for every event that is being handled there.
+// A join with a list needs FORCE INDEX. The optimizer reads a table with a few rows whole, or a table that had few when
+// it last counted them, and the statement would wait for every event that is being handled there.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
@@ -59,15 +59,15 @@ var shorthands = strings.NewReplacer(
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
 )
 
-// listTable returns the table r of a list argument. MySQL refuses a locking read that names JSON_TABLE directly (error 3569), but
-// accepts a derived table, which the optimizer then merges. A column of free text needs a character set: on MariaDB its default
-// is the database's, which may be latin1.
+// listTable returns the table r of a list argument. MySQL refuses a locking read that names JSON_TABLE directly (error
+// 3569), but accepts a derived table, which the optimizer then merges. A column of free text needs a character set: on
+// MariaDB its default is the database's, which may be latin1.
 func listTable(columns string) string {
 	return `(SELECT * FROM JSON_TABLE(?, '$[*]' COLUMNS (` + columns + `)) AS j) AS r`
 }
 
-// Fill replaces shorthands and the names of tables, and quotes names with backticks, which every sql_mode understands. So
-// the statements here have names in double quotes where these are reserved words, and texts in single ones.
+// Fill replaces shorthands and the names of tables, and quotes names with backticks, which every sql_mode understands.
+// So the statements here have names in double quotes where these are reserved words, and texts in single ones.
 func (Engine) Fill(t store.Tables, statement string) string { return fill(t, statement, "") }
 
 // shardedPart matches a part of a statement that only [Sharded] keeps, such as [[, shard_key]].
@@ -178,8 +178,9 @@ func keysOf(found store.Keys) string {
 	return keyList(slices.SortedFunc(maps.Keys(found), identity.Key.Compare))
 }
 
-// micros returns a time as microseconds since 1970, and moment is such a number, which is an argument, as a time. Nothing
-// here reads or writes a time in another form, so neither the driver's settings for times nor the session's matter.
+// micros returns a time as microseconds since 1970, and moment is such a number, which is an argument, as a time.
+// Nothing here reads or writes a time in another form, so neither the driver's settings for times nor the session's
+// matter.
 func micros(t string) string { return `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ` + t + `)` }
 
 const moment = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`

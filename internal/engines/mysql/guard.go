@@ -11,9 +11,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The server can end a transaction without database/sql noticing: it rolls back after a deadlock, and commits before DDL. With
-// autocommit, each later statement of the handler would commit at once, although the claim may be gone. So an engaged guard turns
-// autocommit off until the end of the transaction. Later statements then begin a second transaction, which IsOpen detects.
+// The server can end a transaction without database/sql noticing: it rolls back after a deadlock, and commits before
+// DDL. With autocommit, each later statement of the handler would commit at once, although the claim may be gone. So an
+// engaged guard turns autocommit off until the end of the transaction. Later statements then begin a second
+// transaction, which IsOpen detects.
 
 const (
 	// A savepoint disappears with its transaction, whether that commits or rolls back.
@@ -41,8 +42,8 @@ func addGuard(ctx context.Context, tx *store.Tx) error {
 
 	tx.Guard = &guard{tx: tx}
 
-	// An idle guard relies on the flags of an autocommitting session. A wrapper's hooks could ask for the transaction in the middle
-	// of a statement, when the guard cannot be engaged.
+	// An idle guard relies on the flags of an autocommitting session. A wrapper's hooks could ask for the transaction
+	// in the middle of a statement, when the guard cannot be engaged.
 	if flags, _ := statusFlags(tx); flags&flagAutocommit == 0 || tx.IsWrapped() {
 		return tx.Guard.Engage(ctx)
 	}
@@ -92,7 +93,8 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 	return err
 }
 
-// changeSession can turn autocommit off, and on Vitess forbids writes to a second shard, until the connection returns to the pool.
+// changeSession can turn autocommit off, and on Vitess forbids writes to a second shard, until the connection returns
+// to the pool.
 func (g *guard) changeSession(ctx context.Context, endAutocommit bool) error {
 	var set, restore []string
 
@@ -129,8 +131,8 @@ func hasEnded(tx *store.Tx) bool {
 	return known && flags&flagInTransaction == 0
 }
 
-// IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these writes
-// belong to the event, so the transaction counts as open.
+// IsOpen checks that the claim still stands. If the handler of a lone event has committed it and kept writing, these
+// writes belong to the event, so the transaction counts as open.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, thorough bool) (bool, error) {
 	if ended := hasEnded(tx); ended || !tx.Guard.IsEngaged() {
 		return !ended, nil
@@ -148,8 +150,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 	return err == nil, err
 }
 
-// isBatchOpen also detects a commit. The batch must stop then: a later failure would roll back the writes of further handlers,
-// but not their claims.
+// isBatchOpen also detects a commit. The batch must stop then: a later failure would roll back the writes of further
+// handlers, but not their claims.
 func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool, error) {
 	err := tx.Run(ctx, releaseMark)
 	if err == nil {
@@ -168,7 +170,8 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 	return false, err
 }
 
-// checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may have written it.
+// checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may
+// have written it.
 func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
 	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, claimed[:])...)
 	if err != nil || found == tx.Stamp {

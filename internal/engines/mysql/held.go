@@ -7,8 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A handler's transaction must not read the stored messages. In an INSERT, the read would lock a gap of the index until the
-// handler returns, and no failed message could be stored meanwhile. A SELECT would fix the handler's snapshot too early.
+// A handler's transaction must not read the stored messages. In an INSERT, the read would lock a gap of the index until
+// the handler returns, and no failed message could be stored meanwhile. A SELECT would fix the handler's snapshot too
+// early.
 
 var _ store.LockingClaimer = Engine{}
 
@@ -23,9 +24,10 @@ func isHeld(key string) string {
 	return `COALESCE((SELECT true ` + unfinishedOf + key + ` LIMIT 1), (SELECT true ` + blockingOf + key + ` LIMIT 1), false)`
 }
 
-// claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction, and then
-// replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A held key fails like
-// a duplicate. The server answers MIN from the index without making a plan, which halves the cost of the test.
+// claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction,
+// and then replaces that by a new transaction with the same isolation level, which has neither a snapshot nor locks. A
+// held key fails like a duplicate. The server answers MIN from the index without making a plan, which halves the cost
+// of the test.
 const claimOneUnlessHeld = `BEGIN NOT ATOMIC
 		DECLARE inbox_unfinished, inbox_blocking BIGINT;
 		SELECT MIN(p.requeued) INTO inbox_unfinished ` + unfinishedOf + `?;

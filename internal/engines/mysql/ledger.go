@@ -11,15 +11,17 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A duplicate shows as an error, which undoes its statement and not the transaction. The number of affected rows would not do:
-// with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides other errors.
+// A duplicate shows as an error, which undoes its statement and not the transaction. The number of affected rows would
+// not do: with ON DUPLICATE KEY UPDATE it depends on the driver's setting clientFoundRows, and INSERT IGNORE hides
+// other errors.
 const (
 	// claimOne waits if the row exists but is not committed yet.
 	claimOne = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
 		VALUES (?, ?, ?, ?, ?, ?, {now}, ?[[, ?]])`
 	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]] FROM {events}`
-	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at REPEATABLE READ.
+	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at
+	// REPEATABLE READ.
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
 
@@ -85,8 +87,8 @@ func eventList(events []store.Event) string {
 	})
 }
 
-// insertEvents runs a statement that inserts events, and fails if one of them is on record, without those that the other statement
-// finds. It returns the keys of those that were inserted.
+// insertEvents runs a statement that inserts events, and fails if one of them is on record, without those that the
+// other statement finds. It returns the keys of those that were inserted.
 func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find, insert string, args ...any) (store.Keys, error) {
 	added := make(store.Keys)
 
@@ -157,8 +159,8 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, stamp(tx), key[:])
 }
 
-// Unclaim recognises the rows of the transaction by its stamp. Normally there are none. It looks for them without a lock, since an
-// UPDATE would also wait for those that another process handles by now.
+// Unclaim recognises the rows of the transaction by its stamp. Normally there are none. It looks for them without a
+// lock, since an UPDATE would also wait for those that another process handles by now.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	found, err := tx.Keys(ctx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.batch = ?`, keyList(claimed), stamp)

@@ -27,8 +27,8 @@ const (
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 )
 
-// StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that is
-// processing one of the others.
+// StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that
+// is processing one of the others.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, err error) {
 	known, err := tx.Keys(ctx, onRecord, eventList(events))
 	if err != nil || len(known) == len(events) {
@@ -49,8 +49,8 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
-// storeMessages takes the texts from the list and the messages from one binary value. With CAST instead of CONVERT, MariaDB
-// counts characters of an argument, and not bytes. The list has its rows in order.
+// storeMessages takes the texts from the list and the messages from one binary value. With CAST instead of CONVERT,
+// MariaDB counts characters of an argument, and not bytes. The list has its rows in order.
 const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message[[, shard_key]])
 	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
 		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
@@ -62,13 +62,14 @@ const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_a
 		refused VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[4]', start BIGINT PATH '$[5]', size BIGINT PATH '$[6]')) AS r
 	ON DUPLICATE KEY UPDATE lease = {:payloads}.lease`
 
-// maxStatementBytes is how much one statement stores, except for a single message that is larger: the server refuses statements above
-// its max_allowed_packet, which is 16 MB by default on MariaDB, and 1 MB on many old servers.
+// maxStatementBytes is how much one statement stores, except for a single message that is larger: the server refuses
+// statements above its max_allowed_packet, which is 16 MB by default on MariaDB, and 1 MB on many old servers.
 const maxStatementBytes = 1 << 19
 
 const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
 
-// StoreMessages stores the messages of a queue. It returns 0 if no message has an ordering key, since only bounds need the last seq.
+// StoreMessages stores the messages of a queue. It returns 0 if no message has an ordering key, since only bounds need
+// the last seq.
 func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (int64, error) {
 	err := insertMessages(ctx, tx, queueName, l, data, messages)
 	if err != nil || !slices.ContainsFunc(messages, func(m queue.Message) bool { return m.OrderingKey != 0 }) {
@@ -103,8 +104,8 @@ func insertMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 	return tx.Run(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
 }
 
-// MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it gets a larger
-// packet, which would look like an outage.
+// MaxMessageSize leaves a sixteenth of a packet for the rest of the statement. The server closes the connection when it
+// gets a larger packet, which would look like an outage.
 func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error) {
 	bytes, err = store.Get[int](ctx, tx, `SELECT @@max_allowed_packet`)
 	setting = "max_allowed_packet"
@@ -145,8 +146,9 @@ const (
 )
 
 var (
-	// findDue takes no locks. A locking scan only stops at a row that exists, and beside an old snapshot it would read a page for
-	// the index entry of each recent lease on its way there. Reading a column outside the index makes InnoDB check the range itself.
+	// findDue takes no locks. A locking scan only stops at a row that exists, and beside an old snapshot it would read
+	// a page for the index entry of each recent lease on its way there. Reading a column outside the index makes InnoDB
+	// check the range itself.
 	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
 		WHERE p.queue = ? AND p.due_at <= {now} AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
@@ -249,8 +251,9 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 	return tx.Keys(ctx, owned, tokenList(tokens))
 }
 
-// Lock locks messages that are leased with these tokens, and returns their keys. InnoDB locks a row before it compares the
-// owner. So without a look it would wait for other workers that have taken a message over, and handle it in a long transaction.
+// Lock locks messages that are leased with these tokens, and returns their keys. InnoDB locks a row before it compares
+// the owner. So without a look it would wait for other workers that have taken a message over, and handle it in a long
+// transaction.
 func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
 	if err != nil || len(free) == len(tokens) {
@@ -286,8 +289,9 @@ func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, 
 	return gone, err
 }
 
-// release tries messages again whose event is processed, unless they are [queue.Undeliverable]: their outputs are not published.
-// due_at comes last, and each column is only read before it is set, because MySQL sets them one after another.
+// release tries messages again whose event is processed, unless they are [queue.Undeliverable]: their outputs are not
+// published. due_at comes last, and each column is only read before it is set, because MySQL sets them one after
+// another.
 const (
 	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
 	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,

@@ -16,8 +16,8 @@ import (
 //go:embed migrations/*.sql
 var files embed.FS
 
-// Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be killed
-// between any two.
+// Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be
+// killed between any two.
 func (e Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
 	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, catalogNames(t).Replace(text)) })
 	if err == nil && t.Ledger.Schema != "" {
@@ -72,8 +72,8 @@ func (Engine) AdaptStatements(tx *store.Tx, statements []string) (adapted []stri
 
 var conditionalDDL = regexp.MustCompile(`(?s)SET @inbox_ddl = .*'DO 0', '(.*)'\)$`)
 
-// adaptToVitess returns the statement to run instead of a migration's statement, or "". Vitess cannot prepare DDL, so conditional
-// DDL runs without its condition. Its databases are keyspaces, which SQL cannot create.
+// adaptToVitess returns the statement to run instead of a migration's statement, or "". Vitess cannot prepare DDL, so
+// conditional DDL runs without its condition. Its databases are keyspaces, which SQL cannot create.
 func adaptToVitess(statement string) string {
 	if match := conditionalDDL.FindStringSubmatch(statement); match != nil {
 		return match[1]
@@ -86,8 +86,8 @@ func adaptToVitess(statement string) string {
 	return statement
 }
 
-// LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers before
-// anything is created.
+// LockMigrations needs no lock, since concurrent processes may run the same statements. It refuses unsupported servers
+// before anything is created.
 func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	if isVitess(tx) {
 		return nil

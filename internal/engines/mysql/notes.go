@@ -27,7 +27,8 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?`, prefix+"%")
 }
 
-// DeleteNotes deletes one row at a time. For a list the optimizer may read the whole table, and wait for the locks of ordering keys.
+// DeleteNotes deletes one row at a time. For a list the optimizer may read the whole table, and wait for the locks of
+// ordering keys.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
 	for _, name := range names {
 		if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ?`, name); err != nil {

@@ -20,8 +20,8 @@ func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Ke
 			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`, keyList(keys))
 }
 
-// Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other columns
-// depend on it.
+// Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other
+// columns depend on it.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
 			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
@@ -36,8 +36,8 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 	return lockIdle(ctx, tx, `p.dead_at < `+moment, keys, []any{int64(before)}, deleteMessages, recordFinished)
 }
 
-// lockIdle locks the messages that meet a condition which no leased one does, and then runs statements with their keys. InnoDB
-// locks a row before it looks at the condition. So without a look it would wait for the handlers of the others.
+// lockIdle locks the messages that meet a condition which no leased one does, and then runs statements with their keys.
+// InnoDB locks a row before it looks at the condition. So without a look it would wait for the handlers of the others.
 func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string) (store.Keys, error) {
 	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE ` + condition
 
@@ -172,7 +172,8 @@ var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.
 	FROM (SELECT l.consumer, l.processed_at FROM {ledger} AS l
 		WHERE l.key >= X'80' AND l.processed_at >= ` + moment + ` AND l.processed_at < ` + moment + ` ORDER BY l.processed_at LIMIT ?) AS e GROUP BY e.consumer`
 
-// spansPerStatement balances round trips, two for each statement, against the server's temporary tables, four for each span.
+// spansPerStatement balances round trips, two for each statement, against the server's temporary tables, four for each
+// span.
 const spansPerStatement = 10
 
 // Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
@@ -208,10 +209,10 @@ const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not
 			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
 	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
 
-// Stats counts the messages of each queue that are due, those that are leased or wait for their next attempt, and the others,
-// which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's name and the age it
-// looks up the message that was stored first. A delayed message ages from the end of its delay. It finds the
-// queues one after another: DISTINCT may read the whole index.
+// Stats counts the messages of each queue that are due, those that are leased or wait for their next attempt, and the
+// others, which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's
+// name and the age it looks up the message that was stored first. A delayed message ages from the end of its delay. It
+// finds the queues one after another: DISTINCT may read the whole index.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
 	var queues [][]byte
 
@@ -308,8 +309,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
-// outputs wait.
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
+// its outputs wait.
 const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 
@@ -322,7 +323,8 @@ func (Engine) ScanExpiredByKey(
 		int64(before), after[:], limit)
 }
 
-// ScanExpiredByTime reads an index that has all events. ScanExpiredByKey has already found the expired events whose keys contain a time.
+// ScanExpiredByTime reads an index that has all events. ScanExpiredByKey has already found the expired events whose
+// keys contain a time.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
@@ -349,7 +351,8 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
 
-// NewestUnfinished reads the beginning of the index of dead letters, which has the other messages in the order of the primary key.
+// NewestUnfinished reads the beginning of the index of dead letters, which has the other messages in the order of the
+// primary key.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.seq, p.key FROM {payloads} AS p FORCE INDEX (dead)
 		WHERE p.dead_at IS NULL AND p.seq < ? ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, before, limit)

@@ -14,8 +14,8 @@ import (
 // lockOrder writes a row for each lock that nobody has used yet, and locks those that are there.
 const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
 
-// serverRun changes when the server restarts or another server takes over. Above a counter of 24 bits, UUID_SHORT has the
-// server's id and start time. An overflow of the counter only resets the bounds.
+// serverRun changes when the server restarts or another server takes over. Above a counter of 24 bits, UUID_SHORT has
+// the server's id and start time. An overflow of the counter only resets the bounds.
 const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
 
 // LockOrder locks rows. The lock functions of MySQL belong to the session and not to the transaction.
@@ -47,8 +47,8 @@ const (
 	maxHeadQueries = 64
 )
 
-// findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index entries of
-// finished messages, which InnoDB keeps while an older snapshot is open.
+// findHeads returns up to two heads for each ordering key. It reads from the key's bound on, and so skips the index
+// entries of finished messages, which InnoDB keeps while an older snapshot is open.
 func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
 	var queries []string
 	for i, key := range keys {
@@ -74,7 +74,8 @@ const (
 	makeDue = `UPDATE {rows} SET p.due_at = GREATEST({now}, COALESCE(p.not_before, {now}))`
 )
 
-// MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new bounds.
+// MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new
+// bounds.
 func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error) {
 	heads, err := findHeads(ctx, tx, keys, bounds)
 	if err != nil {
@@ -118,8 +119,8 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	return newBounds, err
 }
 
-// MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others may be locked
-// by their handlers' transactions. A message keeps the rest of its pause.
+// MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others
+// may be locked by their handlers' transactions. A message keeps the rest of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
 	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
 		WHERE p.owner IS NULL`, numberList(keys))

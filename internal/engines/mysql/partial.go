@@ -13,7 +13,8 @@ var _ store.CommitDetector = Engine{}
 // EnsureStamp does nothing, because every claim has a stamp.
 func (Engine) EnsureStamp(context.Context, *store.Tx) error { return nil }
 
-// MayHaveEnded is true for any working connection: under an engaged guard, the statement after a commit begins a new transaction.
+// MayHaveEnded is true for any working connection: under an engaged guard, the statement after a commit begins a new
+// transaction.
 func (Engine) MayHaveEnded(tx *store.Tx) (working bool) {
 	_ = tx.OnConn(func(driverConn any) error { // a closed connection is not working
 		validator, ok := driverConn.(driver.Validator)

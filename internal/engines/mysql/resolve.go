@@ -84,7 +84,8 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
 }
 
-// KeepSteps takes shard keys from the events' records. ON DUPLICATE KEY UPDATE would need the privilege to update steps.
+// KeepSteps takes shard keys from the events' records. ON DUPLICATE KEY UPDATE would need the privilege to update
+// steps.
 func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.EventStep) error {
 	return tx.Run(ctx, `INSERT IGNORE INTO {steps} ("key", step, result[[, shard_key]])
 		SELECT l.key, UNHEX(r.step), UNHEX(r.result)[[, l.shard_key]]

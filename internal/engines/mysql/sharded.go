@@ -15,8 +15,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// Sharded is the engine for tables with the column shard_key. Pinned transactions run the statements of [Engine]. Routed
-// transactions have one event and run the statements in this file, which name the shard key and which vtgate can plan.
+// Sharded is the engine for tables with the column shard_key. Pinned transactions run the statements of [Engine].
+// Routed transactions have one event and run the statements in this file, which name the shard key and which vtgate can
+// plan.
 type Sharded struct {
 	Engine
 
@@ -66,8 +67,8 @@ const (
 	routedKnown  = known + ` AND l.shard_key = ?`
 	routedRecord = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), o.messages
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
-	// routedOutputs names the columns of migration 9 only in its list. In an expression, vtgate would refuse them until it has noticed
-	// the migration.
+	// routedOutputs names the columns of migration 9 only in its list. In an expression, vtgate would refuse them until
+	// it has noticed the migration.
 	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` + nowIfWaiting + `, ?)`
 )
 
@@ -88,8 +89,8 @@ func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Tok
 	return claimed, err
 }
 
-// ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds its event
-// processed.
+// ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds
+// its event processed.
 func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
 	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...)
 	if err != nil || stored[key] {
@@ -205,9 +206,9 @@ func (Sharded) LatestKeys(ctx context.Context, tx *store.Tx, limit int) ([]ident
 		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT ?`, limit)
 }
 
-// LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed would be
-// on a shard to which their shard key does not belong. The names include the server, because resharding replays the transactions
-// of several shards on one server.
+// LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed
+// would be on a shard to which their shard key does not belong. The names include the server, because resharding
+// replays the transactions of several shards on one server.
 func (Sharded) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
 	const name = `CONCAT('order ', r.n, ' of ', @@server_id)`
 

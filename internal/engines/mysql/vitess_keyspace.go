@@ -13,7 +13,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// keyspace describes the Vitess keyspace that has the inbox's tables. vtgate answers the statements in this file without a shard.
+// keyspace describes the Vitess keyspace that has the inbox's tables. vtgate answers the statements in this file
+// without a shard.
 type keyspace struct {
 	name            string
 	target          string // the database in the DSN, such as "shop" or "shop@primary"

@@ -21,7 +21,8 @@ func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOpti
 	return k.prepareIsolation(ctx, tx, opts, limits)
 }
 
-// PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without planning them.
+// PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without
+// planning them.
 func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
 	k, err := checkedKeyspace(ctx, tx.Connection, true)
 	if k == nil {
@@ -52,7 +53,8 @@ func (k *keyspace) pin(shard string) string { return `USE ` + quote(k.name+":"+s
 
 func (k *keyspace) unpin() string { return `USE ` + quote(k.target) }
 
-// prepareIsolation keeps a transaction's isolation level from the pool's other users: Vitess applies it to the whole session.
+// prepareIsolation keeps a transaction's isolation level from the pool's other users: Vitess applies it to the whole
+// session.
 func (k *keyspace) prepareIsolation(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
 	if opts == nil || opts.Isolation == sql.LevelDefault {
 		return opts, nil
@@ -84,9 +86,10 @@ func (k *keyspace) prepareIsolation(ctx context.Context, tx *store.Tx, opts *sql
 	return opts, nil
 }
 
-// avoidReservation prepares a session for SET while it is pinned. If a session's first setting is made while it is pinned, the tablet
-// reserves a connection for it, and from then on every transaction on another shard counts as spanning two. So the first setting
-// is made unpinned. That needs the keyspace's first shard; while that shard is down, the connection is used only once.
+// avoidReservation prepares a session for SET while it is pinned. If a session's first setting is made while it is
+// pinned, the tablet reserves a connection for it, and from then on every transaction on another shard counts as
+// spanning two. So the first setting is made unpinned. That needs the keyspace's first shard; while that shard is down,
+// the connection is used only once.
 func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 	var hasSettings sql.NullBool
 
@@ -131,8 +134,9 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, limits *store.Limits) e
 
 func onlyReads(limits *store.Limits) bool { return limits != nil && *limits == store.Limits{} }
 
-// inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and other
-// sessions prepare a SELECT on the first shard, which then joins the transaction. Hexadecimal literals need no escaping.
+// inlineArguments replaces placeholders with literals. A pinned session cannot prepare statements such as LIMIT ?, and
+// other sessions prepare a SELECT on the first shard, which then joins the transaction. Hexadecimal literals need no
+// escaping.
 func inlineArguments(statement string, args []any) (string, error) {
 	parts := strings.Split(statement, "?")
 	if len(parts) != len(args)+1 {
@@ -164,7 +168,8 @@ func inlineArguments(statement string, args []any) (string, error) {
 	return string(inlined), nil
 }
 
-// maxVitessPacket is the default of --grpc-max-message-size, which limits a statement and a result that is not streamed.
+// maxVitessPacket is the default of --grpc-max-message-size, which limits a statement and a result that is not
+// streamed.
 const maxVitessPacket = 16 << 20
 
 // streaming runs queries whose results may exceed maxVitessPacket.
@@ -181,8 +186,8 @@ func streaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`, `SET workload = @inbox_workload`, fn)
 }
 
-// IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a statement that
-// it cannot plan or that writes to a second shard.
+// IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a
+// statement that it cannot plan or that writes to a second shard.
 func (e Engine) IsBackendLost(err error) bool {
 	switch number(err) {
 	case 2002, 2003, 2006, 2013: // the tablet's connection to MySQL

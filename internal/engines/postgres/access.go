@@ -12,8 +12,8 @@ import (
 
 var _ schema.AccessControl = Engine{}
 
-// inboxTables selects the catalog rows c of the inbox's existing tables and partitions. It compares names, because a cast to
-// regclass needs a privilege on the schema.
+// inboxTables selects the catalog rows c of the inbox's existing tables and partitions. It compares names, because a
+// cast to regclass needs a privilege on the schema.
 func inboxTables(t store.Tables) string {
 	return fmt.Sprintf(`(SELECT * FROM pg_catalog.pg_class WHERE oid = ANY(ARRAY(
 		SELECT unnest(ARRAY(SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = t.oid) || t.oid) FROM pg_catalog.pg_class AS t
@@ -33,8 +33,8 @@ const (
 	revokeGrant = `format('REVOKE ALL ON %s.%I FROM %I', c.relnamespace::regnamespace, c.relname, a.grantee)`
 )
 
-// protectLike returns a statement that revokes a new table's public default privileges, and gives the table row-level security if
-// the model has it. A role that uses a partition through the ledger needs no policy on the partition.
+// protectLike returns a statement that revokes a new table's public default privileges, and gives the table row-level
+// security if the model has it. A role that uses a partition through the ledger needs no policy on the partition.
 func protectLike(table, model string) string {
 	return executeEach(`SELECT ` + revokeGrant + ` FROM pg_catalog.pg_class AS c, ` + publicGrants + ` WHERE c.oid = '` + table + `'::regclass
 		UNION ALL SELECT 'ALTER TABLE ` + table + ` ENABLE ROW LEVEL SECURITY' FROM pg_catalog.pg_class
@@ -88,8 +88,8 @@ func (Engine) AccessRisks(ctx context.Context, tx *store.Tx) (risks []store.Sche
 	return risks, nil
 }
 
-// tableCommands lists the commands that the inbox runs on a table. Handling events requires some of them; only the upkeep and
-// operators need the optional commands. docs/security.md has the matching grants.
+// tableCommands lists the commands that the inbox runs on a table. Handling events requires some of them; only the
+// upkeep and operators need the optional commands. docs/security.md has the matching grants.
 type tableCommands struct{ table, required, optional string }
 
 var commands = []tableCommands{
@@ -101,8 +101,9 @@ var commands = []tableCommands{
 	{"migrations", "SELECT", ""},
 }
 
-// accessGaps requires a policy for every command that is required or granted: without a policy, SELECT, UPDATE and DELETE succeed
-// and find no rows. Of a policy's expression it only recognises the constant false. The column access is a [schema.Access].
+// accessGaps requires a policy for every command that is required or granted: without a policy, SELECT, UPDATE and
+// DELETE succeed and find no rows. Of a policy's expression it only recognises the constant false. The column access is
+// a [schema.Access].
 const accessGaps = `WITH used AS MATERIALIZED (
 		SELECT c.oid, c.relname::text, format('{schema}.%I', c.relname) AS name, u.command, u.code, u.access, strpos(t.required, u.command) > 0 AS required,
 			u.command || COALESCE(' (' || a.attname || ')', '') AS privilege,

@@ -55,8 +55,9 @@ func (Engine) OverdueMessages(ctx context.Context, tx *store.Tx, age time.Durati
 
 var _ store.OutboxDiagnostics = Engine{}
 
-// outboxColumns finds watermill-sql's offset and message tables by their columns, because their names are configurable. It
-// considers the readable tables in the search path and in the inbox's schema. PostgreSQL 12 has no xid8, and so no such tables.
+// outboxColumns finds watermill-sql's offset and message tables by their columns, because their names are configurable.
+// It considers the readable tables in the search path and in the inbox's schema. PostgreSQL 12 has no xid8, and so no
+// such tables.
 const outboxColumns = `SELECT c.oid::regclass::text, a.attname::text
 	FROM pg_catalog.pg_attribute AS a JOIN pg_catalog.pg_class AS c ON c.oid = a.attrelid
 		JOIN pg_catalog.pg_attribute AS o ON o.attrelid = c.oid
@@ -67,7 +68,8 @@ const outboxColumns = `SELECT c.oid::regclass::text, a.attname::text
 	ORDER BY 1`
 
 // OutboxRisks finds watermill-sql tables that were restored from a cluster with higher transaction ids. A row that this
-// cluster has written is visible only if its transaction id is below the snapshot's xmax, so a healthy table never matches.
+// cluster has written is visible only if its transaction id is below the snapshot's xmax, so a healthy table never
+// matches.
 func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
 	type column struct{ table, name string } // the server has quoted the table
 

@@ -82,7 +82,8 @@ func (e Engine) CheckDriver(driverConn any) string {
 // LacksCode returns false: the method SQLState is public API of both drivers.
 func (Engine) LacksCode(error) bool { return false }
 
-// Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the statement.
+// Interrupter returns the connection of lib/pq, or the socket of pgx, which then asks the server to cancel the
+// statement.
 func (Engine) Interrupter(driverConn any) io.Closer {
 	v := reflect.ValueOf(driverConn)
 	if store.PackageOf(driverConn) != libPQ {
@@ -108,8 +109,8 @@ const (
 	inTransaction = 'T' // in a transaction that no error has aborted
 )
 
-// readStatus returns the status that the server has sent with its last answer. It holds the lock of the connection, because
-// database/sql may be rolling back at this moment.
+// readStatus returns the status that the server has sent with its last answer. It holds the lock of the connection,
+// because database/sql may be rolling back at this moment.
 func readStatus(tx *store.Tx) (status byte, err error) {
 	err = tx.OnConn(func(driverConn any) error {
 		if tx.Status == nil {
@@ -126,14 +127,13 @@ func readStatus(tx *store.Tx) (status byte, err error) {
 	return status, err
 }
 
-// statusOf returns a function that reads the transaction status which the server sent with its last answer from the driver's
-// connection, or nil if the driver is neither lib/pq nor pgx. lib/pq checks
-// the status in Commit, but pgx does not: it takes a COMMIT outside of a transaction, which only causes a warning, for a
-// success.
+// statusOf returns a function that reads the transaction status which the server sent with its last answer from the
+// driver's connection, or nil if the driver is neither lib/pq nor pgx. lib/pq checks the status in Commit, but pgx does
+// not: it takes a COMMIT outside of a transaction, which only causes a warning, for a success.
 //
 // It uses reflection, so that this package depends on no driver. lib/pq has the status in a field. pgx's connection has
-// methods that return types of its own. Their names must be constants here: with a variable name, the linker would keep all
-// exported methods of the whole program.
+// methods that return types of its own. Their names must be constants here: with a variable name, the linker would keep
+// all exported methods of the whole program.
 func statusOf(driverConn any) func() byte {
 	v := reflect.ValueOf(driverConn)
 	if store.PackageOf(driverConn) == libPQ {
@@ -210,15 +210,16 @@ func (Engine) Ping(ctx context.Context, conn store.IdleConn) error {
 	return err
 }
 
-// LiftIdleLimit sets the longest limit, because the claim would replace 0 by the inbox's limit. TCP keepalives then find a
-// vanished host in about a minute, unless a proxy answers them.
+// LiftIdleLimit sets the longest limit, because the claim would replace 0 by the inbox's limit. TCP keepalives then
+// find a vanished host in about a minute, unless a proxy answers them.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `SELECT set_config('idle_in_transaction_session_timeout', '2147483647', true),
 		set_config('tcp_keepalives_idle', '30', true), set_config('tcp_keepalives_interval', '10', true),
 		set_config('tcp_keepalives_count', '3', true)`)
 }
 
-// HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out again.
+// HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out
+// again.
 func (Engine) HangUp(ctx context.Context, driverConn any) {
 	if v := call(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
 		if conn, ok := v.Interface().(interface {
@@ -232,8 +233,8 @@ func (Engine) HangUp(ctx context.Context, driverConn any) {
 // batchAPIs caches hasBatchAPI by the type of the driver's connection.
 var batchAPIs sync.Map
 
-// hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does not,
-// the savepoint costs a round trip of its own.
+// hasBatchAPI reports whether a connection has the methods that sendWithSpare calls, with their signatures. If it does
+// not, the savepoint costs a round trip of its own.
 func hasBatchAPI(driverConn any) bool {
 	t := reflect.TypeOf(driverConn)
 

@@ -71,17 +71,17 @@ func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// useIndexes is for the inbox's own transactions. Their statements must not depend on the planner's statistics, which are
-// always outdated for a queue. A plan made while the table was empty, or had few messages due, would read or sort a whole
-// backlog each time. And if the planner expects one row, it joins by reading a whole index. So statements look rows up by =
-// ANY (array) or by a subquery that returns a value. They contain no EXISTS, which is a join, and no joins without such a
-// lookup.
+// useIndexes is for the inbox's own transactions. Their statements must not depend on the planner's statistics, which
+// are always outdated for a queue. A plan made while the table was empty, or had few messages due, would read or sort a
+// whole backlog each time. And if the planner expects one row, it joins by reading a whole index. So statements look
+// rows up by = ANY (array) or by a subquery that returns a value. They contain no EXISTS, which is a join, and no joins
+// without such a lookup.
 const useIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('enable_sort', 'off', true), set_config('enable_hashjoin', 'off', true),
 	set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true), {limit_idle}`
 
-// SetUpTx has the planner use indexes, and sets limits for the upkeep. Its sessions may not stand still either, because they
-// keep the lease from others. PostgreSQL has a limit for whole transactions since version 17.
+// SetUpTx has the planner use indexes, and sets limits for the upkeep. Its sessions may not stand still either, because
+// they keep the lease from others. PostgreSQL has a limit for whole transactions since version 17.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		return nil
@@ -106,7 +106,8 @@ func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 // escaped is for a value between double quotes, https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
 var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// lists returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not text.
+// lists returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not
+// text.
 func lists[T any](rows []T, columns int, row func(T) []string) []any {
 	literals := make([]strings.Builder, columns)
 

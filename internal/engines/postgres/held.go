@@ -13,9 +13,9 @@ func isFree(key string) string {
 
 // hasNone returns a condition: the ordering key has no message p in the partial index with this predicate.
 //
-// A claim has no round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for each message. So the
-// predicate is repeated with an alternative that looks expensive and never runs. The planner drops that clause from a scan of the
-// index, which implies it, and charges a scan of the table for hashing the series.
+// A claim has no round trip for useIndexes, and a plan made for an empty table would scan a whole backlog for each
+// message. So the predicate is repeated with an alternative that looks expensive and never runs. The planner drops that
+// clause from a scan of the index, which implies it, and charges a scan of the table for hashing the series.
 func hasNone(key, predicate string) string {
 	return `(SELECT true FROM {payloads} AS p WHERE p.ordering_key = ` + key + ` AND ` + predicate + `
 		AND (` + predicate + ` OR p.seq IN (SELECT generate_series(1, 10000))) LIMIT 1) IS NULL`

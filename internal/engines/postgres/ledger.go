@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// claimOne is the one statement that a new event costs. If the row exists but is not committed yet, it waits; if it is
-	// committed, it does nothing, and no transaction id is assigned.
+	// claimOne is the one statement that a new event costs. If the row exists but is not committed yet, it waits; if it
+	// is committed, it does nothing, and no transaction id is assigned.
 	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 		VALUES ($1, $2, $3, $4, $5::text || {limit_idle}, $6, now()) ON CONFLICT (key) DO NOTHING`
 
-	// limitLockWait has an INSERT wait for a second at most. After that the events are written one by one, so that the one which is being
-	// processed elsewhere does not hold up the others. The lock timeout changes before rows are written (the INSERT selects
-	// from the CTE), and restoreLockWait ends that.
+	// limitLockWait has an INSERT wait for a second at most. After that the events are written one by one, so that the
+	// one which is being processed elsewhere does not hold up the others. The lock timeout changes before rows are
+	// written (the INSERT selects from the CTE), and restoreLockWait ends that.
 	limitLockWait = `before AS MATERIALIZED (
 			SELECT current_setting('lock_timeout') AS setting
 		), limited AS MATERIALIZED (
@@ -75,7 +75,8 @@ func columns(e store.Event) []string {
 	}
 }
 
-// runBatchClaim runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is the requested timeout.
+// runBatchClaim runs a statement that returns the claimed keys, the stamp and the lock timeout. Its last argument is
+// the requested timeout.
 func runBatchClaim(ctx context.Context, tx *store.Tx, statement string, args []any) (claimed store.Keys, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) (err error) {
 		var (
@@ -116,9 +117,10 @@ const (
 		)
 		SELECT {keys}, ` + stamp + ` || ` + restorePlanner + ` || {limit_idle}, ` + setLockTimeout + ` FROM processed`
 
-	// useIndexesOnce makes the planner use indexes for the next statement of a handlers' transaction: a plan made for a small table
-	// could read all of a large one. And it must know the keys: a plan for any keys locks all partitions until the transaction ends.
-	// The handlers' own statements must be planned as usual, so that statement restores the settings with restorePlanner.
+	// useIndexesOnce makes the planner use indexes for the next statement of a handlers' transaction: a plan made for a
+	// small table could read all of a large one. And it must know the keys: a plan for any keys locks all partitions
+	// until the transaction ends. The handlers' own statements must be planned as usual, so that statement restores the
+	// settings with restorePlanner.
 	useIndexesOnce = `SELECT set_config('watermill_inbox.enable_seqscan', current_setting('enable_seqscan'), true),
 		set_config('enable_seqscan', 'off', true),
 		set_config('watermill_inbox.plan_cache_mode', current_setting('plan_cache_mode'), true),
@@ -153,8 +155,8 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 
 const isCurrent = `SELECT COALESCE($1::text IN ('', txid_current_if_assigned()::text) AND txid_current_if_assigned() IS NOT NULL, false)`
 
-// IsOpen reads the status that the server has sent with its last answer, if the driver has it. Only the stamp tells whether
-// it still is the same transaction.
+// IsOpen reads the status that the server has sent with its last answer, if the driver has it. Only the stamp tells
+// whether it still is the same transaction.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough bool) (bool, error) {
 	status, err := readStatus(tx)
 	if err != nil || status == idle {
@@ -186,7 +188,8 @@ func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) 
 	return findOnRecord(ctx, tx, processed, keys)
 }
 
-// duplicates packs the key, the fingerprint, the size of the outputs and the outputs of all events into one value, as sightings does.
+// duplicates packs the key, the fingerprint, the size of the outputs and the outputs of all events into one value, as
+// sightings does.
 const duplicates = `SELECT string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0))
 		|| COALESCE((SELECT int4send(length(o.messages)) || o.messages FROM {outputs} AS o WHERE o.key = l.key), int4send(0)), '')
 		FILTER (WHERE l.processed_at IS NOT NULL), ` + restorePlanner + ` || ` + isReplicated + `
@@ -262,7 +265,8 @@ func keyList(keys []identity.Key) any {
 	return lists(keys, 1, func(key identity.Key) []string { return []string{key.String()} })[0]
 }
 
-// sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow with many rows.
+// sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow
+// with many rows.
 func sightings(condition string) string {
 	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition + `) IS TRUE), '')`
 }

@@ -13,8 +13,8 @@ var (
 	_ store.LegacyRecords = Engine{}
 )
 
-// Conversion changes the tables in place, and drops the indexes that migration 1 defines differently. A partitioned ledger keeps
-// its partition for untimed events, which is purged like the default partition.
+// Conversion changes the tables in place, and drops the indexes that migration 1 defines differently. A partitioned
+// ledger keeps its partition for untimed events, which is purged like the default partition.
 func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []string) {
 	side := func(suffix string) string { return t.Side(suffix).String() }
 
@@ -49,8 +49,8 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 	return before, after
 }
 
-// shareAccess gives the tables that the conversion has created the owner and the grants of the stored messages, so that a
-// service's role keeps working.
+// shareAccess gives the tables that the conversion has created the owner and the grants of the stored messages, so that
+// a service's role keeps working.
 var shareAccess = executeEach(`SELECT format('ALTER TABLE %s OWNER TO %s', t.name, c.relowner::regrole)
 	FROM pg_catalog.pg_class AS c, unnest(ARRAY['{steps}', '{upkeep}']) AS t (name) WHERE c.oid = '{payloads}'::regclass
 	UNION ALL SELECT format('GRANT %s ON {steps}, {upkeep} TO %s', a.privilege_type, a.grantee::regrole)
@@ -87,8 +87,8 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 		UPDATE {ledger}`+change, lists(changes, 2, func(c store.KeyChange) []string { return []string{c.Old.String(), c.New.String()} })...)
 }
 
-// FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are equal,
-// so a stored event that has kept its legacy key can still be completed.
+// FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are
+// equal, so a stored event that has kept its legacy key can still be completed.
 func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 	table, err := store.Get[string](ctx, tx, `SELECT COALESCE(to_regclass($1::text), '{ledger}'::regclass)::text`, tx.Tables.Default().String())
 	if err != nil {

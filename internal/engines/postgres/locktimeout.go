@@ -8,13 +8,14 @@ import (
 )
 
 // setLockTimeout is the last column of a batch's claim, and so is evaluated after the rows are written. It stays below
-// deadlock_timeout, so that a batch normally gives way before the server chooses another transaction as a deadlock's victim.
+// deadlock_timeout, so that a batch normally gives way before the server chooses another transaction as a deadlock's
+// victim.
 const setLockTimeout = `COALESCE((SELECT set_config('lock_timeout',
 		least(lock_timeout, ceil(500 * extract(epoch FROM current_setting('deadlock_timeout')::interval)))::text, true)
 	FROM requested WHERE lock_timeout > 0), '0')`
 
-// RunDeferred runs the triggers that would otherwise run in the commit. Like a thorough IsOpen, it reports whether this is still
-// the transaction that has claimed the events.
+// RunDeferred runs the triggers that would otherwise run in the commit. Like a thorough IsOpen, it reports whether this
+// is still the transaction that has claimed the events.
 func (Engine) RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err error) {
 	const runDeferred = `SET CONSTRAINTS ALL IMMEDIATE`
 
@@ -36,8 +37,8 @@ func (Engine) RunDeferred(ctx context.Context, tx *store.Tx) (open bool, err err
 	return rows == 1, err
 }
 
-// acceptsScripts reports whether several statements can share a round trip. lib/pq and pgx allow that, unless a wrapper makes
-// database/sql prepare every statement.
+// acceptsScripts reports whether several statements can share a round trip. lib/pq and pgx allow that, unless a wrapper
+// makes database/sql prepare every statement.
 func acceptsScripts(tx *store.Tx) (accepts bool) {
 	_ = tx.Raw(func(driverConn any) error {
 		_, accepts = driverConn.(driver.ExecerContext)

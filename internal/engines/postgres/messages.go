@@ -102,8 +102,8 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
 const (
-	// MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins now, and not with the transaction: a worker
-	// that stood still since then would believe in a lease that has ended.
+	// MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins now, and not with the
+	// transaction: a worker that stood still since then would believe in a lease that has ended.
 	fetch = `WITH due AS MATERIALIZED (
 			SELECT key, due_at, seq FROM {payloads} WHERE queue = $1 AND due_at <= now()
 			AND (due_at, seq) > (timestamptz 'epoch' + $6::bigint * interval '1 microsecond', $7::bigint)
@@ -124,8 +124,8 @@ const (
 	clock    = `SELECT {clock}`
 )
 
-// Fetch leases messages that are due. Their events are looked up by a statement whose arguments are the keys. One that finds the keys
-// itself would lock all partitions.
+// Fetch leases messages that are due. Their events are looked up by a statement whose arguments are the keys. One that
+// finds the keys itself would lock all partitions.
 func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (f queue.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
@@ -236,8 +236,8 @@ const release = `WITH known AS MATERIALIZED (
 	)
 	SELECT {keys} FROM released`
 
-// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
-// are not published, unless it is [queue.Undeliverable].
+// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its
+// outputs are not published, unless it is [queue.Undeliverable].
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, lists(completions, 6, func(c queue.Completion) []string {
 		return []string{
@@ -269,7 +269,8 @@ var makeDue = `WITH looked AS MATERIALIZED (
 	)
 	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`
 
-// active returns a value of the message of ordering key l.ordering_key that is due or leased: the one from l.bound on, or a requeued one.
+// active returns a value of the message of ordering key l.ordering_key that is due or leased: the one from l.bound on,
+// or a requeued one.
 func active(value string) string {
 	return `COALESCE(
 			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound ORDER BY p.seq LIMIT 1),

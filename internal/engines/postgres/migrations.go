@@ -30,8 +30,8 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 		return nil, err
 	}
 
-	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it off, since
-	// SQL cannot tell a new database from a database whose owner relies on it.
+	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it
+	// off, since SQL cannot tell a new database from a database whose owner relies on it.
 	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool { return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY") })
 
 	if t.Ledger.Schema != e.DefaultSchema() { // IF NOT EXISTS alone needs a privilege even if the schema exists

@@ -59,8 +59,8 @@ func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
-// Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would also need
-// the privilege to update, which a service may lack.
+// Pause always deletes the row first: a role without that privilege could not resume the consumer. WriteNotes would
+// also need the privilege to update, which a service may lack.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
 	if err := tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = 'pause ' || $1::text`, consumer); err != nil {
 		return err
@@ -88,8 +88,8 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 	return n == 1, err
 }
 
-// Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same name
-// in the result.
+// Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same
+// name in the result.
 func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
 	switch l {
 	case operator.Unprocessed:
@@ -115,8 +115,8 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after 
 	}
 }
 
-// unprocessed reads the index of unprocessed events, unless that has more than 5,000 dead letters, which may all come first. Then it
-// finds up to 5,000 messages by the indexes that have no dead letters, and sorts them.
+// unprocessed reads the index of unprocessed events, unless that has more than 5,000 dead letters, which may all come
+// first. Then it finds up to 5,000 messages by the indexes that have no dead letters, and sorts them.
 var unprocessed = `WITH unfinished AS MATERIALIZED (
 		(SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq LIMIT 5001)
 		UNION ALL
@@ -184,8 +184,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 
 // stats finds the queues with an index, one after another, and counts four kinds of messages in each. Every count is
 // limited to the queue's share of the overall limit; joins, or counts without a limit, would read all messages. For
-// each kind it also looks up the message that was stored first, to get the consumer's name and the age. A delayed message
-// ages from the end of its delay.
+// each kind it also looks up the message that was stored first, to get the consumer's name and the age. A delayed
+// message ages from the end of its delay.
 var stats = `WITH RECURSIVE queues (queue) AS (
 		SELECT '00000000-0000-0000-0000-000000000000'::uuid
 		UNION ALL
@@ -250,7 +250,8 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 	return s, err
 }
 
-// NewestUnfinished sorts the messages of the two indexes that have no dead letters. The inner ORDER BY clauses select these indexes.
+// NewestUnfinished sorts the messages of the two indexes that have no dead letters. The inner ORDER BY clauses select
+// these indexes.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (
 			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq

@@ -12,14 +12,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The statements below are chosen for what they lock. ATTACH PARTITION lets consumers use the ledger, but keeps them out of
-// the default partition, which it reads unless a constraint tells that it has no rows of the period. CREATE TABLE ...
-// PARTITION OF, DETACH and DROP lock the whole ledger exclusively, and DETACH ... CONCURRENTLY does not work with a default
-// partition. TRUNCATE locks only one partition, and nobody uses an old one, so it is what frees the space.
-// https://www.postgresql.org/docs/current/sql-altertable.html, https://www.postgresql.org/docs/current/explicit-locking.html
+// The statements below are chosen for what they lock. ATTACH PARTITION lets consumers use the ledger, but keeps them
+// out of the default partition, which it reads unless a constraint tells that it has no rows of the period. CREATE
+// TABLE ... PARTITION OF, DETACH and DROP lock the whole ledger exclusively, and DETACH ... CONCURRENTLY does not work
+// with a default partition. TRUNCATE locks only one partition, and nobody uses an old one, so it is what frees the
+// space. https://www.postgresql.org/docs/current/sql-altertable.html,
+// https://www.postgresql.org/docs/current/explicit-locking.html
 
-// lockTime limits statements that wait for a lock or hold it while others need it. In PostgreSQL, everybody queues behind a
-// transaction that waits for a lock.
+// lockTime limits statements that wait for a lock or hold it while others need it. In PostgreSQL, everybody queues
+// behind a transaction that waits for a lock.
 const (
 	lockWait = 50 * time.Millisecond
 	lockTime = 2 * lockWait
@@ -36,8 +37,8 @@ const (
 	// giveToOwner lets the owner of the ledger drop a partition that another role has made.
 	giveToOwner = `DO $$ BEGIN EXECUTE (SELECT format('ALTER TABLE {partition} OWNER TO %I', pg_get_userbyid(relowner))
 		FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass); END $$`
-	// processedIndex makes a small index, a few bytes per megabyte of the partition. It finds events that were processed
-	// lately, since rows are written roughly in the order of processed_at.
+	// processedIndex makes a small index, a few bytes per megabyte of the partition. It finds events that were
+	// processed lately, since rows are written roughly in the order of processed_at.
 	processedIndex = `CREATE INDEX IF NOT EXISTS {processed} ON {partition} USING brin (processed_at) WITH (pages_per_range = 32)`
 )
 
@@ -90,8 +91,8 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, 
 		ORDER BY b.bound = 'DEFAULT', b.bound`)
 }
 
-// Describe reads a partition through the ledger, since only the owner may read it directly. For a period, it uses the small index.
-// The default partition has none, and no answer.
+// Describe reads a partition through the ledger, since only the owner may read it directly. For a period, it uses the
+// small index. The default partition has none, and no answer.
 func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all []store.Partition) (unprocessed bool, newest store.Time, err error) {
 	within := inRange
 
@@ -203,7 +204,8 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 	})
 }
 
-// rightsOn returns statements that give a new ledger the owner, the privileges, the publications and the policies of the present one.
+// rightsOn returns statements that give a new ledger the owner, the privileges, the publications and the policies of
+// the present one.
 func rightsOn(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string],
 		`SELECT format('ALTER TABLE {ledger} OWNER TO %I', pg_get_userbyid(relowner)) FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass
@@ -225,13 +227,13 @@ func rightsOn(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 			WHERE c.oid = '{ledger}'::regclass)`)
 }
 
-// MakePartitions makes partitions in steps, with a transaction for each. PostgreSQL would read the whole default partition while
-// nobody can use it, to see whether it has events of the period. A constraint that was validated before, while everybody works,
-// spares it that (8 ms instead of a second for 10 million rows). There is one for all partitions, so that the default one is read
-// once.
+// MakePartitions makes partitions in steps, with a transaction for each. PostgreSQL would read the whole default
+// partition while nobody can use it, to see whether it has events of the period. A constraint that was validated
+// before, while everybody works, spares it that (8 ms instead of a second for 10 million rows). There is one for all
+// partitions, so that the default one is read once.
 //
-// Until its partition is there, the constraint refuses every event of a period. So it is dropped if this fails, also because ctx
-// has ended. If that fails too, the error says how to do it. If the process dies, the next one continues.
+// Until its partition is there, the constraint refuses every event of a period. So it is dropped if this fails, also
+// because ctx has ended. If that fails too, the error says how to do it. If the process dies, the next one continues.
 func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []store.Range) (err error) {
 	var open string
 
@@ -259,10 +261,11 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 	return errors.Join(err, failed)
 }
 
-// makeNext does the next step. It looks for that without a lock first, so that nobody waits if there is nothing to do. If another
-// process has done the step meanwhile, there is another next one.
+// makeNext does the next step. It looks for that without a lock first, so that nobody waits if there is nothing to do.
+// If another process has done the step meanwhile, there is another next one.
 func makeNext(ctx context.Context, tx *store.Tx, ranges []store.Range) (done bool, err error) {
-	// Reading locks the default partition, and whoever has the lock below may need it exclusively. So that is given back first.
+	// Reading locks the default partition, and whoever has the lock below may need it exclusively. So that is given
+	// back first.
 	if err := do(ctx, tx, store.Range{}, `SAVEPOINT look`); err != nil {
 		return false, err
 	}
@@ -327,8 +330,8 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	case len(missing) == 0:
 		return step{"open", store.Range{}, []string{openDefault}}, nil
 	case !strings.Contains(names, missing[0].Name) || (!validated && names < ranges[0].Name):
-		// There is no constraint, or a process that has died left one for other periods, which may have begun. A validated one is kept,
-		// since what remains takes no time.
+		// There is no constraint, or a process that has died left one for other periods, which may have begun. A
+		// validated one is kept, since what remains takes no time.
 		names = ""
 		for _, r := range missing {
 			names += r.Name + " "
@@ -354,8 +357,8 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	}
 }
 
-// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it, which came
-// from the future.
+// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it,
+// which came from the future.
 func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
 	args := lists(ranges, 3, func(r store.Range) []string {
 		return []string{tx.Tables.Partition(r.Name).String(), r.From.String(), r.To.String()}
@@ -399,9 +402,9 @@ func outside(ranges []store.Range) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// lockGently keeps others from changing, attaching or vacuuming tables, and consumers from nothing, not even while it waits. An
-// exclusive lock after it waits for consumers only, and so gets along with short limits. PostgreSQL cancels an autovacuum that is in
-// the way, but only after deadlock_timeout, a second by default.
+// lockGently keeps others from changing, attaching or vacuuming tables, and consumers from nothing, not even while it
+// waits. An exclusive lock after it waits for consumers only, and so gets along with short limits. PostgreSQL cancels
+// an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
 func lockGently(ctx context.Context, tx *store.Tx, tables string) error {
 	var lock, statement string
 
@@ -422,8 +425,8 @@ const (
 	lockPartition = `LOCK TABLE ONLY {partition} IN ACCESS EXCLUSIVE MODE`
 )
 
-// onceDue runs a statement if the partition is due for it. It looks at it twice: without locks, so that nobody waits for nothing, and
-// then with them, which must not take long.
+// onceDue runs a statement if the partition is due for it. It looks at it twice: without locks, so that nobody waits
+// for nothing, and then with them, which must not take long.
 func onceDue(
 	ctx context.Context, run store.Run, r store.Range, isDue func(tx *store.Tx) (bool, error), statement string, locks ...string,
 ) (due bool, err error) {

@@ -9,11 +9,12 @@ import (
 
 var _ store.Replicator = Engine{}
 
-// isReplicated is true if commits wait for a standby. Statements that find duplicates return it, which saves a round trip.
+// isReplicated is true if commits wait for a standby. Statements that find duplicates return it, which saves a round
+// trip.
 const isReplicated = `current_setting('synchronous_standby_names') <> ''`
 
-// TouchRecord takes the weakest row lock. A commit waits for the standby only if its transaction has written to the WAL. A row
-// lock does that without creating a row version or blocking a handler, and logical decoding does not see it.
+// TouchRecord takes the weakest row lock. A commit waits for the standby only if its transaction has written to the
+// WAL. A row lock does that without creating a row version or blocking a handler, and logical decoding does not see it.
 func (Engine) TouchRecord(ctx context.Context, tx *store.Tx, key identity.Key) error {
 	n, err := tx.Exec(ctx, `SELECT true FROM {ledger} WHERE key = $1 FOR KEY SHARE`, key.String())
 	if err == nil && n == 0 { // purged meanwhile, but other events of the transaction depend on the wait

@@ -30,8 +30,8 @@ func (Engine) ReleaseSpare() string { return releaseSpare }
 
 // execClaim runs an INSERT of one row. If the transaction wants a spare, pgx sets it in the same round trip.
 //
-// lib/pq has no pipeline. It could send both statements as text, but planning the claim for each event would cost the server more
-// than the round trip does. A wrapper around the driver expects to see each statement.
+// lib/pq has no pipeline. It could send both statements as text, but planning the claim for each event would cost the
+// server more than the round trip does. A wrapper around the driver expects to see each statement.
 func execClaim(ctx context.Context, tx *store.Tx, insert string, args ...any) (inserted int64, err error) {
 	wanted := tx.WantsSpare
 	tx.WantsSpare = false

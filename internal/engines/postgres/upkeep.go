@@ -40,8 +40,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
-// outputs wait.
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
+// its outputs wait.
 func purgeable(before string) string {
 	return `l.processed_at < ` + at(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
@@ -56,8 +56,8 @@ func (Engine) ScanExpiredByKey(
 		int64(before), after.String(), identity.FirstUntimed.String(), limit)
 }
 
-// ScanExpiredByTime needs an index on processed_at, which has only these events: it makes their inserts up to 15 % slower, and costs
-// the others nothing.
+// ScanExpiredByTime needs an index on processed_at, which has only these events: it makes their inserts up to 15 %
+// slower, and costs the others nothing.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
@@ -85,8 +85,8 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 
-// EmptyPartition looks for events that were processed lately with an index, which has to know the last pages. Otherwise only VACUUM
-// tells it.
+// EmptyPartition looks for events that were processed lately with an index, which has to know the last pages. Otherwise
+// only VACUUM tells it.
 func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partition, before store.Time) (emptied bool, err error) {
 	var empty bool
 
@@ -117,8 +117,8 @@ func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partitio
 	return err
 }
 
-// isForgettable reports whether all events of a partition were processed before the cutoff: a backlog of old events that was
-// processed today must stay on record.
+// isForgettable reports whether all events of a partition were processed before the cutoff: a backlog of old events
+// that was processed today must stay on record.
 func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
 	keeps, err := is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
 		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
@@ -134,9 +134,9 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 	return err == nil && !keeps, err
 }
 
-// deleteLeftOver deletes outputs of events that are no longer on record. If an event was processed again meanwhile it is on
-// record, and its new row stays. A transaction deletes those that are adjacent in the index, so that whole pages become empty and
-// can be reused. [Engine.PurgeSteps] deletes what is left of steps.
+// deleteLeftOver deletes outputs of events that are no longer on record. If an event was processed again meanwhile it
+// is on record, and its new row stays. A transaction deletes those that are adjacent in the index, so that whole pages
+// become empty and can be reused. [Engine.PurgeSteps] deletes what is left of steps.
 func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 	const batch = 1000
 

@@ -62,8 +62,8 @@ func resultCode(err error) uint64 {
 	return 0
 }
 
-// ClassifyError goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing table, which is
-// the only reason why a statement of the inbox could be wrong.
+// ClassifyError goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing
+// table, which is the only reason why a statement of the inbox could be wrong.
 func (Engine) ClassifyError(err error) store.Meaning {
 	switch store.FindCode(err, resultCode) & 0xff {
 	case 1: // SQLITE_ERROR
@@ -82,8 +82,9 @@ func (Engine) ClassifyError(err error) store.Meaning {
 // Interrupter returns nil.
 func (Engine) Interrupter(any) io.Closer { return nil }
 
-// refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by itself if the
-// context of a write ends while it runs. The handler's later writes would then be committed at once, at each delivery.
+// refuseCommits makes SQLite roll back instead of committing until mayCommit is set. SQLite ends a transaction by
+// itself if the context of a write ends while it runs. The handler's later writes would then be committed at once, at
+// each delivery.
 func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
 	switch store.PackageOf(driverConn) {
 	case modernc:
@@ -96,8 +97,8 @@ func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
 // commitGuard points to the permission of a connection's latest transaction.
 type commitGuard = atomic.Pointer[atomic.Bool]
 
-// guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the connection
-// is closed, so each connection gets a single hook, which keeps the guard alive.
+// guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the
+// connection is closed, so each connection gets a single hook, which keeps the guard alive.
 var guards sync.Map
 
 func guardOf(driverConn any) *commitGuard {
@@ -115,7 +116,8 @@ func guardOf(driverConn any) *commitGuard {
 	return guard
 }
 
-// registerCommitHook sets https://www.sqlite.org/c3ref/commit_hook.html. Each driver has its own function type for the hook.
+// registerCommitHook sets https://www.sqlite.org/c3ref/commit_hook.html. Each driver has its own function type for the
+// hook.
 func registerCommitHook(driverConn any, mayCommit func() bool) {
 	register, ok := findCommitHook(driverConn)
 	if !ok { // see CheckDriver

@@ -28,8 +28,9 @@ func (Engine) Name() string { return "sqlite" }
 // DefaultSchema returns "main".
 func (Engine) DefaultSchema() string { return "main" }
 
-// shorthands expand to the columns of a row r of a list, which is the first argument; to times in milliseconds; and to a
-// condition on messages p. SQLite before 3.42 returns milliseconds only as text. 'now' is the same everywhere in a statement.
+// shorthands expand to the columns of a row r of a list, which is the first argument; to times in milliseconds; and to
+// a condition on messages p. SQLite before 3.42 returns milliseconds only as text. 'now' is the same everywhere in a
+// statement.
 var shorthands = strings.NewReplacer(
 	"{0}", "r.value->>0", "{1}", "r.value->>1", "{2}", "r.value->>2", "{3}", "r.value->>3", "{4}", "r.value->>4", "{5}", "r.value->>5", "{6}", "r.value->>6",
 	"{in_list}", "IN (SELECT unhex(r.value->>0) FROM json_each(?1) AS r)",
@@ -69,9 +70,9 @@ func (Engine) OneWriter() bool { return true }
 // defaultBusyTimeout, in milliseconds, is also the default of mattn/go-sqlite3 and Python's sqlite3 module.
 const defaultBusyTimeout = 5000
 
-// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer. It also lets a
-// transaction wait for another writer only if it begins with a write. If it has read before, it fails, and under load it would
-// fail every time.
+// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer. It
+// also lets a transaction wait for another writer only if it begins with a write. If it has read before, it fails, and
+// under load it would fail every time.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		err := tx.OnConn(func(driverConn any) error {

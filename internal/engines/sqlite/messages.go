@@ -139,7 +139,8 @@ func (Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, pu
 	return gone, finishEvents(ctx, tx, gone, published)
 }
 
-// finishEvents records events as processed whose messages are gone, and deletes the outputs of those that are published.
+// finishEvents records events as processed whose messages are gone, and deletes the outputs of those that are
+// published.
 func finishEvents(ctx context.Context, tx *store.Tx, gone store.Keys, published []identity.Key) error {
 	err := tx.Run(ctx, recordFinished, keyList(slices.Collect(maps.Keys(gone))))
 
@@ -163,8 +164,8 @@ const (
 		FROM json_each(?1) AS r WHERE {owned} RETURNING key`
 )
 
-// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its outputs
-// are not published, unless it is [queue.Undeliverable].
+// Release ends leases of messages that are not done. A message whose event is processed is tried again, because its
+// outputs are not published, unless it is [queue.Undeliverable].
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, list(completions, func(c queue.Completion) []string {
 		return []string{

@@ -19,8 +19,8 @@ func (Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, e
 	return schema.ReadMigrations(files, t.Fill)
 }
 
-// LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait that has
-// read, so it begins again.
+// LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait
+// that has read, so it begins again.
 func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	all, err := e.Migrations(tx.Tables, schema.Layout{})
 	if err != nil {

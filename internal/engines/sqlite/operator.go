@@ -214,8 +214,8 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or its
-// outputs wait.
+// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
+// its outputs wait.
 const purgeable = `l.processed_at < ` + moment + ` AND NOT EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.key = l.key)
 	AND (SELECT w.waits_since FROM {waiting} AS w WHERE w.key = l.key) IS NULL`
 

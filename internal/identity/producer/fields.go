@@ -24,8 +24,8 @@ func FoldName(name string) string {
 	}, name)
 }
 
-// Header returns a header in any spelling. The exact spelling wins, and then the first in byte order, so that the result
-// does not depend on the order of the map.
+// Header returns a header in any spelling. The exact spelling wins, and then the first in byte order, so that the
+// result does not depend on the order of the map.
 func Header(metadata map[string]string, name string) string {
 	if value := metadata[name]; !identity.IsPlaceholder(value) {
 		return value

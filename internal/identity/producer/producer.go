@@ -1,7 +1,7 @@
 // Package producer finds event ids in the headers and JSON envelopes of well-known producers.
 //
-// The formats and their order decide the keys of events. A format that is added later changes the key of messages that now
-// fall back to a transport id, so it needs an option of its own.
+// The formats and their order decide the keys of events. A format that is added later changes the key of messages that
+// now fall back to a transport id, so it needs an option of its own.
 package producer
 
 import (
@@ -82,7 +82,8 @@ func findInHeaders(headers map[string]header) Match {
 	return m
 }
 
-// cloudEventsHeader returns an attribute in binary mode. Only the bindings with the prefix "ce-", HTTP and NATS, percent-encode values.
+// cloudEventsHeader returns an attribute in binary mode. Only the bindings with the prefix "ce-", HTTP and NATS,
+// percent-encode values.
 func cloudEventsHeader(headers map[string]header, attribute string) string {
 	for _, prefix := range []string{"ce", "cloudevents", "cloudevents:"} {
 		h, ok := headers[prefix+attribute]
@@ -184,7 +185,8 @@ func Suggest(metadata map[string]string, body []byte) string {
 	return ""
 }
 
-// Spellings returns an id, and its forms in lower and in upper case if it is a hyphenated UUID. Otherwise all three are the same.
+// Spellings returns an id, and its forms in lower and in upper case if it is a hyphenated UUID. Otherwise all three are
+// the same.
 func Spellings(id string) [3]string {
 	if !isHyphenatedUUID(id) {
 		return [3]string{id, id, id}

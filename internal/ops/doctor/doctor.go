@@ -62,7 +62,8 @@ func lacksPrivileges(findings []Finding) bool {
 
 func (d Doctor) isForbidden(err error) bool { return d.DB.Engine.ClassifyError(err) == store.Forbidden }
 
-// checkAccess reports missing privileges and row-level security. Any other reason why the tables are unusable is an error.
+// checkAccess reports missing privileges and row-level security. Any other reason why the tables are unusable is an
+// error.
 func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 	findings, err := schema.For(d.DB).Risks(ctx)
 	if err == nil && !lacksPrivileges(findings) {
@@ -127,8 +128,8 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 // overdueAfter leaves time for a restart.
 const overdueAfter = 30 * time.Second
 
-// checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two messages, so a
-// queue counts only if the same message is still first a moment later.
+// checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two
+// messages, so a queue counts only if the same message is still first a moment later.
 func (d Doctor) checkQueues(ctx context.Context) (findings []Finding, err error) {
 	suspects, _, err := d.findOverdue(ctx)
 	if err != nil || len(suspects) == 0 {
@@ -190,14 +191,15 @@ func describeOverdue(first operator.Entry, paused []string) Finding {
 const (
 	// upkeepSilence is how long a running upkeep may record nothing. It looks for stale events about once a minute.
 	upkeepSilence = 10 * time.Minute
-	// purgeSilence is how long ago a process with a retention may have purged. It purges twenty times per retention, so this
-	// covers retentions of up to three years.
+	// purgeSilence is how long ago a process with a retention may have purged. It purges twenty times per retention, so
+	// this covers retentions of up to three years.
 	purgeSilence = 90 * 24 * time.Hour
 )
 
 var errProbed = errors.New("the probe has succeeded")
 
-// checkUpkeepAsService names the missing grant if the upkeep has a problem, and this role, which can handle events, could not run it.
+// checkUpkeepAsService names the missing grant if the upkeep has a problem, and this role, which can handle events,
+// could not run it.
 func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 	findings, err := d.checkUpkeep(ctx)
 	if err != nil || len(findings) == 0 || !d.isForbidden(d.probeLease(ctx)) {

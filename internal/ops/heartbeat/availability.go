@@ -17,7 +17,8 @@ type Availability struct {
 	Ready, Unready, Ended    []Run      // its processes; the process that ended last comes first
 	LastSuccess, LastFailure store.Time // in any of them
 	Mark                     Mark
-	// Unnamed reports a placeholder for a program's handlers under the middleware, none of which has reported a message yet.
+	// Unnamed reports a placeholder for a program's handlers under the middleware, none of which has reported a message
+	// yet.
 	Unnamed bool
 	// Middleware reports that the consumer has last run under the middleware alone.
 	Middleware bool
@@ -37,8 +38,8 @@ type Run struct {
 }
 
 const (
-	// steadyAfter is the age at which a process without a success has shown that no waiting message kills it. Brokers redeliver
-	// the message of a dead process within a minute.
+	// steadyAfter is the age at which a process without a success has shown that no waiting message kills it. Brokers
+	// redeliver the message of a dead process within a minute.
 	steadyAfter = 2 * time.Minute
 	// minRestarts is the number of short-lived processes in a row that make a restart loop.
 	minRestarts = 3
@@ -49,7 +50,8 @@ func (s Snapshot) Availability() map[string]Availability {
 	processes := s.Processes()
 	consumers := make(map[string]entry)
 
-	// A consumer of an earlier version has no entry. It counts until its program runs without it, or stops in an orderly way.
+	// A consumer of an earlier version has no entry. It counts until its program runs without it, or stops in an
+	// orderly way.
 	for _, p := range slices.Backward(processes) {
 		if p.isCurrentAmong(processes) {
 			for name := range p.Consumers {
@@ -73,16 +75,17 @@ func (s Snapshot) Availability() map[string]Availability {
 	return all
 }
 
-// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor. A process that has long run beside
-// it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same Program.
+// isCurrentAmong reports whether the process is alive, or has fallen silent without a successor. A process that has
+// long run beside it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same
+// Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
 	return p.IsAlive() || (p.Silent && !slices.ContainsFunc(processes, func(other Process) bool {
 		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
 	}))
 }
 
-// addUnnamed adds a placeholder for each program that has handlers, but no known consumer. Otherwise nothing would report a program
-// whose very first message hangs or kills it.
+// addUnnamed adds a placeholder for each program that has handlers, but no known consumer. Otherwise nothing would
+// report a program whose very first message hangs or kills it.
 func addUnnamed(consumers map[string]entry, processes []Process) {
 	named := make(map[string]bool)
 	for _, e := range consumers {
@@ -134,8 +137,8 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 	return a
 }
 
-// noteRestartLoop counts the processes that have fallen silent since a process was last steady. They are no loop if they are few,
-// or if a live process has long outlived them. During a loop, no process counts as ready.
+// noteRestartLoop counts the processes that have fallen silent since a process was last steady. They are no loop if
+// they are few, or if a live process has long outlived them. During a loop, no process counts as ready.
 func (a *Availability) noteRestartLoop(since store.Time) {
 	live := slices.Concat(a.Ready, a.Unready)
 	for _, r := range slices.Concat(live, a.Ended) {
@@ -161,9 +164,10 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 	}
 }
 
-// runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin, the
-// middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a process is assumed
-// to run the consumers that its program has run before, unless its subscriptions or the other processes show otherwise.
+// runOf returns the consumer's state in the process, and whether the process runs the consumer. Without inbox.Plugin,
+// the middleware learns a consumer's name from its first message. Until all of its handlers have had a message, such a
+// process is assumed to run the consumers that its program has run before, unless its subscriptions or the other
+// processes show otherwise.
 func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	r.Process = p
 	r.State, runs = p.Consumers[e.Consumer]
@@ -183,7 +187,8 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 		return r, false
 	}
 
-	// A process has another role if it started with the consumer's process, and has a consumer that this process certainly lacked.
+	// A process has another role if it started with the consumer's process, and has a consumer that this process
+	// certainly lacked.
 	r.Assumed = (isAnnounced || e.Topic == "" || len(p.Topics) == 0) && !slices.ContainsFunc(others, func(o Process) bool {
 		return o.ListsAll && !o.OnDemand && p.Started < o.Consumers[e.Consumer].LastSuccess && between(o.Started, p.Started) < steadyAfter &&
 			slices.ContainsFunc(slices.Collect(maps.Keys(p.Consumers)), func(name string) bool { return !o.lists(name) })

@@ -16,7 +16,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The types in this file are stored as JSON that other versions read, so fields may only be added. Times are on the database's clock.
+// The types in this file are stored as JSON that other versions read, so fields may only be added. Times are on the
+// database's clock.
 
 // Beat is the latest heartbeat of a process.
 type Beat struct {
@@ -37,8 +38,8 @@ type Beat struct {
 	Failing   []FailingEvent           `json:"failing,omitempty"`
 
 	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
-	// ListsAll reports that Consumers is complete. While some handler has had no message, Topics has the announced subscriptions,
-	// see [Process.runOf].
+	// ListsAll reports that Consumers is complete. While some handler has had no message, Topics has the announced
+	// subscriptions, see [Process.runOf].
 	ListsAll bool                 `json:"lists_all,omitempty"`
 	Topics   map[string]Readiness `json:"topics,omitempty"` // by printable name
 
@@ -101,8 +102,8 @@ type ConsumerState struct {
 	isOneStoredEvent bool // only its latest failure then counts as FirstFailure
 }
 
-// follow derives the times of a state from the counts of the previous heartbeat, so that handlers need not record them. It
-// returns the counts since then.
+// follow derives the times of a state from the counts of the previous heartbeat, so that handlers need not record them.
+// It returns the counts since then.
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess = previous.LastSuccess
@@ -168,7 +169,8 @@ type Point struct {
 // Series has the minutes in which a consumer did something or had a backlog.
 type Series map[Minute]Point
 
-// merge returns the sum of two series, without the minutes that have left the hour before now. It changes neither series.
+// merge returns the sum of two series, without the minutes that have left the hour before now. It changes neither
+// series.
 func (s Series) merge(other Series, now Minute) Series {
 	sum := make(Series, len(s)+1)
 	maps.Copy(sum, s)
@@ -194,8 +196,8 @@ func hasEndedMinute(recent map[string]Series, now Minute) bool {
 	return false
 }
 
-// history is the document of a consumer. The document of the name sampledMinutes has a point for each minute in which the backlog was
-// measured.
+// history is the document of a consumer. The document of the name sampledMinutes has a point for each minute in which
+// the backlog was measured.
 type history struct {
 	Consumer string `json:"consumer"`
 	Series   Series `json:"minutes"`
@@ -254,8 +256,8 @@ type stored[T document] struct {
 	rows  []string
 }
 
-// decode returns the documents whose names have a prefix. A document that has shrunk is followed by parts of an earlier version,
-// which the decoder does not read.
+// decode returns the documents whose names have a prefix. A document that has shrunk is followed by parts of an earlier
+// version, which the decoder does not read.
 func decode[T document](rows []store.Note, prefix string) (documents []stored[T]) {
 	parts := make(map[string][]store.Note)
 

@@ -18,12 +18,13 @@ const (
 
 	// maxRedeliveryWait is the longest time for which an event is expected to fail again.
 	maxRedeliveryWait = 10 * time.Minute
-	// keepFailure is how long an event is reported after its last failure, so that operators can look up a poisoned event.
+	// keepFailure is how long an event is reported after its last failure, so that operators can look up a poisoned
+	// event.
 	keepFailure = time.Hour
 )
 
-// Failures tracks a consumer's events that have failed without leaving a record. It is safe for concurrent use, and its zero
-// value is ready.
+// Failures tracks a consumer's events that have failed without leaving a record. It is safe for concurrent use, and its
+// zero value is ready.
 type Failures struct {
 	watching atomic.Bool // a redelivery may be expected; lets Forget skip the lock
 
@@ -36,12 +37,13 @@ type failure struct {
 	source, eventID, cause string
 	count                  int64
 	first, last            time.Time
-	// dueBy is when the event counts as gone unless it has failed again. The inbox cannot see that an outer middleware, such as a
-	// poison queue, has acked the message.
+	// dueBy is when the event counts as gone unless it has failed again. The inbox cannot see that an outer middleware,
+	// such as a poison queue, has acked the message.
 	dueBy time.Time
 }
 
-// Note counts a failed attempt. While maxTracked other events keep failing, it ignores a new event: they have failed for longer.
+// Note counts a failed attempt. While maxTracked other events keep failing, it ignores a new event: they have failed
+// for longer.
 func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 	now := time.Now()
 	text := identity.LastError(identity.Usable(cause))
@@ -96,8 +98,8 @@ func (f *Failures) makeRoom(now time.Time) bool {
 	return len(f.events) < maxTracked
 }
 
-// Forget drops an event that no longer fails. While no redelivery is expected, it costs one atomic load and may keep the event;
-// readers of the heartbeat then find the event's record.
+// Forget drops an event that no longer fails. While no redelivery is expected, it costs one atomic load and may keep
+// the event; readers of the heartbeat then find the event's record.
 func (f *Failures) Forget(key identity.Key) {
 	if !f.watching.Load() {
 		return

@@ -7,8 +7,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// AddHandler counts a handler under the middleware, whose consumer gets its name from a message. The middleware calls the functions
-// before and after each message.
+// AddHandler counts a handler under the middleware, whose consumer gets its name from a message. The middleware calls
+// the functions before and after each message.
 func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
 	t.Unnamed.Add(1)
 
@@ -20,8 +20,8 @@ func (t *Tracker) AddHandler() (noteMessage, noteReturn func()) {
 	return noteMessage, sync.OnceFunc(func() { t.arriving.Add(-1) })
 }
 
-// awaitsFirstConsumer reports that a first message has arrived, but has not named a consumer yet. If that message hangs or kills
-// the process, the last heartbeat must not say that the process has no consumer.
+// awaitsFirstConsumer reports that a first message has arrived, but has not named a consumer yet. If that message hangs
+// or kills the process, the last heartbeat must not say that the process has no consumer.
 func (t *Tracker) awaitsFirstConsumer() bool { return t.arriving.Load() > 0 && len(t.all()) == 0 }
 
 // handlers returns the result of [Tracker].Handlers, or nil.
@@ -48,8 +48,8 @@ func (t *Tracker) HandlerNames() (names []string) {
 
 // addQuietHandlers adds a consumer for each handler without a message, and reports whether no consumer is missing now.
 //
-// A router does not tell which handlers have the middleware. So it adds none unless the middleware wraps as many quiet handlers as
-// the routers have, and each subscriber of the inbox has its handler's name.
+// A router does not tell which handlers have the middleware. So it adds none unless the middleware wraps as many quiet
+// handlers as the routers have, and each subscriber of the inbox has its handler's name.
 func (t *Tracker) addQuietHandlers(handlers map[string]bool) (listsAll bool) {
 	var quiet []string
 

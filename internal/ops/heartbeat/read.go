@@ -74,7 +74,8 @@ const (
 	maxEnded       = 50
 )
 
-// Processes returns the live processes, and then the processes that have ended lately, each with the latest start first.
+// Processes returns the live processes, and then the processes that have ended lately, each with the latest start
+// first.
 func (s Snapshot) Processes() []Process {
 	var alive, ended []Process
 
@@ -123,7 +124,8 @@ func (p Process) isReplacedBy(alive []Process) bool {
 	return len(alive) > 0
 }
 
-// Activity returns the last hour of each consumer, the minutes in which the backlog was measured, and the current minute.
+// Activity returns the last hour of each consumer, the minutes in which the backlog was measured, and the current
+// minute.
 func (s Snapshot) Activity() (consumers map[string]Series, sampled Series, now Minute) {
 	consumers, now = make(map[string]Series), minuteOf(s.now)
 

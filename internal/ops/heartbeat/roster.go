@@ -7,14 +7,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The roster lists the consumers that some process should run. Unlike a heartbeat, an entry does not expire, so a consumer
-// whose processes have ended stays down until an operator marks it. Earlier versions write no entries, and ignore them.
+// The roster lists the consumers that some process should run. Unlike a heartbeat, an entry does not expire, so a
+// consumer whose processes have ended stays down until an operator marks it. Earlier versions write no entries, and
+// ignore them.
 
 // entry is a consumer on the roster, as its latest process ran it.
 type entry struct {
 	Consumer string `json:"consumer"`
 	Program  string `json:"program"`
-	// Middleware reports that the consumer has no subscriber of the inbox, so a process learns of it only from a message.
+	// Middleware reports that the consumer has no subscriber of the inbox, so a process learns of it only from a
+	// message.
 	Middleware bool   `json:"middleware,omitempty"`
 	OnDemand   bool   `json:"on_demand,omitempty"` // see [Tracker]
 	Topic      string `json:"topic,omitempty"`     // if the subscription was announced, see package readiness
@@ -36,7 +38,8 @@ func (b Beat) entryOf(consumer string) entry {
 	}
 }
 
-// rosterInterval is how often a steady process renews its entries. While its heartbeat exists, readers use that instead.
+// rosterInterval is how often a steady process renews its entries. While its heartbeat exists, readers use that
+// instead.
 const rosterInterval = time.Minute
 
 // dueForRoster returns the consumers that are new to this process, and those whose entries should be renewed.
@@ -54,7 +57,8 @@ func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	return consumers
 }
 
-// maxEntries bounds the roster, since WithConsumer may invent names. Other consumers are judged while a process reports them.
+// maxEntries bounds the roster, since WithConsumer may invent names. Other consumers are judged while a process reports
+// them.
 const maxEntries = 1000
 
 // addToRoster locks the consumers' documents, and returns the rows that add or renew their entries.

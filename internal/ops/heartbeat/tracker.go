@@ -1,13 +1,13 @@
 // Package heartbeat tells operators which processes are alive, and how their consumers fare.
 //
-// Handlers only count in memory, in a [Tracker]. While Inbox.Run runs, a [Writer] stores the counts every few seconds in the
-// process's own document, and once a minute moves them into one document per consumer, which covers the last hour. The process
-// that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of it,
-// and [Snapshot.Availability] says for which consumers some process is ready.
+// Handlers only count in memory, in a [Tracker]. While Inbox.Run runs, a [Writer] stores the counts every few seconds
+// in the process's own document, and once a minute moves them into one document per consumer, which covers the last
+// hour. The process that leads the upkeep adds the backlog there, and deletes expired documents. [Read] returns all of
+// it, and [Snapshot.Availability] says for which consumers some process is ready.
 //
-// Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents are changed
-// under the lock of one row. In memory, Tracker.mu guards additions to the tracker, Consumer.mu a consumer's running attempts,
-// and Failures.mu its failing events.
+// Documents are rows of the upkeep table, which needs neither a migration nor new privileges. The consumers' documents
+// are changed under the lock of one row. In memory, Tracker.mu guards additions to the tracker, Consumer.mu a
+// consumer's running attempts, and Failures.mu its failing events.
 package heartbeat
 
 import (
@@ -23,7 +23,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// maxConsumers bounds a heartbeat, since WithConsumer may invent names. Further consumers share the name otherConsumers.
+// maxConsumers bounds a heartbeat, since WithConsumer may invent names. Further consumers share the name
+// otherConsumers.
 const (
 	maxConsumers   = 256
 	otherConsumers = "(other consumers)"
@@ -34,15 +35,16 @@ type Tracker struct {
 	mu        sync.Mutex
 	consumers atomic.Pointer[map[string]*Consumer] // replaced, never changed
 
-	// Unnamed counts the handlers under the middleware whose consumers may be missing, because they have had no message.
+	// Unnamed counts the handlers under the middleware whose consumers may be missing, because they have had no
+	// message.
 	Unnamed atomic.Int64
 	// arriving counts the handlers that are busy with their first message.
 	arriving atomic.Int64
 	// OnDemand reports that any message may bring a new consumer, as with WithConsumer or Pick.
 	OnDemand atomic.Bool
 
-	// Handlers returns the running handlers of the routers with inbox.Plugin, and whether each has had a message. It is nil if
-	// handlers do not name the consumers. Excluded has the handlers of inbox.WithoutHandlers.
+	// Handlers returns the running handlers of the routers with inbox.Plugin, and whether each has had a message. It is
+	// nil if handlers do not name the consumers. Excluded has the handlers of inbox.WithoutHandlers.
 	Handlers func() map[string]bool
 	Excluded []string
 	// Publishing returns the events whose deliveries have been publishing for a while. It may be nil.
@@ -165,8 +167,8 @@ func (c *Consumer) Subscribe(probe *readiness.Probe) (end func()) {
 	}
 }
 
-// NoteSubscriptionOf remembers the subscription that has delivered a message to the middleware alone. It searches the context of
-// the first message, and again while that subscription is not ready, since another may have replaced it.
+// NoteSubscriptionOf remembers the subscription that has delivered a message to the middleware alone. It searches the
+// context of the first message, and again while that subscription is not ready, since another may have replaced it.
 func (c *Consumer) NoteSubscriptionOf(messageCtx context.Context) {
 	if !c.isProbed.Load() {
 		c.isProbed.Store(true)
@@ -213,7 +215,8 @@ type stuckMessage struct {
 // maxRepeatPause is the longest pause between two failures that count as one lasting problem.
 const maxRepeatPause = time.Minute
 
-// NoteStuck notes that a message had to go back to the broker, because it could not be stored. Call it for each delivery.
+// NoteStuck notes that a message had to go back to the broker, because it could not be stored. Call it for each
+// delivery.
 func (c *Consumer) NoteStuck(eventID string, cause error) {
 	now := time.Now()
 

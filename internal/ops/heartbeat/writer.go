@@ -68,7 +68,8 @@ func (w *Writer) Run(ctx context.Context) {
 	}
 }
 
-// askSubscribers renews the answers that later heartbeats report. A question may reach the broker, so most heartbeats ask none.
+// askSubscribers renews the answers that later heartbeats report. A question may reach the broker, so most heartbeats
+// ask none.
 func (w *Writer) askSubscribers(ctx context.Context) {
 	const beatsPerQuestion = 3
 
@@ -249,8 +250,8 @@ func describeProcess() Beat {
 	return b
 }
 
-// Lead measures the backlog and deletes expired documents once a minute, until ctx ends. One process at a time should call it.
-// backlog returns the number of unfinished messages by printable consumer.
+// Lead measures the backlog and deletes expired documents once a minute, until ctx ends. One process at a time should
+// call it. backlog returns the number of unfinished messages by printable consumer.
 func (w *Writer) Lead(ctx context.Context, backlog func(ctx context.Context) (map[string]int64, error)) {
 	for ctx.Err() == nil {
 		w.logFailure(ctx, "Inbox could not record the backlog", w.recordBacklog(ctx, backlog))

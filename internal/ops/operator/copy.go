@@ -26,8 +26,8 @@ const (
 	StoredMessages // in an order in which they may be stored again
 )
 
-// columns has the kinds of the columns of each part, in the form in which they are read and written: b is bytes, as keys are, n a
-// number, as times are (microseconds) and booleans, and t a text.
+// columns has the kinds of the columns of each part, in the form in which they are read and written: b is bytes, as
+// keys are, n a number, as times are (microseconds) and booleans, and t a text.
 var columns = map[Part]string{
 	ProcessedEvents:  "bnntttt",    // key, received, processed, consumer, source, event id, event type
 	UnfinishedEvents: "bnntttt",    // the same
@@ -137,9 +137,9 @@ func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk
 	return n, nil
 }
 
-// CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are there. It
-// calls progress with the number of events that are copied. The outputs are read after the events, so that no event is
-// copied without its outputs.
+// CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are
+// there. It calls progress with the number of events that are copied. The outputs are read after the events, so that no
+// event is copied without its outputs.
 func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress func(events int64)) error {
 	if err := o.checkCopy(ctx, to); err != nil {
 		return err
@@ -172,8 +172,8 @@ func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress fun
 	return nil
 }
 
-// CopyUnfinished copies the events that CopyProcessed leaves out, with all stored messages and the names of paused consumers. It
-// does so in one transaction, so that a copy which is interrupted can be made again.
+// CopyUnfinished copies the events that CopyProcessed leaves out, with all stored messages and the names of paused
+// consumers. It does so in one transaction, so that a copy which is interrupted can be made again.
 func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int64, err error) {
 	if err := o.checkCopy(ctx, to); err != nil {
 		return 0, err
@@ -278,8 +278,9 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 	return nil
 }
 
-// Import records events as processed in one transaction, unless they are on record, and returns how many were new. While a
-// handler has claimed one of them, it rolls back and tries again, so that it does not hold up the handlers of the others.
+// Import records events as processed in one transaction, unless they are on record, and returns how many were new.
+// While a handler has claimed one of them, it rolls back and tries again, so that it does not hold up the handlers of
+// the others.
 func (o *Operator) Import(ctx context.Context, events []store.Event) (int64, error) {
 	for {
 		var fresh store.Keys

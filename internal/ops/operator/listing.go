@@ -71,7 +71,8 @@ func (f Filter) matchesID(id string) bool {
 	return slices.Contains(spellings[:], identity.Printable(id))
 }
 
-// List calls yield for each event that matches, until yield returns false. It reads the shortest listing that contains all of them.
+// List calls yield for each event that matches, until yield returns false. It reads the shortest listing that contains
+// all of them.
 func (o *Operator) List(ctx context.Context, f Filter, yield func(Entry) bool) error {
 	each := func(e Entry) bool { return !f.matches(e) || yield(e) }
 
@@ -135,8 +136,8 @@ func (o *Operator) listUnfinished(ctx context.Context, f Filter, each func(Entry
 	return o.Each(ctx, Unpublished, store.Position{}, f.Brief, each)
 }
 
-// Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false. If brief,
-// it leaves out their messages. It merges the listings of all shards.
+// Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false.
+// If brief, it leaves out their messages. It merges the listings of all shards.
 func (o *Operator) Each(ctx context.Context, l Listing, after store.Position, brief bool, yield func(Entry) bool) error {
 	shards, err := o.db.Shards(ctx)
 	if err != nil {

@@ -25,14 +25,15 @@ func For(db *store.DB) *Operator { return &Operator{Statements: db.Engine.(State
 
 // Statements are the operator's statements that need no ordering lock.
 type Statements interface {
-	// Discard deletes the messages of dead letters that were given up before a time, and records their events as processed.
+	// Discard deletes the messages of dead letters that were given up before a time, and records their events as
+	// processed.
 	Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error)
 	// KeepSteps keeps steps of events that are on record, except for the steps that exist.
 	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
 	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
 	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
-	// Pause has workers take no more messages of a consumer, until its note is deleted. A pause is a note in the table of the
-	// upkeep, with the text record. Paused returns the paused consumers, ordered by name.
+	// Pause has workers take no more messages of a consumer, until its note is deleted. A pause is a note in the table
+	// of the upkeep, with the text record. Paused returns the paused consumers, ordered by name.
 	Pause(ctx context.Context, tx *store.Tx, consumer, record string) error
 	Paused(ctx context.Context, tx *store.Tx) ([]string, error)
 
@@ -41,16 +42,20 @@ type Statements interface {
 
 	// Page returns the positions of the next events of a listing.
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
-	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text, unless it is empty.
+	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text,
+	// unless it is empty.
 	ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]Candidate, error)
-	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It reads no
-	// dead letter.
+	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It
+	// reads no dead letter.
 	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
-	// ScanMessages tests whether stored messages contain a text, in any order. It reads their data only if the text is not empty.
+	// ScanMessages tests whether stored messages contain a text, in any order. It reads their data only if the text is
+	// not empty.
 	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
-	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key first.
+	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key
+	// first.
 	ScanResults(ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte) ([]Candidate, error)
-	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events between them.
+	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events
+	// between them.
 	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
 	// Entries returns what is on record about events, in any order, with their messages if wanted.
 	Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error)
@@ -58,11 +63,11 @@ type Statements interface {
 	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
 	// CountBehind counts the messages with an ordering key that are not dead, up to a limit.
 	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)
-	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time, in the
-	// order of these times, and as many that have none, in the order in which they were processed.
+	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time,
+	// in the order of these times, and as many that have none, in the order in which they were processed.
 	Counts(ctx context.Context, tx *store.Tx, spans []Span, limit int) ([]Count, error)
-	// Stats counts unfinished messages and dead letters by consumer. Of each kind it counts up to limit, divided among the queues,
-	// but up to leastOfQueue of each in any case.
+	// Stats counts unfinished messages and dead letters by consumer. Of each kind it counts up to limit, divided among
+	// the queues, but up to leastOfQueue of each in any case.
 	Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) ([]ConsumerStats, error)
 	// Size returns the size of all tables on disk.
 	Size(ctx context.Context, tx *store.Tx) (Size, error)
@@ -77,7 +82,8 @@ func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, 
 	})
 }
 
-// DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number of events.
+// DiscardAll deletes dead letters, whose events then count as processed, and unpublished outputs. It returns the number
+// of events.
 func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decision) (int64, error) {
 	return o.changeMessages(ctx, keys, abandoning, func(c *queue.Change) (int, error) {
 		handled, err := o.discardUnpublished(ctx, c, keys, d)
@@ -131,7 +137,8 @@ func (o *Operator) ForgetEvent(ctx context.Context, key identity.Key) (known boo
 	return known, err
 }
 
-// forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its outputs.
+// forgetPlaceholders deletes the records that an event has written under former identities, with their copies of its
+// outputs.
 func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) error {
 	placeholders, err := store.Query(ctx, shard, func(tx *store.Tx) (found []identity.Key, err error) {
 		if err := schema.For(shard).CheckPolicies(ctx, tx, forgetting); err != nil {

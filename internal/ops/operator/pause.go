@@ -14,15 +14,16 @@ import (
 // pausePrefix precedes the consumer in the name of a pause's note.
 const pausePrefix = "pause "
 
-// PauseRecord has the fields of inbox.Attribution. It is stored as JSON in the text of a pause's note, which earlier versions
-// leave empty and do not read.
+// PauseRecord has the fields of inbox.Attribution. It is stored as JSON in the text of a pause's note, which earlier
+// versions leave empty and do not read.
 type PauseRecord struct {
 	At     time.Time `json:"at"`
 	By     string    `json:"by,omitempty"`
 	Reason string    `json:"reason,omitempty"`
 }
 
-// encode shortens a reason whose escapes would overflow the column. The name always fits: 255 bytes become at most 1,530.
+// encode shortens a reason whose escapes would overflow the column. The name always fits: 255 bytes become at most
+// 1,530.
 func (p PauseRecord) encode() string {
 	for {
 		encoded, _ := json.Marshal(p) // cannot fail before the year 10000

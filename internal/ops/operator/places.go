@@ -157,8 +157,8 @@ func (o *Operator) scannerOf(ctx context.Context, tx *store.Tx, place Place, tex
 	}
 }
 
-// unfinishedScanner lists the messages once for a whole call, because most engines have to sort the backlog for that. Their due
-// times are indexed, but change while the search runs.
+// unfinishedScanner lists the messages once for a whole call, because most engines have to sort the backlog for that.
+// Their due times are indexed, but change while the search runs.
 func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []byte) scanner {
 	var (
 		unread []store.Position
@@ -197,7 +197,8 @@ func (o *Operator) unfinishedScanner(ctx context.Context, tx *store.Tx, text []b
 	}
 }
 
-// findPart returns the part of an event's data in a place that has the text, or "". Candidates may have it in ids and metadata only.
+// findPart returns the part of an event's data in a place that has the text, or "". Candidates may have it in ids and
+// metadata only.
 func (o *Operator) findPart(ctx context.Context, tx *store.Tx, place Place, e Entry, text []byte) (string, error) {
 	switch place {
 	case InOutputs:

@@ -20,10 +20,10 @@ type Rate struct {
 	Estimated bool
 }
 
-// Rates returns the number of events of each consumer in each of the last minutes, the oldest first. If only some minutes have more
-// than maxRated, it reads again, and they share what the others leave: a burst among quiet minutes is counted. If most have more,
-// the others of each are estimated from how long it took until there were so many, which is right to a few per cent if they come
-// evenly, and may be wrong by far if not.
+// Rates returns the number of events of each consumer in each of the last minutes, the oldest first. If only some
+// minutes have more than maxRated, it reads again, and they share what the others leave: a burst among quiet minutes is
+// counted. If most have more, the others of each are estimated from how long it took until there were so many, which is
+// right to a few per cent if they come evenly, and may be wrong by far if not.
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	rates := make(map[string]*Rate)
 

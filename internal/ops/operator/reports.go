@@ -40,9 +40,9 @@ type Entry struct {
 	position store.Position // where a listing or a search has found the event
 }
 
-// ScanEntry reads an entry from the columns key, consumer, source, event id, event type, whether it is leased, whether it was
-// attempted, received, processed, due, dead, attempts, whether it was rejected, last error, whether it is blocking, whether it is
-// stored, and message.
+// ScanEntry reads an entry from the columns key, consumer, source, event id, event type, whether it is leased, whether
+// it was attempted, received, processed, due, dead, attempts, whether it was rejected, last error, whether it is
+// blocking, whether it is stored, and message.
 func ScanEntry(rows *sql.Rows, e *Entry) error {
 	var (
 		leased, attempted   bool
@@ -101,14 +101,14 @@ func KeysOf(positions []store.Position) []identity.Key {
 	return keys
 }
 
-// Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are messages if
-// brief.
+// Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are
+// messages if brief.
 func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
 	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
 }
 
-// FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their messages. A
-// UUID also matches in another case, unless the same consumer and source have it in the given case.
+// FindID returns the events with an id, of any consumer and source, the oldest first. If brief, it leaves out their
+// messages. A UUID also matches in another case, unless the same consumer and source have it in the given case.
 func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries []Entry, err error) {
 	lowest, highest := identity.KeyRange(id)
 
@@ -191,8 +191,8 @@ type ConsumerStats struct {
 	BlockedKeys                     int64
 }
 
-// ScanConsumer reads the columns consumer, received, leased, waiting, dead, age of the oldest in milliseconds, and whether there
-// are more.
+// ScanConsumer reads the columns consumer, received, leased, waiting, dead, age of the oldest in milliseconds, and
+// whether there are more.
 func ScanConsumer(rows *sql.Rows, c *ConsumerStats) error {
 	var oldest int64
 
@@ -363,7 +363,8 @@ const (
 	WaitingOutputs                     // with a row of outputs that waits, the oldest first; not a listing of [Statements.Page]
 )
 
-// Backlog returns the number of unfinished messages of each consumer, without dead letters, and within the limits of a [Report].
+// Backlog returns the number of unfinished messages of each consumer, without dead letters, and within the limits of a
+// [Report].
 func (o *Operator) Backlog(ctx context.Context) (map[string]int64, error) {
 	counted, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]ConsumerStats, error) {
 		return o.Stats(ctx, tx, maxCounted, maxCountedOfQueue)

@@ -16,8 +16,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// A resolution is stored as a step of its event. So it needs no migration, handled events pay nothing, and every version purges,
-// copies, forgets and erases it with the event. The tab keeps its name apart from the printable names of handlers' steps.
+// A resolution is stored as a step of its event. So it needs no migration, handled events pay nothing, and every
+// version purges, copies, forgets and erases it with the event. The tab keeps its name apart from the printable names
+// of handlers' steps.
 const resolutionPrefix = "\tresolved: "
 
 // resolutionStart begins every encoded resolution.
@@ -59,7 +60,8 @@ func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
-// decodeResolution refuses the resolution of an earlier record of the event: steps outlive a dropped partition for a while.
+// decodeResolution refuses the resolution of an earlier record of the event: steps outlive a dropped partition for a
+// while.
 func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
 	const rounding = time.Millisecond // of times that were copied to SQLite
 
@@ -102,8 +104,8 @@ func (e *Entry) addResolution(encoded []byte) {
 	}
 }
 
-// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last error, and
-// keeps the other facts.
+// resolutionsOf returns the resolutions that an event has after an action at the time now. An erasure removes the last
+// error, and keeps the other facts.
 func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time) []wire.Resolution {
 	r := wire.Resolution{Kind: kind, At: now, By: d.By, Reason: d.Reason, Attempts: e.Attempts}
 	r.Handled = !e.ProcessedAt.IsZero() && (e.IsStored || !e.UnpublishedSince.IsZero()) // only its outputs are given up
@@ -133,7 +135,8 @@ func (d Decision) resolutionsOf(e Entry, kind wire.ResolutionKind, now time.Time
 	return []wire.Resolution{earlier, r}
 }
 
-// stepOf returns the step that stores a resolution. It escapes as little as possible, so that a search finds the last error's text.
+// stepOf returns the step that stores a resolution. It escapes as little as possible, so that a search finds the last
+// error's text.
 func stepOf(r wire.Resolution) store.Step {
 	var encoded bytes.Buffer
 

@@ -39,7 +39,8 @@ var ErrChanged = errors.New("the dead letter has changed since it was read")
 
 var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, so an edit would have no effect; requeue or discard it")
 
-// dropOutputs empties the outputs of discarded events that were processed, so that a redelivery does not publish them again.
+// dropOutputs empties the outputs of discarded events that were processed, so that a redelivery does not publish them
+// again.
 func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []Entry) error {
 	for _, e := range discarded {
 		if e.ProcessedAt.IsZero() {
@@ -54,8 +55,9 @@ func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []En
 	return nil
 }
 
-// OriginalStep names the step whose result is a message as it was before its first edit. As a step, the original outlives the
-// message and is purged with the event. The tab keeps the name apart from the printable names of handlers' steps.
+// OriginalStep names the step whose result is a message as it was before its first edit. As a step, the original
+// outlives the message and is purged with the event. The tab keeps the name apart from the printable names of handlers'
+// steps.
 const OriginalStep = "\toriginal message"
 
 // Revision identifies the state of a dead letter that was read with its message. It is "" for other entries.
@@ -119,8 +121,9 @@ func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []iden
 	return entries, locked, err
 }
 
-// EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as processed. It
-// returns how many of the given keys were on record. If messages stay in use for too long, the error is [store.ErrInFlight].
+// EraseAll deletes the messages, outputs and steps of events, also under their linked keys, and records the events as
+// processed. It returns how many of the given keys were on record. If messages stay in use for too long, the error is
+// [store.ErrInFlight].
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 
@@ -140,8 +143,8 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 	}
 }
 
-// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again. It returns the
-// keys that it has left alone because their messages are in use.
+// eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again. It
+// returns the keys that it has left alone because their messages are in use.
 func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, busy []identity.Key, err error) {
 	for _, key := range keys {
 		visited[key] = true
@@ -253,8 +256,8 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 	return keys
 }
 
-// restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's, and make
-// the other events with that former identity duplicates.
+// restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's,
+// and make the other events with that former identity duplicates.
 func restorePlaceholders(ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link) error {
 	for _, key := range erased {
 		for _, l := range links[key] {

@@ -40,8 +40,8 @@ const (
 	scanPage        = 250
 	maxScanned      = 5_000
 	maxScannedBytes = 32 << 20
-	// maxMisses limits the candidates whose entries are read but do not match, such as another consumer's. Each costs about three
-	// times as much as a scanned row.
+	// maxMisses limits the candidates whose entries are read but do not match, such as another consumer's. Each costs
+	// about three times as much as a scanned row.
 	maxMisses = 1_500
 )
 
@@ -63,8 +63,8 @@ func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.P
 	return found, next, err
 }
 
-// searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the budget
-// by the work of the busiest shard.
+// searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the
+// budget by the work of the busiest shard.
 func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (matches []Match, next store.Position, err error) {
 	initial := *left
 
@@ -138,7 +138,8 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 	return found, next, left, err
 }
 
-// readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted number.
+// readMatches returns the candidates that match, and the number of entries read. It may stop once it has the wanted
+// number.
 func (o *Operator) readMatches(
 	ctx context.Context, tx *store.Tx, s Search, place Place, page []Candidate, wanted int,
 ) (map[identity.Key]Match, int, error) {
@@ -222,7 +223,8 @@ func ScanBlockage(rows *sql.Rows, b *Blockage) error {
 // MaxBehind limits the count of the messages behind a dead letter.
 const MaxBehind = 1000
 
-// headSize covers the event, topic and UUID of nearly all messages. For longer ids, heads of up to maxHeadSize are read.
+// headSize covers the event, topic and UUID of nearly all messages. For longer ids, heads of up to maxHeadSize are
+// read.
 const (
 	headSize    = 2048
 	maxHeadSize = 8 << 20

@@ -21,7 +21,8 @@ type unpublished struct {
 	age time.Duration // on the database's clock
 }
 
-// selectUnpublished leaves out the rows that are on their normal way, since every row waits for a moment after its commit.
+// selectUnpublished leaves out the rows that are on their normal way, since every row waits for a moment after its
+// commit.
 func (o *Operator) selectUnpublished(ctx context.Context, tx *store.Tx, rows []store.Waiting) (found []unpublished, err error) {
 	if len(rows) == 0 {
 		return nil, nil
@@ -41,7 +42,8 @@ func (o *Operator) selectUnpublished(ctx context.Context, tx *store.Tx, rows []s
 	return found, nil
 }
 
-// addUnpublished completes the entries of events with unpublished outputs. It costs no statement if no event is processed.
+// addUnpublished completes the entries of events with unpublished outputs. It costs no statement if no event is
+// processed.
 func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	keys, byKey := selectEntries(entries, func(e Entry) bool { return !e.ProcessedAt.IsZero() })
 	if len(keys) == 0 {
@@ -121,9 +123,9 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 	return slices.SortedFunc(maps.Values(sums), func(a, b UnpublishedStats) int { return cmp.Compare(a.Consumer, b.Consumer) }), nil
 }
 
-// discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored message that
-// only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped. Unless an event is
-// processed, the role needs no access to the outputs.
+// discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored
+// message that only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped.
+// Unless an event is processed, the role needs no access to the outputs.
 func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys []identity.Key, d Decision) (int, error) {
 	entries, locked, err := o.lockEntries(ctx, c, keys, false)
 	if err == nil {
@@ -156,8 +158,8 @@ func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys
 	return len(entries), o.recordResolutions(ctx, c.Tx, entries, wire.Discarded, d)
 }
 
-// deleteOutputs also deletes the copies under former identities, which an old process would publish on a redelivery. A copy has
-// the stamp of its original.
+// deleteOutputs also deletes the copies under former identities, which an old process would publish on a redelivery. A
+// copy has the stamp of its original.
 func (o *Operator) deleteOutputs(ctx context.Context, tx *store.Tx, entries []Entry) error {
 	var rows []store.OutputsID
 

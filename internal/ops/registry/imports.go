@@ -34,7 +34,8 @@ const (
 	maxConsumers = 1000 // of which an ImportCheck follows the ids
 )
 
-// ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent use.
+// ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent
+// use.
 type ImportCheck struct {
 	own      Settings
 	stored   map[string]record
@@ -199,8 +200,8 @@ func (c *ImportCheck) Findings() []Finding {
 	return c.findings
 }
 
-// notation is how an id is written. Keys depend on an id's bytes, so one value in two notations is two events. Records store
-// notations, so the values must not change.
+// notation is how an id is written. Keys depend on an id's bytes, so one value in two notations is two events. Records
+// store notations, so the values must not change.
 type notation string
 
 const (
@@ -261,7 +262,8 @@ func notationOf(id string) notation {
 	return freeText
 }
 
-// isTextInHex recognises a VARBINARY as MySQL's client prints it. A hash with the prefix 0x does not decode to printable text.
+// isTextInHex recognises a VARBINARY as MySQL's client prints it. A hash with the prefix 0x does not decode to
+// printable text.
 func isTextInHex(id string) bool {
 	const shortest = 4
 

@@ -1,5 +1,5 @@
-// Package registry records the settings behind each consumer's event keys, and reports changes that repeat or skip events.
-// Handlers only note their consumer in memory; a timer talks to the database shortly afterwards.
+// Package registry records the settings behind each consumer's event keys, and reports changes that repeat or skip
+// events. Handlers only note their consumer in memory; a timer talks to the database shortly afterwards.
 package registry
 
 import (
@@ -86,7 +86,8 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 		return
 	}
 
-	// With the message's values, a driver wrapper such as inboxtest's does not take these statements for a dropped context.
+	// With the message's values, a driver wrapper such as inboxtest's does not take these statements for a dropped
+	// context.
 	values := context.WithoutCancel(ctx)
 	time.AfterFunc(r.db.Timing.Settle, func() { r.registerAndReport(values, s) })
 }
@@ -98,7 +99,8 @@ func (r *Registry) HasSeen(name string) bool {
 	return seen
 }
 
-// registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay has passed.
+// registerAndReport registers a consumer, and logs its conflict. After a failure, a message tries again when retryDelay
+// has passed.
 func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	defer r.pending.Add(-1)
 
@@ -222,7 +224,8 @@ func (r *Registry) read(ctx context.Context) (stored map[string]record, now stor
 	return stored, now, err
 }
 
-// record is what the last process of a consumer has stored, as JSON. Other versions read it, so fields may only be added.
+// record is what the last process of a consumer has stored, as JSON. Other versions read it, so fields may only be
+// added.
 type record struct {
 	Settings
 

@@ -31,8 +31,8 @@ type Addition struct {
 	Version int
 }
 
-// Additions returns all additions in the order of their versions, given the tables to which an engine adds the columns of events
-// and of outputs.
+// Additions returns all additions in the order of their versions, given the tables to which an engine adds the columns
+// of events and of outputs.
 func Additions(forEvents, forOutputs string) []Addition {
 	return []Addition{
 		{Shape{forEvents, "key", "fingerprint"}, 8},

@@ -10,18 +10,18 @@ import (
 
 // Converter is implemented by the engines that had the legacy format.
 type Converter interface {
-	// Conversion returns the statements to run before and after all migrations to convert legacy tables. They contain the
-	// placeholders of [store.Tables.Fill].
+	// Conversion returns the statements to run before and after all migrations to convert legacy tables. They contain
+	// the placeholders of [store.Tables.Fill].
 	Conversion(t store.Tables, found Catalog) (before, after []string)
 	// RefuseLegacy returns a statement that fails with the text on legacy tables.
 	RefuseLegacy(t store.Tables, text string) string
-	// LegacyEvents returns the next events, ordered by key, whose key contains a time that no longer counts. Their strings are
-	// the ledger's printable forms.
+	// LegacyEvents returns the next events, ordered by key, whose key contains a time that no longer counts. Their
+	// strings are the ledger's printable forms.
 	LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error)
 	// ChangeKeys changes the keys of events with their outputs and messages, unless the new key is already on record.
 	ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyChange) error
-	// FenceLegacyKeys makes the claims of a legacy process fail if their key has an implausible time. That process would not find
-	// the converted records, and would handle their events again.
+	// FenceLegacyKeys makes the claims of a legacy process fail if their key has an implausible time. That process
+	// would not find the converted records, and would handle their events again.
 	FenceLegacyKeys(ctx context.Context, tx *store.Tx) error
 }
 

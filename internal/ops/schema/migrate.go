@@ -184,7 +184,8 @@ func (s *Schema) InboxNames(ctx context.Context) ([]string, error) {
 	return store.Query(ctx, s.db, func(tx *store.Tx) ([]string, error) { return s.Inboxes(ctx, tx) })
 }
 
-// Probe fails unless the tables have all columns and keys, and the role may use them. It neither writes nor waits for writers.
+// Probe fails unless the tables have all columns and keys, and the role may use them. It neither writes nor waits for
+// writers.
 func (s *Schema) Probe(ctx context.Context, tx *store.Tx) error {
 	if err := s.checkAccess(ctx, tx, func(AccessGap) bool { return true }); err != nil {
 		return err
@@ -213,7 +214,8 @@ func (s *Schema) probeTables(ctx context.Context, tx *store.Tx) error {
 	return nil
 }
 
-// CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for writers.
+// CheckMigrated returns ErrNotMigrated if tables are missing or outdated. It only reads, so it does not wait for
+// writers.
 func (s *Schema) CheckMigrated(ctx context.Context) error {
 	return s.diagnose(ctx, func(tx *store.Tx) error { return s.Probe(ctx, tx) })
 }
@@ -229,8 +231,8 @@ func (s *Schema) Ready(ctx context.Context) error {
 	})
 }
 
-// diagnose runs check, and replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the legacy format. It adds
-// [store.ErrPending] if they only lack a migration.
+// diagnose runs check, and replaces the general advice of ErrNotMigrated if the tables are foreign, damaged or of the
+// legacy format. It adds [store.ErrPending] if they only lack a migration.
 func (s *Schema) diagnose(ctx context.Context, check func(tx *store.Tx) error) error {
 	err := s.db.Read(ctx, check)
 	if !errors.Is(err, store.ErrNotMigrated) {

@@ -10,8 +10,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Migration leads from the previous version of the tables to Version. Its statements can be repeated, and record the version.
-// Released commands refuse tables whose highest version they do not know, so a migration that they can ignore records -Version.
+// Migration leads from the previous version of the tables to Version. Its statements can be repeated, and record the
+// version. Released commands refuse tables whose highest version they do not know, so a migration that they can ignore
+// records -Version.
 type Migration struct {
 	Version    int
 	Statements []string
@@ -23,8 +24,8 @@ type Layout struct {
 	RowSecurity bool
 }
 
-// ReadMigrations reads the files migrations/NNN_name.sql, ordered by version. A semicolon followed by an empty line ends a
-// statement; pgx refuses several statements at once.
+// ReadMigrations reads the files migrations/NNN_name.sql, ordered by version. A semicolon followed by an empty line
+// ends a statement; pgx refuses several statements at once.
 func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) {
 	entries, err := fs.ReadDir(files, "migrations")
 	if err != nil {
@@ -51,7 +52,8 @@ func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) 
 	return migrations, nil
 }
 
-// ExportMigrations returns the migrations for another migration tool. They refuse legacy tables, which only Migrate converts.
+// ExportMigrations returns the migrations for another migration tool. They refuse legacy tables, which only Migrate
+// converts.
 func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, error) {
 	migrations, err := e.Migrations(t, layout)
 

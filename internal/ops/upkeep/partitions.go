@@ -31,12 +31,12 @@ func (u *Upkeep) KeepPartitions(ctx context.Context) error {
 	return errors.Join(u.makeMissing(ctx), u.dropOld(ctx))
 }
 
-// makingTime limits the making of partitions. PostgreSQL reads the default partition for it, which takes minutes for a large one,
-// and meanwhile takes no events of their periods. So it must be over when the first one begins.
+// makingTime limits the making of partitions. PostgreSQL reads the default partition for it, which takes minutes for a
+// large one, and meanwhile takes no events of their periods. So it must be over when the first one begins.
 const makingTime = 2 * time.Hour
 
-// makeMissing creates the partitions of periods that do not begin soon. Events of a period without one go to the default partition,
-// and are purged from there. So no row ever moves.
+// makeMissing creates the partitions of periods that do not begin soon. Events of a period without one go to the
+// default partition, and are purged from there. So no row ever moves.
 func (u *Upkeep) makeMissing(ctx context.Context) error {
 	at, made, err := u.partitions(ctx)
 	if err != nil {
@@ -59,8 +59,8 @@ func (u *Upkeep) makeMissing(ctx context.Context) error {
 	return nil
 }
 
-// dropOld drops partitions that are older than the retention. With an archive, purging empties them: it reads all rows anyway, and
-// goes on where it was interrupted.
+// dropOld drops partitions that are older than the retention. With an archive, purging empties them: it reads all rows
+// anyway, and goes on where it was interrupted.
 func (u *Upkeep) dropOld(ctx context.Context) error {
 	if u.Retention == 0 {
 		return nil
@@ -139,8 +139,9 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 	return now, partitions, err
 }
 
-// tables returns the tables with the ledger's rows. With dropping, it leaves out partitions that are too young, or that will be
-// emptied as a whole. If an unprocessed event keeps one for another length of the retention, its rows are purged after all.
+// tables returns the tables with the ledger's rows. With dropping, it leaves out partitions that are too young, or that
+// will be emptied as a whole. If an unprocessed event keeps one for another length of the retention, its rows are
+// purged after all.
 func (u *Upkeep) tables(ctx context.Context, tx *store.Tx, now time.Time, dropping bool) (tables []store.Table, err error) {
 	due := now.Add(-2 * u.Retention)
 	if u.Archive != nil {
@@ -190,8 +191,8 @@ func (u *Upkeep) ListPartitions(ctx context.Context) ([]store.Partition, error) 
 }
 
 // Waiting for an exclusive lock makes all consumers wait. These waits are therefore short, and repeated after pauses in
-// which the consumers go on. They have to last for longer than the transactions of consumers, though, so they double now and
-// then, from 50 to 200 ms. If a transaction never gets its locks, the next pass tries again.
+// which the consumers go on. They have to last for longer than the transactions of consumers, though, so they double
+// now and then, from 50 to 200 ms. If a transaction never gets its locks, the next pass tries again.
 const (
 	lockAttempts = 20
 	lockDoubles  = 7 // after as many attempts

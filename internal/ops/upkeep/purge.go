@@ -19,8 +19,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Most rows in one batch. Batches are short, because a redelivered event may have to wait for one, but large enough that the
-// commit is a small part of the cost. With an archive, dead letters are read with their payloads, and one may have 256 MB.
+// Most rows in one batch. Batches are short, because a redelivered event may have to wait for one, but large enough
+// that the commit is a small part of the cost. With an archive, dead letters are read with their payloads, and one may
+// have 256 MB.
 const (
 	maxPurged = 2000
 	maxDead   = 20
@@ -66,18 +67,19 @@ type purging struct {
 	rows     *atomic.Int64 // deleted on all shards
 }
 
-// clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future are behind all others in
-// the order of keys, and are looked for separately.
+// clockSkew is by how much the clocks of most producers may be ahead. Events from further in the future are behind all
+// others in the order of keys, and are looked for separately.
 const clockSkew = time.Hour
 
-// cutoff returns the time before which everything is older than age. The clock of a new primary may be far ahead for a moment, which
-// must not cost rows. So a time must also be past on this process's own clock; if that is behind, rows stay for longer.
+// cutoff returns the time before which everything is older than age. The clock of a new primary may be far ahead for a
+// moment, which must not cost rows. So a time must also be past on this process's own clock; if that is behind, rows
+// stay for longer.
 func cutoff(now store.Time, age time.Duration) store.Time {
 	return min(now, store.Time(time.Now().UnixMicro())) - store.Time(age.Microseconds())
 }
 
-// purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips partitions
-// that will be dropped as a whole.
+// purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips
+// partitions that will be dropped as a whole.
 func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
 	shards, err := u.DB.Shards(ctx)
 	if err != nil {
@@ -151,8 +153,9 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 	return err
 }
 
-// purgeTimed deletes rows of events with a time, the oldest first, from a key on. Unprocessed ones, and those that were processed
-// lately, stay and are read again by the next pass. It ends with the first batch of young events of which none is deleted.
+// purgeTimed deletes rows of events with a time, the oldest first, from a key on. Unprocessed ones, and those that were
+// processed lately, stay and are read again by the next pass. It ends with the first batch of young events of which
+// none is deleted.
 func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
 	for {
 		var (
@@ -247,8 +250,8 @@ func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identit
 	return err
 }
 
-// archiveAndDelete deletes what find returns, and returns how much that was. With an archive this takes two transactions, so that
-// none is open and no lock is held while the archive works. What has changed meanwhile stays.
+// archiveAndDelete deletes what find returns, and returns how much that was. With an archive this takes two
+// transactions, so that none is open and no lock is held while the archive works. What has changed meanwhile stays.
 func (u *Upkeep) archiveAndDelete(
 	ctx context.Context, shard *store.DB,
 	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),

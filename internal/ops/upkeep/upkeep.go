@@ -122,8 +122,8 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	return nil
 }
 
-// takeOnceAvailable takes the lease, and waits during an outage. It does not wait for a missing privilege, because that wait would
-// be logged as if messages were held.
+// takeOnceAvailable takes the lease, and waits during an outage. It does not wait for a missing privilege, because that
+// wait would be logged as if messages were held.
 func (u *Upkeep) takeOnceAvailable(ctx context.Context, owner identity.Key) error {
 	var denial error
 
@@ -206,7 +206,8 @@ func (u *Upkeep) recordPass(ctx context.Context, d duty, failure error) {
 	u.Upkept(context.WithoutCancel(ctx), d.name, failure)
 }
 
-// logPass logs the first of several failures in a row, and the recovery. failures is how many there were before this pass.
+// logPass logs the first of several failures in a row, and the recovery. failures is how many there were before this
+// pass.
 func (u *Upkeep) logPass(d duty, err error, failures int) {
 	fields := u.fields().Add(watermill.LogFields{"duty": d.name})
 
@@ -260,16 +261,17 @@ func (u *Upkeep) fields() watermill.LogFields {
 	return watermill.LogFields{"table": u.DB.Tables.Ledger.String()}
 }
 
-// takeInterval returns the pause between attempts to take or renew the lease. The lease is a row that belongs to its owner until
-// a time on the database's clock. It is not tied to a session, so it works behind a proxy that uses different connections for
-// different transactions.
+// takeInterval returns the pause between attempts to take or renew the lease. The lease is a row that belongs to its
+// owner until a time on the database's clock. It is not tied to a session, so it works behind a proxy that uses
+// different connections for different transactions.
 func (u *Upkeep) takeInterval() time.Duration { return u.DB.Timing.UpkeepLease / 4 }
 
 // errOtherLeads is returned when another process has the lease.
 var errOtherLeads = errors.New("another process runs the upkeep")
 
-// take takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all of it at
-// once, as when one was suspended for longer than its lease. So no other transaction of the upkeep has to check it.
+// take takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all
+// of it at once, as when one was suspended for longer than its lease. So no other transaction of the upkeep has to
+// check it.
 func (u *Upkeep) take(ctx context.Context, owner identity.Key, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease) // or a silent server keeps it from noticing that the lease is lost
 	defer cancel()

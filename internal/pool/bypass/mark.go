@@ -6,8 +6,8 @@ import (
 )
 
 // Go has no storage per goroutine, and a goroutine's id costs tens of microseconds, which every event would pay. So a
-// handler's number is written into its call stack, as one frame for each digit in base 4 and a final frame of start. The
-// number is read back from the return addresses. Number 0 has no digits.
+// handler's number is written into its call stack, as one frame for each digit in base 4 and a final frame of start.
+// The number is read back from the return addresses. Number 0 has no digits.
 
 const base = 4
 
@@ -50,7 +50,8 @@ type marks struct {
 	unwinds [2]uintptr // of a panic and of runtime.Goexit
 }
 
-// stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds nothing.
+// stackMarks is zero if the marks do not work with the linked runtime. No stack has a number then, so [Find] finds
+// nothing.
 var stackMarks = learnMarks()
 
 func learnMarks() (m marks) {
@@ -101,9 +102,9 @@ func unwindMark(abort func()) uintptr {
 	return <-mark
 }
 
-// numbersOnStack returns the numbers of the calling goroutine, innermost first. The first of them, up to current, belong
-// to calls that are certainly running. The frames of the other calls may be left over: a panic keeps all frames on the
-// stack until the deferred function that recovers has returned.
+// numbersOnStack returns the numbers of the calling goroutine, innermost first. The first of them, up to current,
+// belong to calls that are certainly running. The frames of the other calls may be left over: a panic keeps all frames
+// on the stack until the deferred function that recovers has returned.
 func (m *marks) numbersOnStack() (numbers []int, current int) {
 	var (
 		stack     [128]uintptr

@@ -64,15 +64,17 @@ type Pool struct {
 	Size    int // 0 means no limit
 	Connect func(ctx context.Context) error
 
-	// IsExhausted reports whether all connections have stayed in use since its previous call. A pool needs it if it may not
-	// be the source of the handlers' transactions, because the number of handlers then proves nothing. It may be nil.
+	// IsExhausted reports whether all connections have stayed in use since its previous call. A pool needs it if it may
+	// not be the source of the handlers' transactions, because the number of handlers then proves nothing. It may be
+	// nil.
 	IsExhausted func() bool
 }
 
 // Borrow takes a connection from a pool. The caller calls giveBack when it has returned the connection.
 //
 // Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
-// waiting for the handlers, as a subscriber of watermill-sql does. The handler then gives way, unless it is the only handler.
+// waiting for the handlers, as a subscriber of watermill-sql does. The handler then gives way, unless it is the only
+// handler.
 func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -119,7 +121,8 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 	}
 }
 
-// giveWay makes the inbox repeat the handler. That is no warning, because correct code can need a second connection too.
+// giveWay makes the inbox repeat the handler. That is no warning, because correct code can need a second connection
+// too.
 func (s *Statement) giveWay(size int) error {
 	site := CallSite()
 	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and gets no connection "+
@@ -142,8 +145,8 @@ func countIf(series int, found bool) int {
 }
 
 // countConnections counts the pool's connections that no handler can give back before it gets another connection: the
-// connection of each transaction, and the borrowed connections of waiting handlers. anyComing reports whether another handler is
-// using a second connection, which it will give back.
+// connection of each transaction, and the borrowed connections of waiting handlers. anyComing reports whether another
+// handler is using a second connection, which it will give back.
 func (h *Handler) countConnections() (kept int, anyComing bool) {
 	for other := range running.all() {
 		if other.DB.Pool.DB != h.DB.Pool.DB {
@@ -192,7 +195,8 @@ func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64
 	return err
 }
 
-// Watch calls send, which runs the statement on a backend, and cancels the statement if it waits for the handler's locks.
+// Watch calls send, which runs the statement on a backend, and cancels the statement if it waits for the handler's
+// locks.
 func (s *Statement) Watch(backend int64, send func() error) error {
 	inspector, ok := s.DB.Engine.(store.LockInspector)
 	if !ok || backend == 0 {
@@ -242,8 +246,8 @@ const (
 	unknownChecks = 6
 )
 
-// check inspects the statement once. Without a connection it can neither see nor cancel the statement, so it finally rolls
-// the transaction back, which frees any lock that the statement waits for.
+// check inspects the statement once. Without a connection it can neither see nor cancel the statement, so it finally
+// rolls the transaction back, which frees any lock that the statement waits for.
 func (w *lockWatch) check() (again bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.DB.Timing.Bypass)
 	defer cancel()

@@ -1,5 +1,5 @@
-// Package fakedb is a database for the unit tests of the packages behind Inbox.DB. Its driver records the statements that
-// it receives, and its engine treats errors as PostgreSQL does. Only tests import it.
+// Package fakedb is a database for the unit tests of the packages behind Inbox.DB. Its driver records the statements
+// that it receives, and its engine treats errors as PostgreSQL does. Only tests import it.
 package fakedb
 
 import (
@@ -68,7 +68,8 @@ func (s *Server) Begin() *store.Tx {
 	return tx
 }
 
-// Expect checks the statements since the previous call. A statement on any but the first connection has the prefix "pool: ".
+// Expect checks the statements since the previous call. A statement on any but the first connection has the prefix
+// "pool: ".
 func (s *Server) Expect(want ...string) {
 	s.tb.Helper()
 

@@ -70,8 +70,8 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	return c.session.steer(route), nil
 }
 
-// beforeJoined precedes a statement in a handler's transaction. It reports whether the statement may be meant to undo an
-// earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
+// beforeJoined precedes a statement in a handler's transaction. It reports whether the statement may be meant to undo
+// an earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
 func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	if c.tx != nil {
 		return false
@@ -198,8 +198,8 @@ func (cs *connSession) noteChange() {
 
 func (cs *connSession) noteResult(err error) { cs.failed = cs.failed || (cs.changed && err != nil) }
 
-// end assumes that the user has undone any change, unless a statement has failed. The real connection is then closed after
-// the transaction, instead of passing its state to the pool's next user.
+// end assumes that the user has undone any change, unless a statement has failed. The real connection is then closed
+// after the transaction, instead of passing its state to the pool's next user.
 func (cs *connSession) end() {
 	if cs.changed && !cs.failed {
 		cs.scope.Tx().Leftovers.Add(-1)

@@ -73,7 +73,8 @@ func (d *Driver) Connect(context.Context) (driver.Conn, error) {
 	return &conn{driver: d}, nil
 }
 
-// Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections leak.
+// Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections
+// leak.
 func (*Driver) Open(string) (driver.Conn, error) {
 	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool passed to inbox.New")
 }
@@ -88,8 +89,8 @@ var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction 
 	"and would commit after the event is recorded; add the middleware that begins it after ib.Middleware, " +
 	"or wrap the function of ib.AddHandler in that middleware")
 
-// Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the route
-// of that transaction's BeginTx; otherwise outer is nil.
+// Route returns the destination of a statement. If the statement belongs to a transaction of the user, outer is the
+// route of that transaction's BeginTx; otherwise outer is nil.
 func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
 	if outer != nil && (outer.Scope != nil || outer.Detached) { // the transaction decides, whatever ctx says
 		route = *outer

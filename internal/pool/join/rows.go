@@ -14,8 +14,8 @@ import (
 )
 
 // rows passes the rows of a real result, its source, on to the user's code, its reader. Under a handler, another
-// statement may need the connection and buffer the remaining rows, so the reader holds the cursor's lock while it uses the
-// source or the buffers.
+// statement may need the connection and buffer the remaining rows, so the reader holds the cursor's lock while it uses
+// the source or the buffers.
 type rows struct {
 	cursor *session.Cursor // nil outside a handler
 	source *sql.Rows       // nil when it is closed

@@ -85,8 +85,8 @@ func (s *stmt) validate(ctx context.Context, route Route) error {
 	return route.Scope.Prepare(ctx, func() error { return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query)) })
 }
 
-// share adds a user to the pool's prepared statement for query, and returns nil if the pool has none. If prepared is not
-// nil, it first becomes the pool's statement.
+// share adds a user to the pool's prepared statement for query, and returns nil if the pool has none. If prepared is
+// not nil, it first becomes the pool's statement.
 func (d *Driver) share(query string, prepared *sql.Stmt) *poolStmt {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,8 +116,8 @@ func (d *Driver) unshare(query string, shared *poolStmt) {
 		delete(d.prepared, query)
 	}
 
-	// Close waits for busy real connections. The caller must not wait, because it may hold the virtual pool's lock, which
-	// all handlers need.
+	// Close waits for busy real connections. The caller must not wait, because it may hold the virtual pool's lock,
+	// which all handlers need.
 	go func() { _ = shared.stmt.Close() }()
 }
 
@@ -216,8 +216,8 @@ func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) er
 		}
 	}
 
-	// A statement of a sql.Conn must stay on its connection. Any other statement has been back in the virtual pool since
-	// it was prepared.
+	// A statement of a sql.Conn must stay on its connection. Any other statement has been back in the virtual pool
+	// since it was prepared.
 	anyConn := s.preparedIn != c.uses
 
 	switch {

@@ -22,8 +22,9 @@ type Cursor struct {
 	result    Result
 	err       error
 
-	// Drivers end the transaction when the context of an open result ends. So the driver gets a context of its own, which
-	// ends only while a caller waits for the server. A deferred cancel that runs before a deferred Close is then harmless.
+	// Drivers end the transaction when the context of an open result ends. So the driver gets a context of its own,
+	// which ends only while a caller waits for the server. A deferred cancel that runs before a deferred Close is then
+	// harmless.
 	waiting   atomic.Bool
 	interrupt context.CancelFunc // ends the driver's context; nil if the statement's context cannot end
 	unwatch   func() bool

@@ -17,8 +17,8 @@ type readAheader interface {
 	ReadAhead(limit int) (done bool, err error)
 }
 
-// KeepAlive restarts the server's idle limit, which then only ends the transactions of vanished hosts. It reports whether
-// that was impossible because user code has the transaction itself. A running statement needs no ping.
+// KeepAlive restarts the server's idle limit, which then only ends the transactions of vanished hosts. It reports
+// whether that was impossible because user code has the transaction itself. A running statement needs no ping.
 func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
 	limiter, ok := s.dialect.(store.IdleLimiter)
 	if !ok || !s.mu.TryLock() {
@@ -36,8 +36,9 @@ func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
 	return !pinged && s.exposed.Load()
 }
 
-// InspectLocks calls fn with the transaction's connection, unless the handler is using it. If user code has the transaction
-// itself, fn may get another connection instead. The error means that the pool had none before ctx ended. fn must not write.
+// InspectLocks calls fn with the transaction's connection, unless the handler is using it. If user code has the
+// transaction itself, fn may get another connection instead. The error means that the pool had none before ctx ended.
+// fn must not write.
 func (s *Session) InspectLocks(ctx context.Context, fn func(conn store.IdleConn)) error {
 	if s.ifIdle(fn) || !s.exposed.Load() {
 		return nil
@@ -63,8 +64,9 @@ func (s *Session) ifIdleLocked(fn func(conn store.IdleConn)) (called bool) {
 	return s.cursor == nil && s.tx.IfIdle(s.exposed.Load, fn)
 }
 
-// markExposed records that user code gets the transaction itself. That is the last chance to ask the server for the id of
-// the connection. The caller may be inside a statement, for example in a driver's hook, so markExposed never waits for one.
+// markExposed records that user code gets the transaction itself. That is the last chance to ask the server for the id
+// of the connection. The caller may be inside a statement, for example in a driver's hook, so markExposed never waits
+// for one.
 func (s *Session) markExposed() {
 	if !s.exposed.Load() && s.tx.NeedsBackendID() && s.mu.TryLock() {
 		if s.cursor == nil {

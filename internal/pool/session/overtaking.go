@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// A goroutine waits for another goroutine's nested transaction only while that transaction is in use, because an idle transaction
-// may be waiting for the goroutine. That is a guess. On a pool, the goroutine's write might have waited for the transaction's locks
-// or have failed its commit, but one connection does not conflict with itself.
+// A goroutine waits for another goroutine's nested transaction only while that transaction is in use, because an idle
+// transaction may be waiting for the goroutine. That is a guess. On a pool, the goroutine's write might have waited for
+// the transaction's locks or have failed its commit, but one connection does not conflict with itself.
 //
-// If the overtaken transaction only commits afterwards, the result is as if the write had waited. If it continues, it may act on
-// rows that have changed under its locks. So the session fails, and the inbox repeats the handler with a longer wait.
+// If the overtaken transaction only commits afterwards, the result is as if the write had waited. If it continues, it
+// may act on rows that have changed under its locks. So the session fails, and the inbox repeats the handler with a
+// longer wait.
 
 var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows while a BeginTx or InTx of the handler was idle, " +
 	"and that transaction then continued, which could lose an update; let the goroutine use the same sql.Tx, or end the transaction first")
 
-// SetTurnLimit sets how long a savepoint may be idle before other goroutines stop waiting for its end. It must precede the first
-// handler.
+// SetTurnLimit sets how long a savepoint may be idle before other goroutines stop waiting for its end. It must precede
+// the first handler.
 func (s *Session) SetTurnLimit(limit time.Duration) { s.turnLimit = limit }
 
 // NeedsLongerTurns reports whether the session failed for a reason that a higher [Session.SetTurnLimit] may prevent.
@@ -40,8 +41,8 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 	return nil
 }
 
-// overtake records the calling goroutine in the open transactions outside the scope. Only an InTx overtakes another InTx, because
-// a statement may come from a goroutine that the function of the InTx has started.
+// overtake records the calling goroutine in the open transactions outside the scope. Only an InTx overtakes another
+// InTx, because a statement may come from a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
 	for _, sp := range sc.session.savepoints {
 		if sp.contains(sc.savepoint) || (!sp.used && (!sp.ofInTx || !byInTx)) {
@@ -54,8 +55,8 @@ func (sc *Scope) overtake(byInTx bool) {
 	}
 }
 
-// resume fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not conflicted with sp,
-// or they would wait for ever on a pool.
+// resume fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not
+// conflicted with sp, or they would wait for ever on a pool.
 func (s *Session) resume(sp *savepoint) error {
 	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != s.goroutine() }) {
 		return nil

@@ -7,8 +7,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// A handler counts as waiting for another commit if it repeats a read this often and this long. A loop that also writes is more
-// likely to be at work, so it gets more time, but less than the 50 s for which InnoDB lets the other transaction wait.
+// A handler counts as waiting for another commit if it repeats a read this often and this long. A loop that also writes
+// is more likely to be at work, so it gets more time, but less than the 50 s for which InnoDB lets the other
+// transaction wait.
 const (
 	pollingReads       = 5
 	pollingTime        = time.Second
@@ -18,8 +19,8 @@ const (
 // maxReads limits the memory for a handler's reads.
 const maxReads = 4096
 
-// pollDetector finds a handler that waits for another commit. It never decides whether a statement is safe, so a wrong guess
-// costs only a repeated transaction.
+// pollDetector finds a handler that waits for another commit. It never decides whether a statement is safe, so a wrong
+// guess costs only a repeated transaction.
 type pollDetector struct {
 	began    time.Time     // of the transaction, if the inbox has chosen its level
 	patience time.Duration // extends the times above
@@ -35,7 +36,8 @@ type read struct {
 	writes  int // the handler's, at the last repeat
 }
 
-// note records a statement. It reports whether the statement repeats a read, and whether the handler seems to be waiting.
+// note records a statement. It reports whether the statement repeats a read, and whether the handler seems to be
+// waiting.
 func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, polling bool) {
 	if !query.ReadsTable || query.LocksRows {
 		if query.Access != sqltext.NoAccess {
@@ -70,8 +72,8 @@ func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, pol
 	return repeated, (r.quiet >= pollingReads && waited >= pollingTime) || (r.repeats >= pollingReads && waited >= writingPollingTime)
 }
 
-// Patience returns how much longer the event's next transaction may repeat a read. It grows with each transaction at a level that
-// the inbox has chosen, so that a handler which is only slow finishes after a few calls.
+// Patience returns how much longer the event's next transaction may repeat a read. It grows with each transaction at a
+// level that the inbox has chosen, so that a handler which is only slow finishes after a few calls.
 func (s *Session) Patience() time.Duration {
 	if !s.adapted {
 		return 0

@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session saves them in three ways:
+// SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session saves them in three
+// ways:
 //
 //   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the spare
 //     in one round trip, and the commit ends the spare. See [store.SpareKeeper].

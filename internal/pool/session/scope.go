@@ -16,7 +16,8 @@ import (
 type Handler interface {
 	// Open reports whether the handler is still running.
 	Open() bool
-	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the transaction.
+	// GuardsStatements reports whether each statement gets a savepoint, so that its failure cannot abort the
+	// transaction.
 	GuardsStatements() bool
 	// NoteEarlyUnlock is called when the handler releases a session lock, such as an advisory lock, although its
 	// writes under that lock are not committed yet.
@@ -58,8 +59,8 @@ func (sc *Scope) Use(ctx context.Context, fn func() error) error {
 	return sc.run(ctx, fn, func() (statement, error) { return statement{ctx: ctx, scope: sc}, nil })
 }
 
-// Prepare calls send, which prepares a statement, with exclusive use of the connection. Unlike with Use, the call counts as
-// a statement, because the server may refuse it.
+// Prepare calls send, which prepares a statement, with exclusive use of the connection. Unlike with Use, the call
+// counts as a statement, because the server may refuse it.
 func (sc *Scope) Prepare(ctx context.Context, send func() error) error {
 	return sc.run(ctx, send, func() (statement, error) { return sc.newStatement(ctx) })
 }
@@ -157,7 +158,8 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 			s.bufferResult()
 
 			if top := s.innermost(); top != nil && top != sc.savepoint && top.abortedBy != nil {
-				// The server refuses all statements until top is rolled back, and its owner may have deferred the rollback.
+				// The server refuses all statements until top is rolled back, and its owner may have deferred the
+				// rollback.
 				_ = s.rollBack(top) // a failed rollback fails the session
 
 				continue

@@ -1,9 +1,11 @@
-// Package session lets code that was written for a connection pool share a handler's transaction. It runs statements one
-// at a time, buffers an open result when the next statement arrives, and turns the user's transactions into savepoints.
-// Where a transaction cannot behave like a pool, the session fails, and the transaction must not be committed.
+// Package session lets code that was written for a connection pool share a handler's transaction. It runs statements
+// one at a time, buffers an open result when the next statement arrives, and turns the user's transactions into
+// savepoints. Where a transaction cannot behave like a pool, the session fails, and the transaction must not be
+// committed.
 //
-// A [Session] belongs to one transaction. Statements reach it through a [Scope], which adds the handler and the savepoint
-// that they belong to. Session.mu guards all state in this package, and is held whenever the package uses the connection.
+// A [Session] belongs to one transaction. Statements reach it through a [Scope], which adds the handler and the
+// savepoint that they belong to. Session.mu guards all state in this package, and is held whenever the package uses the
+// connection.
 package session
 
 import (
@@ -300,8 +302,8 @@ func (s *Session) execOwn(statement string) error {
 
 var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, which other events share")
 
-// checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone. Only a server
-// that needs a [store.Guard] also commits implicitly.
+// checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone.
+// Only a server that needs a [store.Guard] also commits implicitly.
 func (s *Session) checkCommit(effects sqltext.Effects) error {
 	if mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil); !mayCommit || !s.tx.Batch {
 		return nil

@@ -9,14 +9,16 @@ import (
 	"github.com/watermill-inbox/inbox/internal/pool/sqltext"
 )
 
-// On a pool, each statement and each transaction gets a new snapshot. In a shared transaction at REPEATABLE READ, InnoDB answers
-// all plain reads from the snapshot of the first read. So the session admits only what is known to give the pool's result:
+// On a pool, each statement and each transaction gets a new snapshot. In a shared transaction at REPEATABLE READ,
+// InnoDB answers all plain reads from the snapshot of the first read. So the session admits only what is known to give
+// the pool's result:
 //
 //	REPEATABLE READ  one unbroken run of reads, with any writes and locks before and after it
 //	READ COMMITTED   whatever needs neither gap locks nor a stable view, see [accesses.admit]
 //
-// Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that seems to wait for
-// another commit returns from there to READ COMMITTED. tests/ordinary/levels_test.go runs the known cases at each level.
+// Anything else needs SERIALIZABLE, where each read locks its rows against the rest of the service. A handler that
+// seems to wait for another commit returns from there to READ COMMITTED. tests/ordinary/levels_test.go runs the known
+// cases at each level.
 
 // SnapshotKeeper is a dialect whose REPEATABLE READ is the default, and does not fail when it acts on outdated rows.
 type SnapshotKeeper interface {
@@ -39,12 +41,13 @@ type snapshot struct {
 	hasRead, needsGapLocks bool // at any level; see [Session.LocksAndReads]
 }
 
-// accesses follows the statements of a transaction of the user. On a pool, any other statement is a transaction of its own.
+// accesses follows the statements of a transaction of the user. On a pool, any other statement is a transaction of its
+// own.
 type accesses struct{ hasRead, hasLockedRange, hasMissedRow bool }
 
-// admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the view of the
-// first read, and a statement after a write by key may expect that nobody has added a row with that key. So may a write
-// after a write by id that has found nothing to change, for which READ COMMITTED keeps no lock.
+// admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the
+// view of the first read, and a statement after a write by key may expect that nobody has added a row with that key. So
+// may a write after a write by id that has found nothing to change, for which READ COMMITTED keeps no lock.
 func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	switch access {
 	case sqltext.NoAccess:
@@ -73,8 +76,8 @@ func (sc *Scope) NoteResult(query *sqltext.Statement, result sql.Result) {
 	}
 }
 
-// LocksAndReads reports whether READ COMMITTED could have falsified a statement of the handlers, and whether they have sent a read
-// that takes locks only at SERIALIZABLE.
+// LocksAndReads reports whether READ COMMITTED could have falsified a statement of the handlers, and whether they have
+// sent a read that takes locks only at SERIALIZABLE.
 func (s *Session) LocksAndReads() (needsGapLocks, hasRead bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +109,8 @@ func (s *snapshot) admit(access sqltext.Access) (ok bool) {
 	}
 }
 
-// Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's previous transaction.
+// Adapt declares that the inbox has chosen the isolation level. patience is the [Session.Patience] of the event's
+// previous transaction.
 func (s *Session) Adapt(patience time.Duration) {
 	s.adapted = true
 	s.polling.began = time.Now()
@@ -158,8 +162,8 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	}
 }
 
-// admitExposure stops a handler before it uses the sql.Tx itself at the wrong level. The caller may be inside a statement, so
-// admitExposure does not wait for the lock, and then leaves the check to [Session.Settle].
+// admitExposure stops a handler before it uses the sql.Tx itself at the wrong level. The caller may be inside a
+// statement, so admitExposure does not wait for the lock, and then leaves the check to [Session.Settle].
 func (s *Session) admitExposure() error {
 	if !s.mu.TryLock() {
 		return nil
@@ -188,8 +192,8 @@ func (s *Session) followsSnapshot() bool {
 	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
 }
 
-// admits records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its own at the
-// default level, so it must be alone with the snapshot.
+// admits records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its
+// own at the default level, so it must be alone with the snapshot.
 func (s *Session) admits(access sqltext.Access) bool {
 	switch s.isolation {
 	case sql.LevelSerializable:
@@ -206,8 +210,8 @@ func (s *Session) admits(access sqltext.Access) bool {
 	}
 }
 
-// requireIsolation fails the session, unless the handler must keep its level: the user has chosen the level, or a repetition would
-// repeat work that the handler may have committed.
+// requireIsolation fails the session, unless the handler must keep its level: the user has chosen the level, or a
+// repetition would repeat work that the handler may have committed.
 func (s *Session) requireIsolation(needed sql.IsolationLevel) error {
 	if err := s.readIsolation(); err != nil {
 		s.fail(err)

@@ -177,7 +177,8 @@ func (st statement) noteFailedLock() {
 	}
 }
 
-// sessionReverter is a dialect whose rollback also undoes changes to the session, such as settings and temporary tables.
+// sessionReverter is a dialect whose rollback also undoes changes to the session, such as settings and temporary
+// tables.
 type sessionReverter interface{ RevertsSession() }
 
 // noteSessionChange precedes a statement that changes the session. Even a failed statement may have made its change.
@@ -205,8 +206,8 @@ func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 	}
 }
 
-// clearStaging precedes the commit of a nested transaction. It does nothing while another transaction of the user is open,
-// which may still need its rows.
+// clearStaging precedes the commit of a nested transaction. It does nothing while another transaction of the user is
+// open, which may still need its rows.
 func (s *Session) clearStaging(sp *savepoint) error {
 	dialect, ok := s.dialect.(stager)
 	if !ok || !sp.ofBeginTx || s.outermostBeginTx() != sp || sp != s.innermost() {

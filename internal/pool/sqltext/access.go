@@ -2,8 +2,9 @@ package sqltext
 
 import "strings"
 
-// Access is how a text reaches the rows of MySQL's InnoDB. At REPEATABLE READ, a query without locks reads the transaction's
-// snapshot, whereas writes and locking reads act on current rows. Triggers and the definitions of views are not in the text.
+// Access is how a text reaches the rows of MySQL's InnoDB. At REPEATABLE READ, a query without locks reads the
+// transaction's snapshot, whereas writes and locking reads act on current rows. Triggers and the definitions of views
+// are not in the text.
 type Access uint8
 
 // The kinds of access.
@@ -65,7 +66,8 @@ func (c *accessCheck) add(t token) {
 
 func (c *accessCheck) inserts() bool { return c.verb.is("insert") || c.verb.is("replace") }
 
-// isKnown reports whether the text is a single statement that runs no other statements, and that does not end the transaction.
+// isKnown reports whether the text is a single statement that runs no other statements, and that does not end the
+// transaction.
 func (c *accessCheck) isKnown() bool {
 	switch verb := c.verb; {
 	case c.refuted:

@@ -9,7 +9,8 @@ import (
 const maxCachedText = 2 << 10
 
 var (
-	// cache has the latest statement for each hash value. It needs no lock and no eviction, and a collision only costs a parse.
+	// cache has the latest statement for each hash value. It needs no lock and no eviction, and a collision only costs
+	// a parse.
 	cache     [1024]atomic.Pointer[Statement]
 	cacheSeed = maphash.MakeSeed()
 )

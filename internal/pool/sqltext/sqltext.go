@@ -1,6 +1,6 @@
-// Package sqltext classifies the SQL that handlers send, so that the inbox knows whether a statement may write, lock, commit
-// or change the session. It knows words, comments and quotes, but no grammar, so each conclusion has a safe value for
-// text that it does not understand.
+// Package sqltext classifies the SQL that handlers send, so that the inbox knows whether a statement may write, lock,
+// commit or change the session. It knows words, comments and quotes, but no grammar, so each conclusion has a safe
+// value for text that it does not understand.
 package sqltext
 
 import "strings"
@@ -173,8 +173,8 @@ func cutWord(text string) (word token, rest string) {
 	return token(text[:end]), text[end:]
 }
 
-// skipSimpleComments removes leading white space and comments. It stops at a comment that contains * or !, because MySQL
-// and MariaDB execute the comments /*! and /*M!.
+// skipSimpleComments removes leading white space and comments. It stops at a comment that contains * or !, because
+// MySQL and MariaDB execute the comments /*! and /*M!.
 func skipSimpleComments(text string) string {
 	for {
 		text = strings.TrimLeft(text, whiteSpace)

@@ -19,8 +19,8 @@ type Change struct {
 	order []store.OrderingKey // sorted
 }
 
-// ChangeMessages runs an operator's action on each shard, under the locks of the messages' ordering keys, and then makes the
-// next message of each key due. change returns the number of events that it has changed.
+// ChangeMessages runs an operator's action on each shard, under the locks of the messages' ordering keys, and then
+// makes the next message of each key due. change returns the number of events that it has changed.
 func ChangeMessages(ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error)) (total int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
@@ -68,8 +68,8 @@ func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change 
 	return int64(changed), nil
 }
 
-// errStoredMeanwhile makes changeMessages begin again. Deleting a message without the lock of its ordering key could leave the
-// key without a due message.
+// errStoredMeanwhile makes changeMessages begin again. Deleting a message without the lock of its ordering key could
+// leave the key without a due message.
 var errStoredMeanwhile = errors.New("a message was stored after the ordering keys were locked")
 
 // LockUnleased locks the messages that no worker has, and returns their keys.
@@ -122,9 +122,9 @@ func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []by
 	return c.queue.statements.ReplaceMessage(ctx, c.Tx, key, data)
 }
 
-// Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction that is
-// handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards. All other
-// transactions take it first, and a deadlock makes one side begin again.
+// Forget deletes everything about an event, and reports whether there was anything. Deleting waits for a transaction
+// that is handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards.
+// All other transactions take it first, and a deadlock makes one side begin again.
 func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
 	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
 		order, err := q.statements.OrderingKeys(ctx, tx, []identity.Key{key})

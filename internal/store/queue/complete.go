@@ -25,8 +25,8 @@ const (
 	Postponed Outcome = "postponed" // due again after a delay; this attempt does not count
 	Returned  Outcome = "returned"  // due now; this attempt does not count
 
-	// Undeliverable makes a dead letter of a processed event whose outputs the broker refuses. For a processed event, the engines
-	// treat every other outcome but Done as Retry.
+	// Undeliverable makes a dead letter of a processed event whose outputs the broker refuses. For a processed event,
+	// the engines treat every other outcome but Done as Retry.
 	Undeliverable Outcome = "undeliverable"
 )
 
@@ -149,8 +149,8 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 	return owned, err
 }
 
-// yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued while they
-// were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
+// yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued
+// while they were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
 func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
 	var (
 		order  []store.OrderingKey
@@ -217,8 +217,8 @@ type HistoryWrite struct {
 	Records []byte // see wire.AppendRecords
 }
 
-// NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The zero
-// message stands for a message that was not read.
+// NewHistoryWrite returns the write that adds records to a message, and trims its history if that is necessary. The
+// zero message stands for a message that was not read.
 func NewHistoryWrite(key identity.Key, stored wire.Stored, records ...wire.Record) HistoryWrite {
 	const wholeMessage = 1 << 30
 
@@ -270,8 +270,8 @@ func FailureRecord(kind wire.Kind, err error) wire.Record {
 	return r
 }
 
-// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter. The tab
-// keeps the name apart from the printable names of handlers' steps.
+// OrderingKeyStep names the step whose result is the printable ordering key that an event has blocked as a dead letter.
+// The tab keeps the name apart from the printable names of handlers' steps.
 const OrderingKeyStep = "\tordering key"
 
 func (q *Queue) keepBlockedName(ctx context.Context, tx *store.Tx, c Completion) error {

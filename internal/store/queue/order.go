@@ -28,8 +28,8 @@ func (q *Queue) inOrder(ctx context.Context, fn func(tx *store.Tx, active active
 	return err
 }
 
-// lockOrderingKeys locks the distinct ordering keys among those given, so that nobody else changes which of their messages is due,
-// and returns them. The locks are taken in order, to prevent deadlocks.
+// lockOrderingKeys locks the distinct ordering keys among those given, so that nobody else changes which of their
+// messages is due, and returns them. The locks are taken in order, to prevent deadlocks.
 func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []store.OrderingKey) ([]store.OrderingKey, error) {
 	const locks = 256
 
@@ -56,8 +56,9 @@ func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []stor
 	return order, err
 }
 
-// makeNextDue makes the first message of each ordering key due, unless one is already. It needs the keys' locks. A message in active was
-// dispatched, so it is a bound, also if the numbering has started again and the bound that is remembered is too high.
+// makeNextDue makes the first message of each ordering key due, unless one is already. It needs the keys' locks. A
+// message in active was dispatched, so it is a bound, also if the numbering has started again and the bound that is
+// remembered is too high.
 func (q *Queue) makeNextDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, active activeSeqs) error {
 	if len(order) == 0 {
 		return nil
@@ -94,17 +95,18 @@ func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []A
 	return tx.FindHeld(ctx, order)
 }
 
-// bounds remembers, for each ordering key, a seq before which it has only dead letters and requeued messages. This keeps lookups by ordering key
-// short: while an old transaction is open, PostgreSQL keeps the index entries of completed messages, and a lookup from
-// the beginning would read them all. Measured beside one, 2,000 messages/s with 10 ordering keys fell to 120/s without
-// bounds.
+// bounds remembers, for each ordering key, a seq before which it has only dead letters and requeued messages. This
+// keeps lookups by ordering key short: while an old transaction is open, PostgreSQL keeps the index entries of
+// completed messages, and a lookup from the beginning would read them all. Measured beside one, 2,000 messages/s with
+// 10 ordering keys fell to 120/s without bounds.
 //
-// A bound stays valid, because messages of an ordering key are stored while its lock is held, so in the order of seq, and
-// are dispatched in that order. So any message that was ever dispatched is a bound, and so is the first one that a lookup
-// finds, once its transaction is committed. Requeued messages are out of order: they are looked up separately, and are no
-// bounds. One that was refused when it arrived may be behind others that still wait.
+// A bound stays valid, because messages of an ordering key are stored while its lock is held, so in the order of seq,
+// and are dispatched in that order. So any message that was ever dispatched is a bound, and so is the first one that a
+// lookup finds, once its transaction is committed. Requeued messages are out of order: they are looked up separately,
+// and are no bounds. One that was refused when it arrived may be behind others that still wait.
 //
-// An ordering key without a bound costs one long lookup. The zero value is ready to use, and is safe for concurrent use.
+// An ordering key without a bound costs one long lookup. The zero value is ready to use, and is safe for concurrent
+// use.
 type bounds struct {
 	mu     sync.Mutex
 	server string // where the bounds were found; "": the engine needs none
@@ -114,8 +116,8 @@ type bounds struct {
 // maxBounds limits the memory to a few megabytes.
 const maxBounds = 64 << 10
 
-// keepOnlyOf forgets all bounds if they were found on another server, or before this one restarted: after a failover, the last
-// messages may be missing, and others get their numbers.
+// keepOnlyOf forgets all bounds if they were found on another server, or before this one restarted: after a failover,
+// the last messages may be missing, and others get their numbers.
 func (b *bounds) keepOnlyOf(server string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

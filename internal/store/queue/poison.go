@@ -13,7 +13,8 @@ type PoisonCopy struct {
 	Event   store.Event
 	Outputs store.Outputs
 
-	// Saved reports whether the latest transaction has written the copy. It is valid once that transaction has committed.
+	// Saved reports whether the latest transaction has written the copy. It is valid once that transaction has
+	// committed.
 	Saved bool
 }
 

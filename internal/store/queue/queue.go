@@ -79,8 +79,8 @@ type Leased struct {
 	LastError   string // see LeaseExpired
 }
 
-// LeaseExpired is put before a message's last error by each Fetch that takes over an expired lease, unless the lease expired
-// during an outage. So the last error tells how many attempts in a row have ended without an outcome.
+// LeaseExpired is put before a message's last error by each Fetch that takes over an expired lease, unless the lease
+// expired during an outage. So the last error tells how many attempts in a row have ended without an outcome.
 const LeaseExpired = "lease expired; "
 
 // Statements are the part of an engine that the queue needs.
@@ -91,7 +91,8 @@ type Statements interface {
 
 // LeaseStatements are the statements on stored messages that need no ordering lock. [Queue] exposes them.
 type LeaseStatements interface {
-	// MaxMessageSize returns how many bytes a message may have, and the setting of the server that says so. 0: any size.
+	// MaxMessageSize returns how many bytes a message may have, and the setting of the server that says so. 0: any
+	// size.
 	MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error)
 	// Fetch leases up to limit due messages of a queue, oldest first, starting at a cursor. A fetch counts as an
 	// attempt, unless it takes over a lease that expired before the last outage ended, when its owner could not renew
@@ -104,14 +105,14 @@ type LeaseStatements interface {
 	Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error)
 }
 
-// OrderedStatements add, remove and reorder stored messages. Only this package calls them, while it holds the locks of the messages'
-// ordering keys. Every write to a leased message is fenced by its [store.Token].
+// OrderedStatements add, remove and reorder stored messages. Only this package calls them, while it holds the locks of
+// the messages' ordering keys. Every write to a leased message is fenced by its [store.Token].
 type OrderedStatements interface {
-	// Unfinished looks events up, and tests whether their message is not stored but has to be: the event is unprocessed, or has
-	// outputs that are not published.
+	// Unfinished looks events up, and tests whether their message is not stored but has to be: the event is
+	// unprocessed, or has outputs that are not published.
 	Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error)
-	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one piece, because
-	// drivers and servers are slow with lists of long values.
+	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one
+	// piece, because drivers and servers are slow with lists of long values.
 	StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)
 	// RepairNumbering advances the sequence past the seq of every stored message, after the sequence was reset.
 	RepairNumbering(ctx context.Context, tx *store.Tx) error
@@ -131,7 +132,8 @@ type OrderedStatements interface {
 	// Requeue makes dead letters due with all their attempts. It also makes messages due that wait for their next
 	// attempt.
 	Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error)
-	// LockUnleased locks the messages that have no running lease, and skips messages that another transaction has locked.
+	// LockUnleased locks the messages that have no running lease, and skips messages that another transaction has
+	// locked.
 	LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error)
 	// Abandon deletes locked messages, and records their events as processed.
 	Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) error
@@ -146,7 +148,8 @@ type OrderedStatements interface {
 	// due. Several ordering keys share a lock. LockOrder returns a text that identifies the server and its start time,
 	// or "" if the engine needs neither locks nor bounds.
 	LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server string, err error)
-	// Block makes dead letters block their ordering keys, by setting their not_before to [store.Never]. Requeue clears that.
+	// Block makes dead letters block their ordering keys, by setting their not_before to [store.Never]. Requeue clears
+	// that.
 	Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error
 	// MakeDue makes the oldest message due for each unblocked ordering key without a due message. It returns the seq of
 	// each key's due message, or 0 if that message was requeued. bounds has one seq per ordering key, before which the

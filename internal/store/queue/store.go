@@ -55,8 +55,8 @@ type Message struct {
 }
 
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
-// the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the same lease,
-// which still has what an earlier try has stored.
+// the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the
+// same lease, which still has what an earlier try has stored.
 func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
 	tokens := make([]store.Token, len(arrivals))
 	for i, a := range arrivals {
@@ -216,12 +216,12 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store
 	return fresh, unfinished, err
 }
 
-// errNumbering is returned when new messages have lower numbers than old ones. An upgrade by logical replication does not copy
-// the state of sequences, and TRUNCATE may reset it.
+// errNumbering is returned when new messages have lower numbers than old ones. An upgrade by logical replication does
+// not copy the state of sequences, and TRUNCATE may reset it.
 var errNumbering = errors.New("the sequence of stored messages was reset")
 
-// makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq, or 0 if the
-// engine has no use for it.
+// makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq,
+// or 0 if the engine has no use for it.
 func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs) error {
 	if len(order) == 0 || last == 0 {
 		return q.makeNextDue(ctx, tx, order, active)
@@ -244,8 +244,8 @@ func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.O
 	return nil
 }
 
-// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use them skip
-// the events. An arrival that only an old process has recorded continues under its former identity, as a duplicate
+// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use them
+// skip the events. An arrival that only an old process has recorded continues under its former identity, as a duplicate
 // whose outputs may have to be published. It returns the arrivals in their order, and their events ordered by key, in
 // which order concurrent stores never deadlock.
 func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrivals []Arrival) (resolved []Arrival, events []store.Event, err error) {
@@ -293,8 +293,8 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrival
 	return resolved, events, nil
 }
 
-// resolveFormer marks a fresh former record, or else reports whether only an old process has recorded the event. It takes the
-// former key out of fresh, so that the placeholder names the first of several events.
+// resolveFormer marks a fresh former record, or else reports whether only an old process has recorded the event. It
+// takes the former key out of fresh, so that the placeholder names the first of several events.
 func (q *Queue) resolveFormer(ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys) (adopts bool, err error) {
 	if e.Former == nil {
 		return false, nil
