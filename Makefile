@@ -14,7 +14,8 @@ MODULES = $(patsubst %/,%,$(dir $(shell git ls-files --cached --others --exclude
 # Those whose tests need nothing installed, and those whose tests need the servers.
 SHORT = . inboxtest archive metrics metrics/alerts otelinbox pgxinbox console brokers/amqp brokers/kafka brokers/nats \
 	_examples/quickstart _examples/console _examples/payment _examples/cqrs _examples/archive _examples/tenants
-REAL  = tests _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox _examples/monitoring _examples/service
+REAL  = tests _examples/basic _examples/datalayers _examples/brokers _examples/bulk _examples/outbox-inbox \
+	_examples/monitoring _examples/service
 # The packages of `make test`. They need neither git, nor a cloud SDK, nor Prometheus.
 # The slowest come first, and a package that mostly waits alternates with a package that mostly computes.
 QUICK = ./tests/storing/stored ./tests/operating/cli ./tests/once/batching ./tests/once/conformance ./tests/storing/crash \

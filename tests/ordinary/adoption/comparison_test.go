@@ -19,7 +19,8 @@ func TestShop_differs_only_in_repeated_effects(t *testing.T) {
 		return
 	}
 
-	plain, adopted := build(t, revertDiff(t)), build(t)
+	plain := build(t, revertDiff(t))
+	adopted := build(t, readmeService(t))
 
 	for _, kind := range []string{"rabbitmq", "kafka", "nats"} {
 		t.Run(kind, func(t *testing.T) {
@@ -57,11 +58,11 @@ func TestShop_differs_only_in_repeated_effects(t *testing.T) {
 	}
 }
 
-func build(t *testing.T, flags ...string) (program string) {
+func build(t *testing.T, service string) (program string) {
 	t.Helper()
 
 	program = filepath.Join(t.TempDir(), "shop")
-	runGo(t, append(append([]string{"build", "-ldflags=-s -w", "-o", program}, flags...), "./shop")...)
+	runGo(t, "build", "-ldflags=-s -w", "-o", program, overlayShop(t, service), "./testdata/shop")
 
 	return program
 }

@@ -1,5 +1,5 @@
 // Package adoption_test checks the diff that opens the README, and the recipes of the guide for existing services. The
-// program in shop/ has the diff applied. The tests compare it with the same program without the diff, on three brokers.
+// service in _examples/basic has the diff applied. The tests run it with and without the diff, on three brokers.
 package adoption_test
 
 import (
@@ -42,34 +42,60 @@ func sideOf(hunk, without string) string {
 	return code.String()
 }
 
-// layout is the part of the shop's source that the README leaves out.
-var layout = regexp.MustCompile(`\t| +//nolint.*`)
+const example = "../../../_examples/basic/"
 
-// revertDiff returns a flag with which the go command sees the shop as it was before the README's diff.
-func revertDiff(t *testing.T) (flag string) {
+// readmeService returns the example's service.go as the README shows it: not indented, always on PostgreSQL, and
+// without the guide's filter for shutdowns.
+func readmeService(t *testing.T) string {
 	t.Helper()
 
-	source, err := os.ReadFile("shop/main.go")
+	source, err := os.ReadFile(example + "service.go")
 	require.OK(t, err)
 
-	code := layout.ReplaceAllString(string(source), "")
+	return strings.NewReplacer(
+		"\t", "",
+		`"log"`, `"log"; "os"`,
+		"env.driver, env.dsn", `"postgres", os.Getenv("DATABASE_URL")`,
+		"env.dialect", "inbox.Postgres",
+		"running := func(error) bool { return ctx.Err() == nil }", "",
+		`WithFilter(publisher, topic("poison"), running))`, `(publisher, "poison")) // keeps the unwrapped publisher`,
+	).Replace(string(source))
+}
+
+// revertDiff returns service.go as it was before the README's diff.
+func revertDiff(t *testing.T) string {
+	t.Helper()
+
+	code := readmeService(t)
 
 	for hunk := range strings.SplitSeq(readmeDiff(t), "@@\n") {
-		before, after := sideOf(hunk, "+"), sideOf(hunk, "-")
-		require.Equal(t, "occurrences in shop/main.go of\n"+after, strings.Count(code, after), 1)
-		code = strings.Replace(code, after, before, 1)
+		after := sideOf(hunk, "-")
+		require.Equal(t, "occurrences in the example's service.go of\n"+after, strings.Count(code, after), 1)
+		code = strings.Replace(code, after, sideOf(hunk, "+"), 1)
 	}
 
-	reverted := filepath.Join(t.TempDir(), "main.go")
+	return strings.Replace(code, "AddMiddleware(poisonQueue", "AddMiddleware(uncancelled(poisonQueue)", 1)
+}
+
+// overlayShop returns a flag that adds the example's service to testdata/shop, with code as its service.go. The
+// example's other files import brokers/kafka, which the oldest Go cannot build.
+func overlayShop(t *testing.T, code string) (flag string) {
+	t.Helper()
+
+	service := filepath.Join(t.TempDir(), "service.go")
 	replace := inheritedOverlay(t)
-	replace["shop/main.go"] = reverted
+	replace["testdata/shop/service.go"] = service
+
+	for _, name := range []string{"buses.go", "handlers.go", "repository.go"} {
+		replace["testdata/shop/"+name] = example + name
+	}
 
 	overlay, err := json.Marshal(map[string]map[string]string{"Replace": replace})
 	require.OK(t, err)
-	require.OK(t, os.WriteFile(reverted, []byte(code), 0o600))
-	require.OK(t, os.WriteFile(reverted+".json", overlay, 0o600))
+	require.OK(t, os.WriteFile(service, []byte(code), 0o600))
+	require.OK(t, os.WriteFile(service+".json", overlay, 0o600))
 
-	return "-overlay=" + reverted + ".json"
+	return "-overlay=" + service + ".json"
 }
 
 var overlayFlag = regexp.MustCompile(`'-overlay=([^']+)'`)
@@ -108,8 +134,9 @@ func TestReadmeDiff_is_the_whole_change(t *testing.T) {
 		t.Errorf("the diff adds and removes %d lines, want at most 10", n)
 	}
 
-	for dependency := range strings.Lines(runGo(t, "list", "-deps", revertDiff(t), "./shop")) {
-		if strings.Contains(dependency, "watermill-inbox") && !strings.Contains(dependency, "/adoption/shop") {
+	dependencies := runGo(t, "list", "-deps", overlayShop(t, revertDiff(t)), "./testdata/shop")
+	for dependency := range strings.Lines(dependencies) {
+		if strings.Contains(dependency, "watermill-inbox") && !strings.Contains(dependency, "/adoption/") {
 			t.Errorf("without the diff, the shop still imports %s", dependency)
 		}
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/watermill-inbox/inbox/tests/internal/running"
 	"github.com/watermill-inbox/inbox/tests/internal/servers"
 	"github.com/watermill-inbox/inbox/tests/internal/testdb"
-	"github.com/watermill-inbox/inbox/tests/ordinary/adoption/shop/broker"
+	"github.com/watermill-inbox/inbox/tests/ordinary/adoption/broker"
 )
 
 // tables refuse an entry without an amount. They also refuse a payment's first two audit rows if a sequence has its name.
@@ -42,7 +42,7 @@ type payment struct {
 	Cents     int
 }
 
-// shop is the program in shop/ with a database and topics of its own, and with the receivers of its messages.
+// shop is the program in testdata/shop with a database and topics of its own, and with the receivers of its messages.
 type shop struct {
 	program   string
 	db        *testdb.DB

@@ -137,6 +137,8 @@ func (s stranger) copyExample(t *testing.T, folder string) {
 	require.OK(t, os.CopyFS(dir, os.DirFS(filepath.Join(s.repository, folder))))
 
 	switch filepath.Base(folder) {
+	case "basic":
+		s.run(t, dir, "env", "DATABASE_URL=", "BROKER_URL=", "go", "run", ".")
 	case "service":
 		s.run(t, dir, "go", "test", "-vet=off", "-exec=true", ".") // compiles the tests too
 	default:

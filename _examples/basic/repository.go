@@ -5,13 +5,13 @@ import (
 	"database/sql"
 )
 
-// Repository keeps the books. Message handlers and HTTP handlers share it.
+// Repository keeps the books. It knows nothing of the inbox, so HTTP handlers can share it.
 type Repository struct{ db *sql.DB }
 
 // NewRepository returns a repository on db.
 func NewRepository(db *sql.DB) *Repository { return &Repository{db} }
 
-// Book adds an entry and updates the account's balance, in a transaction of its own.
+// Book adds an entry and updates the account's balance. In a message handler, its transaction is a savepoint.
 func (r *Repository) Book(ctx context.Context, p *payment) error {
 	tx, err := r.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -19,7 +19,8 @@ func (r *Repository) Book(ctx context.Context, p *payment) error {
 	}
 	defer func() { _ = tx.Rollback() }()
 
-	if _, err := tx.ExecContext(ctx, `INSERT INTO entries (account, reference, cents) VALUES ($1, $2, $3)`, p.Account, p.Reference, p.Cents); err != nil {
+	const insert = `INSERT INTO entries (account, reference, cents) VALUES ($1, $2, $3)`
+	if _, err := tx.ExecContext(ctx, insert, p.Account, p.Reference, p.Cents); err != nil {
 		return err
 	}
 
@@ -33,7 +34,8 @@ func (r *Repository) Book(ctx context.Context, p *payment) error {
 
 // Audit records that a payment is complete.
 func (r *Repository) Audit(ctx context.Context, p *payment) error {
-	_, err := r.db.ExecContext(ctx, `INSERT INTO audit (account, reference, cents) VALUES ($1, $2, $3)`, p.Account, p.Reference, p.Cents)
+	_, err := r.db.ExecContext(ctx, `INSERT INTO audit (account, reference, cents) VALUES ($1, $2, $3)`,
+		p.Account, p.Reference, p.Cents)
 
 	return err
 }

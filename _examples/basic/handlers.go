@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 )
@@ -24,7 +23,7 @@ type handlers struct {
 	buses Buses
 }
 
-// charge publishes between its writes. Its receivers expect to find the entry, because Book has committed.
+// charge passes ctx to every call, so its writes share the inbox's transaction, and its messages follow the commit.
 func (h handlers) charge(ctx context.Context, p *payment) error {
 	if err := h.repo.Book(ctx, p); err != nil {
 		return err
@@ -54,14 +53,4 @@ func (h handlers) refund(msg *message.Message) error {
 
 func (h handlers) issueReceipt(ctx context.Context, c *issueReceipt) error {
 	return h.repo.AddReceipt(ctx, c.Account, c.Reference)
-}
-
-// ServeHTTP books a manual correction.
-func (h handlers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var p payment
-	if err := json.NewDecoder(r.Body).Decode(&p); err != nil {
-		http.Error(w, "invalid payment", http.StatusBadRequest)
-	} else if err := h.charge(r.Context(), &p); err != nil {
-		http.Error(w, "booking failed", http.StatusInternalServerError)
-	}
 }

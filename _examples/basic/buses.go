@@ -17,12 +17,16 @@ type Buses struct {
 func NewBuses(publisher message.Publisher) Buses {
 	return Buses{
 		events: must(cqrs.NewEventBusWithConfig(publisher, cqrs.EventBusConfig{
-			GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) { return "booked", nil },
-			Marshaler:            marshaler,
+			GeneratePublishTopic: func(cqrs.GenerateEventPublishTopicParams) (string, error) {
+				return topic("booked"), nil
+			},
+			Marshaler: marshaler,
 		})),
 		commands: must(cqrs.NewCommandBusWithConfig(publisher, cqrs.CommandBusConfig{
-			GeneratePublishTopic: func(cqrs.CommandBusGeneratePublishTopicParams) (string, error) { return "commands", nil },
-			Marshaler:            marshaler,
+			GeneratePublishTopic: func(cqrs.CommandBusGeneratePublishTopicParams) (string, error) {
+				return topic("commands"), nil
+			},
+			Marshaler: marshaler,
 		})),
 	}
 }

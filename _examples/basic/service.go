@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"log"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/components/cqrs"
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/ThreeDotsLabs/watermill/message/router/middleware"
+
+	"github.com/watermill-inbox/inbox"
+)
+
+type service struct {
+	router   *message.Router
+	db       *sql.DB
+	handlers handlers
+}
+
+// newService wires the shop. Run its router with ctx, and close the database and the publisher after Run has returned.
+func newService(ctx context.Context, env environment, publisher message.Publisher) service {
+	// The poison queue keeps the unwrapped publisher. A message that a shutdown has cancelled returns to the broker.
+	running := func(error) bool { return ctx.Err() == nil }
+	poisonQueue := must(middleware.PoisonQueueWithFilter(publisher, topic("poison"), running))
+	retry := middleware.Retry{MaxRetries: 3, InitialInterval: time.Millisecond, ResetContextOnRetry: true}
+	timeout := middleware.Timeout(time.Minute)
+	router := message.NewDefaultRouter(nil)
+
+	db := must(sql.Open(env.driver, env.dsn))
+	ib := must(inbox.New(db, env.dialect, inbox.WithRetention(14*24*time.Hour)))
+	check(ib.Migrate(ctx))
+	repo := NewRepository(ib.DB())
+	buses := NewBuses(must(ib.Publisher("events", publisher)))
+	router.AddMiddleware(poisonQueue, retry.Middleware, ib.Middleware, timeout) // Timeout must follow the inbox
+	router.AddPlugin(ib.Plugin)
+
+	db.SetMaxOpenConns(50) // more than the messages in flight: 16 for each of the three subscribers
+	db.SetMaxIdleConns(50)
+
+	h := handlers{repo, buses}
+	addHandlers(router, env, h)
+
+	return service{router, db, h}
+}
+
+func addHandlers(router *message.Router, env environment, h handlers) {
+	router.AddConsumerHandler("refunds", topic("refunds"), must(env.subscriber("refunds")), h.refund)
+
+	events := must(cqrs.NewEventProcessorWithConfig(router, cqrs.EventProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.EventProcessorGenerateSubscribeTopicParams) (string, error) {
+			return topic("orders"), nil
+		},
+		SubscriberConstructor: func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return env.subscriber("orders")
+		},
+		Marshaler: marshaler,
+	}))
+	check(events.AddHandlers(cqrs.NewEventHandler("billing", h.charge)))
+
+	commands := must(cqrs.NewCommandProcessorWithConfig(router, cqrs.CommandProcessorConfig{
+		GenerateSubscribeTopic: func(cqrs.CommandProcessorGenerateSubscribeTopicParams) (string, error) {
+			return topic("commands"), nil
+		},
+		SubscriberConstructor: func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return env.subscriber("commands")
+		},
+		Marshaler: marshaler,
+	}))
+	check(commands.AddHandlers(cqrs.NewCommandHandler("receipts", h.issueReceipt)))
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+
+	return value
+}
