@@ -37,8 +37,9 @@ func ExampleInbox_Middleware() {
 
 		return err
 	})
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	order := message.NewMessage("event-1", []byte("order-7"))
@@ -87,8 +88,9 @@ func ExampleInbox_DB() {
 
 		return nil
 	})
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7")))) // returns after the ack
@@ -137,8 +139,9 @@ func ExampleInbox_Publisher() {
 
 		return nil
 	})
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7")))) // returns after the ack
@@ -181,8 +184,9 @@ func ExampleInbox_AddHandler() {
 		inbox.WithBackoff(10*time.Millisecond, time.Second),
 		inbox.WithoutOrder(), // other orders may overtake a failed order
 	))
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7"))))
@@ -224,8 +228,9 @@ func ExampleInbox_Subscriber() {
 			return err
 		})
 	})
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	order := message.NewMessage("event-1", []byte("order-7"))
@@ -280,8 +285,9 @@ func ExampleOnce() {
 			return err
 		})
 	})
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("4711", []byte("order-7"))))
@@ -317,8 +323,9 @@ func ExampleBatch() {
 	router := must(message.NewRouter(message.RouterConfig{}, nil))
 
 	router.AddConsumerHandler("statistics", "views", subscriber, inbox.Batch(saveViews))
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	for i := range 20 {
@@ -358,8 +365,9 @@ func ExampleInbox_Requeue() {
 	broker := newBroker()
 	router := must(message.NewRouter(message.RouterConfig{}, nil))
 	must(ib.AddConsumerHandler(router, "mailer", "orders", broker, mail, inbox.WithMaxAttempts(1), inbox.WithoutOrder()))
+	router.AddPlugin(ib.Plugin)
 
-	stop := runInBackground(router, ib) // router.Run with ib.Plugin
+	stop := runInBackground(router)
 	defer stop()
 
 	check(broker.Publish("orders", message.NewMessage("event-1", []byte("order-7"))))

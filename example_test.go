@@ -8,7 +8,9 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -19,19 +21,34 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// The inbox is one line on an existing router. The handler uses the transaction from its context.
+// A service wraps its pool and its publisher, and adds the middleware and the plugin. The handler's row and its message
+// join the event's transaction through the context.
 func Example() {
-	db, err := sql.Open("postgres", "postgres://localhost/shop?sslmode=disable")
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+
+	db, err := sql.Open("postgres", "postgres://localhost/shop?sslmode=disable&connect_timeout=5")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+
+	db.SetMaxOpenConns(20)
+	db.SetMaxIdleConns(20)
+
+	ib, err := inbox.New(db, inbox.Postgres, inbox.WithRetention(14*24*time.Hour))
 	if err != nil {
 		log.Fatal(err)
 	}
 
-	ib, err := inbox.New(db, inbox.Postgres)
-	if err != nil {
+	if err := ib.Migrate(ctx); err != nil {
 		log.Fatal(err)
 	}
 
-	if err := ib.Migrate(context.Background()); err != nil {
+	broker := gochannel.NewGoChannel(gochannel.Config{}, nil) // or RabbitMQ, Kafka, NATS, SQL
+
+	events, err := ib.Publisher("events", broker)
+	if err != nil {
 		log.Fatal(err)
 	}
 
@@ -40,10 +57,28 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	router.AddMiddleware(ib.Middleware)
+	router.AddMiddleware(ib.Middleware) // after PoisonQueue and Retry, and before Timeout
+	router.AddPlugin(ib.Plugin)
 
-	subscriber := gochannel.NewGoChannel(gochannel.Config{}, nil) // or RabbitMQ, Kafka, NATS, SQL
-	router.AddConsumerHandler("billing", "orders", subscriber, func(msg *message.Message) error {
+	router.AddConsumerHandler("billing", "orders", broker, func(msg *message.Message) error {
+		ctx := msg.Context() // inbox.TxFromContext(ctx) returns the transaction itself
+
+		_, err := ib.DB().ExecContext(ctx, `INSERT INTO charges (order_id) VALUES ($1)`, string(msg.Payload))
+		if err != nil {
+			return err
+		}
+
+		return events.Publish("invoices", message.NewMessageWithContext(ctx, watermill.NewULID(), msg.Payload))
+	})
+
+	if err := router.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// A handler can use the event's transaction directly, instead of Inbox.DB.
+func ExampleTxFromContext() {
+	handler := func(msg *message.Message) error {
 		tx, ok := inbox.TxFromContext(msg.Context())
 		if !ok {
 			return errors.New("handler needs the inbox middleware")
@@ -51,12 +86,10 @@ func Example() {
 
 		_, err := tx.ExecContext(msg.Context(), `INSERT INTO charges (order_id) VALUES ($1)`, string(msg.Payload))
 
-		return err
-	})
-
-	if err := router.Run(context.Background()); err != nil {
-		log.Fatal(err)
+		return err // the inbox commits or rolls back
 	}
+
+	_ = handler // for Router.AddConsumerHandler, behind Inbox.Middleware
 }
 
 // The key can be computed anywhere, without a database.
@@ -116,9 +149,10 @@ func ExampleWithEventID() {
 	}
 
 	router.AddMiddleware(ib.Middleware)
+	router.AddPlugin(ib.Plugin)
 }
 
-// Old events are deleted in the background, by one process at a time.
+// A process without a router calls Run to delete old events. A router uses Inbox.Plugin instead.
 func ExampleInbox_Run() {
 	db, err := sql.Open("postgres", "postgres://localhost/shop?sslmode=disable")
 	if err != nil {
@@ -138,7 +172,7 @@ func ExampleInbox_Run() {
 	}
 }
 
-// Each tenant has a database of its own, with an inbox in it.
+// Each tenant has a database of its own, with an inbox in it. Also call Inbox.Run for each inbox.
 func ExamplePick() {
 	var (
 		router  *message.Router
@@ -187,4 +221,66 @@ func ExampleInTx() {
 	}
 
 	_ = handler // for Router.AddConsumerHandler, behind Inbox.Middleware
+}
+
+// The rest of this file serves the examples in example_messages_test.go. It is not in that file, so that pkg.go.dev
+// shows only each example's body, and offers no playground, where the SQLite driver would be missing.
+
+// openSQLite returns a temporary database with the given tables, and a function that removes the database.
+func openSQLite(tables string) (db *sql.DB, remove func()) {
+	folder := must(os.MkdirTemp("", "example"))
+	db = must(sql.Open("sqlite", filepath.Join(folder, "shop.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)"))
+	must(db.Exec(tables))
+
+	return db, func() {
+		check(db.Close())
+		check(os.RemoveAll(folder))
+	}
+}
+
+// newBroker returns a broker in memory. Its Publish returns when the message is acked, and it redelivers after a nack.
+func newBroker() *gochannel.GoChannel {
+	return gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, nil)
+}
+
+// runInBackground starts the router. stop ends the router, and waits for it.
+func runInBackground(router *message.Router) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+
+	var running sync.WaitGroup
+
+	running.Go(func() { check(router.Run(ctx)) })
+	<-router.Running()
+
+	return func() {
+		check(router.Close())
+		cancel()
+		running.Wait()
+	}
+}
+
+func countRows(db *sql.DB, table string) (n int) {
+	check(db.QueryRow(`SELECT count(*) FROM ` + table).Scan(&n))
+
+	return n
+}
+
+func waitUntil(condition func() bool) {
+	for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			panic("the condition is still false after a minute")
+		}
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+
+	return value
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
 }

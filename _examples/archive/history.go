@@ -28,7 +28,7 @@ type history struct {
 	letters int
 }
 
-// simulate archives the rows of a day every night. In a service, Inbox.Run does this if the inbox has the option
+// simulate archives the rows of a day every night. In a service, Inbox.Plugin does this if the inbox has the option
 // inbox.WithArchive(store.Write).
 func simulate(ctx context.Context, store *archive.Archive, nights int) (h history, err error) {
 	for night := range nights {

@@ -9,7 +9,7 @@
 // Without -kafka it starts a broker of its own, in memory (kfake of franz-go, made for tests). Each run has a new topic
 // and its own rows, so it can be stopped and started at any time. The tables are kept, in the schema bulk_example.
 //
-// Start reading in handler.go, then service.go.
+// Start reading in service.go.
 package main
 
 import (

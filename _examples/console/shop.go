@@ -29,12 +29,12 @@ type shop struct {
 
 	stop   context.CancelFunc
 	closed chan struct{}
-	ended  chan error // from the router, the upkeep, and those who order
+	ended  chan error // from the router, and from those who order
 }
 
 // openShop returns when the orders of the last hour were handled.
 func openShop(ctx context.Context) (s *shop, err error) {
-	s = &shop{opened: time.Now(), closed: make(chan struct{}), ended: make(chan error, 3)}
+	s = &shop{opened: time.Now(), closed: make(chan struct{}), ended: make(chan error, 2)}
 	if s.folder, err = os.MkdirTemp("", "inbox-console-"); err != nil {
 		return nil, err
 	}
@@ -68,13 +68,12 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 		return err
 	}
 
-	s.router.AddMiddleware(inbox.RecordErrors)
+	s.router.AddPlugin(s.inbox.Plugin)
 
 	var (
-		onFailure = inbox.WithStoreOnFailure()
-		anyOrder  = inbox.WithoutOrder()
-		later     = inbox.WithBackoff(20*time.Minute, time.Hour)
-		soon      = inbox.WithBackoff(time.Millisecond, time.Millisecond) // so that there are dead letters at once
+		anyOrder = inbox.WithoutOrder()
+		later    = inbox.WithBackoff(20*time.Minute, time.Hour)
+		soon     = inbox.WithBackoff(time.Millisecond, time.Millisecond) // so that there are dead letters at once
 	)
 
 	for consumer, c := range map[string]struct {
@@ -82,36 +81,34 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 		handle  func(ctx context.Context, o order) error
 		options []inbox.SubscriberOption
 	}{
-		"billing":   {ordersTopic, s.charge, []inbox.SubscriberOption{onFailure, anyOrder, later}},
-		"mailer":    {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(3)}},
-		"warehouse": {ordersTopic, s.pick, []inbox.SubscriberOption{later, inbox.WithConcurrency(3)}},
+		"billing": {ordersTopic, s.charge, []inbox.SubscriberOption{anyOrder, later}},
+		"mailer":  {ordersTopic, s.sendReceipt, []inbox.SubscriberOption{anyOrder, soon, inbox.WithMaxAttempts(3)}},
 		"refunds": {returnsTopic, s.refund, []inbox.SubscriberOption{
 			inbox.WithStoreOnFailure(), inbox.WithOrderingKey(customerOf), inbox.WithStrictOrder(), soon, inbox.WithMaxAttempts(5),
 		}},
-		"loyalty": {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{onFailure, anyOrder, soon, inbox.WithMaxAttempts(2)}},
+		"loyalty": {returnsTopic, s.takePointsBack, []inbox.SubscriberOption{anyOrder, soon, inbox.WithMaxAttempts(2)}},
 	} {
-		subscriber, err := s.inbox.Subscriber(consumer, broker, c.options...)
+		_, err := s.inbox.AddConsumerHandler(s.router, consumer, c.topic, broker, onOrder(c.handle), c.options...)
 		if err != nil {
 			return err
 		}
-
-		handler := s.router.AddConsumerHandler(consumer, c.topic, subscriber, func(msg *message.Message) error {
-			var o order
-			if err := json.Unmarshal(msg.Payload, &o); err != nil {
-				return inbox.Reject(msg.Context(), err)
-			}
-
-			return c.handle(msg.Context(), o)
-		})
-		if consumer != "warehouse" { // which takes long, and would keep the others from writing
-			handler.AddMiddleware(s.inbox.Middleware)
-		}
 	}
 
-	go func() { s.ended <- s.router.Run(context.WithoutCancel(ctx)) }()
-	<-s.router.Running()
+	// The warehouse is slow, so its transaction would keep the other consumers from writing.
+	stored, err := s.inbox.Subscriber("warehouse", broker, later, inbox.WithConcurrency(3))
+	if err != nil {
+		return err
+	}
 
-	go func() { s.ended <- s.inbox.Run(ctx) }()
+	s.router.AddConsumerHandler("warehouse", ordersTopic, stored, onOrder(s.pick)).AddMiddleware(inbox.RecordErrors)
+
+	go func() { s.ended <- s.router.Run(context.WithoutCancel(ctx)) }()
+
+	select {
+	case <-s.router.Running():
+	case err := <-s.ended:
+		return err
+	}
 
 	if err := publishHistory(broker, s.opened); err != nil {
 		return err
@@ -120,6 +117,17 @@ func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err erro
 	go func() { s.ended <- publishMore(ctx, broker) }()
 
 	return nil
+}
+
+func onOrder(handle func(context.Context, order) error) message.NoPublishHandlerFunc {
+	return func(msg *message.Message) error {
+		var o order
+		if err := json.Unmarshal(msg.Payload, &o); err != nil {
+			return inbox.Reject(msg.Context(), err)
+		}
+
+		return handle(msg.Context(), o)
+	}
 }
 
 func (s *shop) close() error {

@@ -9,7 +9,7 @@
 //
 // The exit code is 0 on success, 1 if something is missing or duplicated, or 2 if the program could not run.
 //
-// Start reading in handlers.go, and then service.go, which adds the inbox.
+// Start reading in service.go. buses.go has Watermill's usual CQRS set-up, and demonstration.go causes the failures.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Command monitoring causes every alert of metrics/alerts/rules.yml under a real Prometheus, and resolves it again:
 //
-//	go run . [-db DSN]
+//	go run . [-db DSN] [-rules FILE]
 //
 // It runs one service per alert, which has the problem that the alert is for, and a healthy service. The storage and the
 // rule engine of Prometheus, from its Go module, get their metrics and evaluate the rules. The rules wait for minutes or
@@ -9,7 +9,9 @@
 // The exit code is 0 on success, 1 if an alert did not fire, did not stop, or fired for the healthy service, or 2 if
 // the program could not run.
 //
-// Start reading in problems.go.
+// Outside the repository, pass a copy of rules.yml with -rules.
+//
+// Start reading in problems.go. These services are faulty on purpose, so copy the metrics from ../service instead.
 package main
 
 import (
@@ -41,6 +43,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("monitoring", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	dsn := flags.String("db", "postgres://postgres@localhost:5432/postgres?sslmode=disable", "PostgreSQL `DSN`, as a URL")
+	flags.StringVar(&rulesFile, "rules", rulesFile, "`file` with the alert rules")
 
 	switch err := flags.Parse(args); {
 	case errors.Is(err, flag.ErrHelp):

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -15,17 +16,11 @@ import (
 func consume(ctx context.Context, s *setting) (err error) {
 	ib, err := inbox.New(s.db, inbox.Postgres,
 		inbox.WithTable(s.schema()+".inbox"),
+		inbox.WithRetention(14*24*time.Hour),
 		inbox.WithLogger(s.logger),
 		// The handler returns invoices. They are written to this service's own outbox, in the handler's transaction.
 		inbox.WithOutbox(s.publisherIn),
-		inbox.WithHooks(inbox.Hooks{
-			// At this moment, the transaction is committed, and the message is not acked yet.
-			Processed: func(ctx context.Context, event inbox.Event) {
-				s.holdHere()
-				s.recordDelivery(ctx, event)
-			},
-			Duplicate: s.recordDelivery,
-		}),
+		inbox.WithHooks(s.hooks()),
 	)
 	if err != nil {
 		return err
@@ -47,13 +42,13 @@ func consume(ctx context.Context, s *setting) (err error) {
 	}
 
 	// Messages that fail are retried with backoff, and do not hold up the others.
-	retrying, err := ib.Subscriber("billing", b.subscriber, inbox.WithStoreOnFailure(), inbox.WithoutOrder())
+	_, err = ib.AddHandler(r, "billing", s.ordersTopic(), b.subscriber, invoicesTopic, noPublisher{}, s.chargeOrder,
+		inbox.WithoutOrder())
 	if err != nil {
 		return err
 	}
 
-	r.AddMiddleware(ib.Middleware)
-	r.AddHandler("billing", s.ordersTopic(), retrying, invoicesTopic, noPublisher{}, s.chargeOrder)
+	r.AddPlugin(ib.Plugin)
 
 	return runRouter(ctx, r, s)
 }
@@ -96,11 +91,3 @@ func (noPublisher) Publish(string, ...*message.Message) error {
 }
 
 func (noPublisher) Close() error { return nil }
-
-// recordDelivery counts a handled message or a duplicate, outside of the inbox's transaction.
-func (s *setting) recordDelivery(ctx context.Context, event inbox.Event) {
-	_, err := s.db.ExecContext(context.WithoutCancel(ctx), s.query(`INSERT INTO {schema}.deliveries (event_id) VALUES ($1)`), event.ID)
-	if err != nil {
-		s.logger.Error("Cannot count a delivery", err, nil)
-	}
-}

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/ThreeDotsLabs/watermill"
+
+	"github.com/watermill-inbox/inbox"
 )
 
 // service is the main function of one of the processes. It returns when ctx ends.
@@ -62,5 +64,25 @@ func (s *setting) holdHere() {
 	if s.passed.Add(1) == int64(s.hold) {
 		s.tell(holding)
 		select {}
+	}
+}
+
+// hooks let the demonstration count the consumer's deliveries, and kill it.
+func (s *setting) hooks() inbox.Hooks {
+	return inbox.Hooks{
+		// At this moment, the transaction is committed, and the message is not acked yet.
+		Processed: func(ctx context.Context, event inbox.Event) {
+			s.holdHere()
+			s.recordDelivery(ctx, event)
+		},
+		Duplicate: s.recordDelivery,
+	}
+}
+
+// recordDelivery counts a handled message or a duplicate, outside of the inbox's transaction.
+func (s *setting) recordDelivery(ctx context.Context, event inbox.Event) {
+	_, err := s.db.ExecContext(context.WithoutCancel(ctx), s.query(`INSERT INTO {schema}.deliveries (event_id) VALUES ($1)`), event.ID)
+	if err != nil {
+		s.logger.Error("Cannot count a delivery", err, nil)
 	}
 }

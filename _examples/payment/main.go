@@ -15,8 +15,8 @@
 //
 // The exit code is 0 on success, 1 if an effect was lost or unexpectedly repeated, or 2 if the program could not run.
 //
-// Start reading in handler.go and worker.go, which contain the service. The rest is the provider (provider.go), the
-// program that kills the worker (demonstration.go, process.go), and the table (report.go).
+// Start reading in service.go. The rest is the provider and its client (provider.go, client.go), the worker's process
+// (worker.go), the program that kills it (demonstration.go, process.go), and the table (report.go).
 package main
 
 import (

@@ -14,8 +14,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 // workerSettings are passed to a worker as JSON, in the environment variable below.
@@ -66,24 +64,16 @@ func work(ctx context.Context, s workerSettings, stdin io.Reader, stdout io.Writ
 
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 
-	stored, err := ib.Subscriber(consumer, broker,
-		inbox.WithConcurrency(concurrency),
-		inbox.WithLease(lease),                                 // after a crash, messages wait this long; a call may take longer
-		inbox.WithBackoff(300*time.Millisecond, 3*time.Second), // for this demonstration: the default has patience for 80 minutes
-	)
+	// A logger would report each failed call.
+	router, err := message.NewRouter(message.RouterConfig{CloseTimeout: 40 * time.Second}, watermill.NopLogger{})
 	if err != nil {
 		return err
 	}
-
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{}) // a logger would report each failed call
-	if err != nil {
-		return err
-	}
-
-	router.AddMiddleware(inbox.RecordErrors) // so that a dead letter shows why its charge failed
 
 	c := &cashier{provider: s.Provider, client: &http.Client{Timeout: callTimeout}, keys: s.Keys}
-	router.AddConsumerHandler(consumer, ordersTopic, stored, c.charge)
+	if err := addCashier(router, ib, broker, c); err != nil {
+		return err
+	}
 
 	ended := make(chan error, 1)
 	go func() { ended <- router.Run(ctx) }()

@@ -25,9 +25,13 @@ type counters struct {
 	lastProblem error
 }
 
-// countDeliveries must be the outermost middleware, to see every delivery.
+// countDeliveries must be the outermost middleware, to see every delivery of an order.
 func (n *counters) countDeliveries(h message.HandlerFunc) message.HandlerFunc {
 	return func(msg *message.Message) ([]*message.Message, error) {
+		if message.SubscribeTopicFromCtx(msg.Context()) != ordersTopic {
+			return h(msg)
+		}
+
 		n.deliveries.Add(1)
 
 		outputs, err := h(msg)

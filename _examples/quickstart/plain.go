@@ -6,23 +6,20 @@ import (
 	"errors"
 
 	"github.com/ThreeDotsLabs/watermill/message"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 type plainTxKey struct{}
 
-// txFrom returns the handler's transaction: that of the inbox, or with -inbox=false that of plainTx.
-func txFrom(ctx context.Context) (*sql.Tx, error) {
-	if tx, ok := inbox.TxFromContext(ctx); ok {
-		return tx, nil
+// plainDB replaces Inbox.DB if -inbox=false is set. It runs statements in the transaction of plainTx.
+type plainDB struct{}
+
+func (plainDB) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	tx, ok := ctx.Value(plainTxKey{}).(*sql.Tx)
+	if !ok {
+		return nil, errors.New("plainTx is not in front of this handler")
 	}
 
-	if tx, ok := ctx.Value(plainTxKey{}).(*sql.Tx); ok {
-		return tx, nil
-	}
-
-	return nil, errors.New("no transaction: neither the inbox nor plainTx is in front of this handler")
+	return tx.ExecContext(ctx, query, args...)
 }
 
 // plainTx replaces the inbox if -inbox=false is set. It runs the handler in a transaction, which is committed before

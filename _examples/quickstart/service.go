@@ -4,8 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -18,102 +18,65 @@ const (
 	receiptsTopic = "receipts"
 )
 
-// service is the program that a shop would run: a router with two handlers, and a database.
-type service struct {
-	db     *sql.DB
-	router *message.Router
-	ended  chan error
-}
+// addInbox puts the inbox in front of the router's handlers. It returns the database that they use instead of db.
+func addInbox(ctx context.Context, router *message.Router, db *sql.DB, opts ...inbox.Option) (*sql.DB, error) {
+	opts = append(opts, inbox.WithRetention(14*24*time.Hour))
 
-// startService returns once the router is running.
-func startService(ctx context.Context, file string, withInbox bool, b *broker, n *counters) (*service, error) {
-	db, err := openDatabase(ctx, file)
+	ib, err := inbox.New(db, inbox.SQLite, opts...)
 	if err != nil {
 		return nil, err
 	}
 
-	router, err := newRouter(ctx, db, withInbox, b, n)
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
+	if err := ib.Migrate(ctx); err != nil {
+		return nil, err
 	}
 
-	s := &service{db: db, router: router, ended: make(chan error, 1)}
-	go func() { s.ended <- router.Run(context.WithoutCancel(ctx)) }()
+	router.AddMiddleware(ib.Middleware)
+	router.AddPlugin(ib.Plugin)
 
-	select {
-	case <-router.Running():
-		return s, nil
-	case err := <-s.ended:
-		return nil, errors.Join(err, db.Close())
-	}
+	return ib.DB(), nil
 }
 
-func newRouter(ctx context.Context, db *sql.DB, withInbox bool, b *broker, n *counters) (*message.Router, error) {
-	router, err := message.NewRouter(message.RouterConfig{}, watermill.NopLogger{})
+func addBilling(router *message.Router, db database, sub message.Subscriber, pub message.Publisher) *message.Handler {
+	return router.AddHandler("charge_customer", ordersTopic, sub, receiptsTopic, pub, billing{db}.chargeCustomer)
+}
+
+// database is the part of *sql.DB that the service uses.
+type database interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+}
+
+type billing struct{ db database }
+
+// chargeCustomer handles an order event: it charges the customer, and returns a receipt for the router to publish.
+//
+// It contains no code against duplicates, and the table has no unique constraint, so handling an event twice would
+// charge the customer twice. The inbox prevents that: it has already inserted the event's id in the same transaction,
+// and both are committed together or not at all.
+func (b billing) chargeCustomer(msg *message.Message) ([]*message.Message, error) {
+	var order orderEvent
+	if err := json.Unmarshal(msg.Payload, &order); err != nil {
+		return nil, fmt.Errorf("decoding an order: %w", err)
+	}
+
+	ctx := msg.Context() // carries the transaction, which inbox.TxFromContext(ctx) would return
+
+	_, err := b.db.ExecContext(ctx, `INSERT INTO charges (source, event_id, customer, cents) VALUES (?, ?, ?, ?)`,
+		order.Source, order.ID, order.Customer, order.AmountCents)
+	if err != nil {
+		return nil, fmt.Errorf("charging %s: %w", order.Customer, err)
+	}
+
+	payload, err := json.Marshal(receipt{Source: order.Source, EventID: order.ID})
 	if err != nil {
 		return nil, err
 	}
 
-	router.AddSubscriberDecorators(message.MessageTransformSubscriberDecorator(b.delivered))
-
-	charge := router.AddHandler("charge_customer", ordersTopic, b, receiptsTopic, brokenPublisher{b, n}, chargeCustomer)
-	charge.AddMiddleware(n.countDeliveries)
-
-	if withInbox {
-		ib, err := inbox.New(db, inbox.SQLite, inbox.WithHooks(inbox.Hooks{
-			Duplicate: func(context.Context, inbox.Event) { n.skipped.Add(1) },
-		}))
-		if err != nil {
-			return nil, err
-		}
-
-		if err := ib.Migrate(ctx); err != nil {
-			return nil, err
-		}
-
-		charge.AddMiddleware(ib.Middleware) // this is all it takes
-	} else {
-		charge.AddMiddleware(plainTx(db))
-	}
-
-	charge.AddMiddleware(breakHandlers(n))
-
-	// This handler could belong to another service. It needs no inbox, because the receipt's UUID is the primary key of
-	// its table.
-	router.AddConsumerHandler("record_receipt", receiptsTopic, b, func(msg *message.Message) error {
-		return recordReceipt(msg.Context(), db, msg)
-	})
-
-	return router, nil
+	return []*message.Message{message.NewMessage(watermill.NewULID(), payload)}, nil
 }
 
-func recordReceipt(ctx context.Context, db *sql.DB, msg *message.Message) error {
-	var r receipt
-	if err := json.Unmarshal(msg.Payload, &r); err != nil {
-		return fmt.Errorf("decoding a receipt: %w", err)
-	}
-
-	_, err := db.ExecContext(ctx, `INSERT INTO receipts (uuid, source, event_id) VALUES (?, ?, ?)
-		ON CONFLICT (uuid) DO NOTHING`, msg.UUID, r.Source, r.EventID)
-
-	return err
-}
-
-// recordRemainingReceipts empties the broker after an interruption. A real broker would keep the receipts that it has
-// accepted, but this broker ends with the program.
-func recordRemainingReceipts(ctx context.Context, db *sql.DB, b *broker) (err error) {
-	for _, sent := range b.remaining() {
-		if sent.topic == receiptsTopic {
-			err = errors.Join(err, recordReceipt(context.WithoutCancel(ctx), db, sent.msg))
-		}
-	}
-
-	return err
-}
-
-// stop closes the router, which waits for running handlers. Some messages still fail: Watermill cancels the handlers'
-// contexts at once, and does not wait for a handler that has only just received its message, which then finds the
-// database closed. The broker delivers these messages again.
-func (s *service) stop() error {
-	return errors.Join(s.router.Close(), <-s.ended, s.db.Close())
+// receipt is the message that chargeCustomer returns.
+type receipt struct {
+	Source  string `json:"source"`
+	EventID string `json:"event_id"`
 }

@@ -9,7 +9,7 @@
 //
 // The exit code is 0 on success, 1 if an order was charged twice or never, or 2 if the program could not run.
 //
-// Start reading in shops.go.
+// Start reading in shops.go. move.go moves the database.
 package main
 
 import (
@@ -26,8 +26,6 @@ import (
 	"github.com/ThreeDotsLabs/watermill"
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
-
-	"github.com/watermill-inbox/inbox"
 )
 
 const (
@@ -107,8 +105,7 @@ func withRouter(ctx context.Context, s *shops, fn func(broker message.Publisher)
 	// Publish returns when the order has been handled.
 	broker := gochannel.NewGoChannel(gochannel.Config{BlockPublishUntilSubscriberAck: true}, watermill.NopLogger{})
 
-	router.AddMiddleware(inbox.Pick(s.inboxOf)) // instead of the Middleware of a single inbox
-	router.AddConsumerHandler("billing", topic, broker, charge)
+	s.addBilling(router, broker)
 
 	ended := make(chan error, 1)
 	go func() { ended <- router.Run(context.WithoutCancel(ctx)) }()

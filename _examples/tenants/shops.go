@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 	_ "modernc.org/sqlite"
@@ -24,12 +25,18 @@ type shops struct {
 }
 
 type shop struct {
-	db    *sql.DB
-	inbox *inbox.Inbox
+	db         *sql.DB
+	inbox      *inbox.Inbox
+	stopUpkeep func()
+}
+
+func (s *shops) addBilling(router *message.Router, orders message.Subscriber) {
+	router.AddMiddleware(inbox.Pick(s.inboxOf)) // instead of the Middleware of a single inbox
+	router.AddConsumerHandler("billing", topic, orders, charge)
 }
 
 // inboxOf returns the inbox for a message: the one in the database that the handler writes to. An error nacks the
-// message. This is all that a service with several databases adds.
+// message.
 func (s *shops) inboxOf(msg *message.Message) (*inbox.Inbox, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -82,7 +89,7 @@ func openShop(ctx context.Context, file string) (*shop, error) {
 		return nil, errors.Join(fmt.Errorf("%s: %w", file, err), db.Close())
 	}
 
-	ib, err := inbox.New(db, inbox.SQLite)
+	ib, err := inbox.New(db, inbox.SQLite, inbox.WithRetention(14*24*time.Hour))
 	if err == nil {
 		err = ib.Migrate(ctx)
 	}
@@ -91,41 +98,33 @@ func openShop(ctx context.Context, file string) (*shop, error) {
 		return nil, errors.Join(err, db.Close())
 	}
 
-	return &shop{db, ib}, nil
+	return &shop{db, ib, startUpkeep(ctx, ib)}, nil
 }
 
-// move copies a shop's database to another file while orders come in. The charges and the inbox are in the same copy,
-// so they always agree. A service with real shops also has to remember the new file for its next start, and stop its other
-// processes first: the old file still works, and has not heard of what happens from now on.
-func (s *shops) move(ctx context.Context, name, file string) error {
-	from := s.open[name]
+// startUpkeep does an inbox's background work until stop is called. It replaces Inbox.Plugin, with which each
+// unavailable database would delay the router's start.
+func startUpkeep(ctx context.Context, ib *inbox.Inbox) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // ends after the router
 
-	conn, err := from.db.Conn(ctx) // the pool has only this one, so no handler runs meanwhile
-	if err != nil {
-		return err
+	var upkeep sync.WaitGroup
+	upkeep.Go(func() { _ = ib.Run(ctx) }) // Run logs its error
+
+	return func() {
+		cancel()
+		upkeep.Wait()
 	}
-	defer conn.Close()
+}
 
-	if _, err := conn.ExecContext(ctx, `VACUUM INTO ?`, file); err != nil {
-		return err
-	}
+func (s *shop) close() error {
+	s.stopUpkeep()
 
-	to, err := openShop(ctx, file)
-	if err != nil {
-		return err
-	}
-
-	s.mu.Lock()
-	s.open[name] = to
-	s.mu.Unlock()
-
-	return from.db.Close() // waiting handlers fail; their messages are redelivered, and use the new database
+	return s.db.Close()
 }
 
 func (s *shops) close() error {
 	var errs []error
 	for _, shop := range s.open {
-		errs = append(errs, shop.db.Close())
+		errs = append(errs, shop.close())
 	}
 
 	return errors.Join(errs...)

@@ -1,21 +1,36 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
 	"github.com/watermill-inbox/inbox"
 )
+
+// addCashier adds a handler whose messages are stored first, so that no transaction is open during its calls.
+func addCashier(router *message.Router, ib *inbox.Inbox, broker message.Subscriber, c *cashier) error {
+	stored, err := ib.Subscriber(consumer, broker,
+		inbox.WithConcurrency(concurrency),
+		inbox.WithLease(lease),                                 // after a crash, messages wait this long
+		inbox.WithBackoff(300*time.Millisecond, 3*time.Second), // much shorter than the default
+	)
+	if err != nil {
+		return err
+	}
+
+	handler := router.AddConsumerHandler(consumer, ordersTopic, stored, c.charge)
+	handler.AddMiddleware(inbox.RecordErrors) // so that a dead letter shows why its charge failed
+	router.AddPlugin(ib.Plugin)
+
+	return nil
+}
 
 type order struct {
 	Number int `json:"number"`
@@ -75,44 +90,4 @@ func whatNext(ctx context.Context, err error) error {
 	}
 
 	return err // retry with backoff, also after a timeout, when the card may have been charged
-}
-
-// statusError is an answer that tells of no success.
-type statusError struct {
-	status     int
-	text       string
-	retryAfter time.Duration
-}
-
-func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.status, e.text) }
-
-// call posts an order to the provider and returns the answer.
-func (c *cashier) call(ctx context.Context, path, key string, body []byte) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, c.provider+path, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-
-	if c.keys {
-		request.Header.Set(keyHeader, key)
-	}
-
-	response, err := c.client.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-
-	answer, err := io.ReadAll(response.Body)
-	if err != nil {
-		return nil, err
-	}
-
-	if response.StatusCode/100 != 2 {
-		seconds, _ := strconv.Atoi(response.Header.Get("Retry-After")) // 0 without the header
-
-		return nil, &statusError{response.StatusCode, string(answer), time.Duration(seconds) * time.Second}
-	}
-
-	return answer, nil
 }

@@ -1,1 +1,0 @@
-../../../example_service_test.go
