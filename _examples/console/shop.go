@@ -55,7 +55,8 @@ func openShop(ctx context.Context) (s *shop, err error) {
 }
 
 func (s *shop) start(ctx context.Context, broker *gochannel.GoChannel) (err error) {
-	s.inbox, err = inbox.New(s.db, inbox.SQLite, inbox.WithRetention(30*24*time.Hour), inbox.WithBatching(64))
+	s.inbox, err = inbox.New(s.db, inbox.SQLite, inbox.WithRetention(30*24*time.Hour), inbox.WithBatching(64),
+		inbox.WithLogger(watermill.NopLogger{})) // a logger would report each staged dead letter
 	if err != nil {
 		return err
 	}
