@@ -57,7 +57,10 @@ func publishTwice(ctx context.Context, cfg config, topic, run string, stdout io.
 			return 0, err
 		}
 
-		record, err := wmkafka.DefaultMarshaler{}.Marshal(topic, message.NewMessage(fmt.Sprintf("%s/%d", run, i), payload))
+		msg := message.NewMessage(fmt.Sprintf("%s/%d", run, i), payload)
+		msg.Metadata.Set("event_source", "meters") // the default is the topic, which differs in each run
+
+		record, err := wmkafka.DefaultMarshaler{}.Marshal(topic, msg)
 		if err != nil {
 			return 0, err
 		}
