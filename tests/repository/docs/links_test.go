@@ -21,7 +21,7 @@ import (
 func TestLinksWork(t *testing.T) {
 	t.Parallel()
 
-	for _, p := range readPages(t, "*.md", "docs/*.md", "docs/dev/*.md", ".github/*.md", "tests/README.md") {
+	for _, p := range readPages(t, "*.md", "docs/*.md", "docs/dev/*.md", ".github/*.md", "tests/README.md", "_examples/README.md") {
 		report(t, deadLinks(p))
 	}
 }
