@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/watermill-inbox/inbox v0.0.0-20261228072855-6cda417f6a0d
+	github.com/watermill-inbox/inbox v0.0.0-20261229055423-b20d5b99022d
 	modernc.org/sqlite v1.62.0
 )
 
