@@ -21,7 +21,8 @@ func newPanicError(prefix string, value any) error {
 
 // StackOf returns the stack trace of an error that describes a panic, or "".
 func StackOf(err error) string {
-	if p := (*panicError)(nil); errors.As(err, &p) {
+	var p *panicError
+	if errors.As(err, &p) {
 		return p.stack
 	}
 
@@ -75,7 +76,9 @@ func goroutineOrUnique(identifies bool) string {
 func traceID() string {
 	var trace [40]byte
 
-	id, _, _ := bytes.Cut(bytes.TrimPrefix(trace[:runtime.Stack(trace[:], false)], []byte("goroutine ")), []byte(" "))
+	length := runtime.Stack(trace[:], false)
+	header := bytes.TrimPrefix(trace[:length], []byte("goroutine "))
+	id, _, _ := bytes.Cut(header, []byte(" "))
 
 	return string(id)
 }
@@ -88,6 +91,7 @@ var IdentifiesGoroutines = sync.OnceValue(func() bool {
 	go func() { other <- traceID() }()
 
 	own := traceID()
+	otherID := <-other
 
-	return own != <-other && own == traceID()
+	return own != otherID && own == traceID()
 })

@@ -67,7 +67,9 @@ func (d *decoder) messages() []*message.Message {
 	var messages []*message.Message
 
 	for n := d.number(); n > 0 && !d.failed; n-- {
-		msg := message.NewMessage(d.text(), d.payload())
+		uuid := d.text()
+		payload := d.payload()
+		msg := message.NewMessage(uuid, payload)
 
 		for entries := d.number(); entries > 0 && !d.failed; entries-- {
 			key := d.text()
@@ -167,7 +169,8 @@ func AppendOutputs(b []byte, o Outputs) []byte {
 		flags = returnedFailed
 	}
 
-	b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, uint64(o.Stamp)), o.Program)
+	b = binary.BigEndian.AppendUint64(b, uint64(o.Stamp))
+	b = binary.BigEndian.AppendUint32(b, o.Program)
 	if o.Routed == nil {
 		return append(b, flags)
 	}
@@ -182,7 +185,10 @@ const (
 )
 
 func appendPublication(b []byte, p Publication) []byte {
-	return AppendMessages(identity.AppendPrefixed(identity.AppendPrefixed(b, p.Publisher), p.Topic), p.Messages...)
+	b = identity.AppendPrefixed(b, p.Publisher)
+	b = identity.AppendPrefixed(b, p.Topic)
+
+	return AppendMessages(b, p.Messages...)
 }
 
 func (d *decoder) publication() Publication {
@@ -194,7 +200,8 @@ func appendOutputMessages(b []byte, o Outputs) []byte {
 		return AppendMessages(b, o.Returned...)
 	}
 
-	b = append(append(b, keptMarker...), keptVersion)
+	b = append(b, keptMarker...)
+	b = append(b, keptVersion)
 	b = AppendMessages(b, o.Returned...)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(o.Kept)))
 
@@ -233,11 +240,14 @@ func DecodeOutputs(b []byte) (o Outputs, err error) {
 
 	const programAt, flagsAt = 8, 12
 
-	if end := d.take(flagsAt + 1); end != nil && binary.BigEndian.Uint64(end) != 0 {
-		o.Stamp, o.Program = int64(binary.BigEndian.Uint64(end)), binary.BigEndian.Uint32(end[programAt:])
+	end := d.take(flagsAt + 1)
+	if end != nil && binary.BigEndian.Uint64(end) != 0 {
+		o.Stamp = int64(binary.BigEndian.Uint64(end))
+		o.Program = binary.BigEndian.Uint32(end[programAt:])
 		o.ReturnedFailed = end[flagsAt]&returnedFailed != 0
 
-		if routed := d.publication(); end[flagsAt]&hasRouted != 0 && !d.failed {
+		routed := d.publication()
+		if end[flagsAt]&hasRouted != 0 && !d.failed {
 			o.Routed = &routed
 		}
 	}

@@ -110,7 +110,8 @@ func DecodeStored(b []byte) (Stored, error) {
 	s.Message = messages[0]
 
 	ahead := d
-	if data, ok := bytes.CutPrefix(ahead.take(ahead.number()), []byte(brokerDataMarker)); ok {
+	firstRecord := ahead.take(ahead.number())
+	if data, ok := bytes.CutPrefix(firstRecord, []byte(brokerDataMarker)); ok {
 		s.BrokerData = bytes.Clone(data)
 		d = ahead
 	}
@@ -170,8 +171,10 @@ func AppendRecords(b []byte, records ...Record) []byte {
 // handled.
 func (d *decoder) records() (records []Record) {
 	for len(d.rest) > 0 {
+		encoded := d.take(d.number())
+
 		var r Record
-		if json.Unmarshal(d.take(d.number()), &r) == nil {
+		if err := json.Unmarshal(encoded, &r); err == nil {
 			records = append(records, r)
 		}
 	}
@@ -184,7 +187,8 @@ func (d *decoder) records() (records []Record) {
 func Trim(history []Record) []Record {
 	for len(history) > MaxRecords {
 		older := history[1 : len(history)-MaxRecords/2]
-		i := 1 + max(0, slices.IndexFunc(older, func(r Record) bool { return r.Kind == Failed || r.Kind == Postponed }))
+		firstOrdinary := slices.IndexFunc(older, func(r Record) bool { return r.Kind == Failed || r.Kind == Postponed })
+		i := 1 + max(0, firstOrdinary)
 		history = slices.Delete(history, i, i+1)
 	}
 

@@ -52,13 +52,17 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 	if isOwn && origin.Source.HasMessage(c.Message) {
 		setup.Event = origin.Event
 		origin.Source.CheckIdentity(c.Message)
-	} else if setup.Event, err = a.Identify(c.Message); err != nil {
-		return nil, err
+	} else {
+		setup.Event, err = a.Identify(c.Message)
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	if running := RunningCall(position, a.DB); running != nil && running.Attempt.Event.Key == setup.Event.Key {
 		// A second claim would wait for ever.
-		return nil, fmt.Errorf("inbox: %w: a copy of event %s is being handled inside its own handler", store.ErrInFlight, setup.Event)
+		return nil, fmt.Errorf("inbox: %w: a copy of event %s is being handled inside its own handler",
+			store.ErrInFlight, setup.Event)
 	}
 
 	around, isInside := position.Dispatched()
@@ -69,7 +73,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 
 	var claim attempt.Claim
 
-	switch sameEvent := origin != nil && origin.Event.Key == setup.Event.Key; {
+	sameEvent := origin != nil && origin.Event.Key == setup.Event.Key
+	switch {
 	case sameEvent && isOwn: // also if an outer middleware has replaced the message
 		return origin, nil
 	case sameEvent:
@@ -77,7 +82,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 			claim.ForeignLease = &foreign.Token
 		}
 	case isInside && isOwn && !c.Nested: // a part keeps the order of the whole message
-		setup.Whole, claim.UnlessHeld = around, around.State().Claim.UnlessHeld
+		setup.Whole = around
+		claim.UnlessHeld = around.State().Claim.UnlessHeld
 	}
 
 	return attempt.New(setup, attempt.State{Claim: claim}), nil

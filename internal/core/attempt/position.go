@@ -207,7 +207,8 @@ func (k keptValues) Value(key any) any {
 
 	// Package context finds the cause of a cancellation as a value, which WithoutCancel hides.
 	_, isContext := value.(context.Context)
-	if (isContext && context.WithoutCancel(k.values).Value(key) == nil) || (value == nil && !k.derived) {
+	isCancellation := isContext && context.WithoutCancel(k.values).Value(key) == nil
+	if isCancellation || (value == nil && !k.derived) {
 		return k.Context.Value(key)
 	}
 
@@ -217,8 +218,9 @@ func (k keptValues) Value(key any) any {
 // ErrOuterWrite is returned for a handler that runs in two inboxes and writes to the transaction of the outer inbox.
 // The inner transaction commits first. If the outer transaction then failed, the next attempt would skip the handler as
 // a duplicate.
-var ErrOuterWrite = errors.New("the handler wrote to the transaction of another inbox around it, where a failure would lose the write: " +
-	"use one inbox per handler; for retries with Pick, use Inbox.Subscriber instead of AddHandler")
+var ErrOuterWrite = errors.New("the handler wrote to the transaction of another inbox around it, " +
+	"where a failure would lose the write: use one inbox per handler; for retries with Pick, " +
+	"use Inbox.Subscriber instead of AddHandler")
 
 // Nesting is a call of a handler inside the transactions that other attempts have open for the same message.
 type Nesting struct {

@@ -123,7 +123,8 @@ func (c Claim) Number() int { return c.Retries + 1 }
 
 // The reasons why a transaction cannot be opened.
 var (
-	ErrSecondInTx = errors.New("a second InTx cannot write, because the first completes the event: use one InTx, or Inbox.Middleware")
+	ErrSecondInTx = errors.New("a second InTx cannot write, because the first completes the event: use one InTx, " +
+		"or Inbox.Middleware")
 	ErrNotHandler = errors.New("InTx was called outside the handler, and would complete the event without it: " +
 		"move the call into the handler, or write through Inbox.DB with inbox.WithoutTx")
 	ErrPreempted = errors.New("an InTx outside Inbox.Middleware has completed the event before its handler ran: " +
@@ -202,7 +203,9 @@ func (a *Attempt) End(r *Result) (claim Claim, err error) {
 		cmp.Or(a.Whole, a).noteHeldKey()
 	}
 
-	err = a.updateIf("End", func(s *State) bool { return s.Open != Nobody }, func(s *State) {
+	legal := func(s *State) bool { return s.Open != Nobody }
+
+	err = a.updateIf("End", legal, func(s *State) {
 		a.member = nil
 		claim = s.Claim
 		s.close(r)
@@ -246,12 +249,16 @@ func (s *State) close(r *Result) {
 
 // BeginDeletion precedes the commit of a transaction that deletes the stored message.
 func (a *Attempt) BeginDeletion() error {
-	return a.updateIf("BeginDeletion", func(s *State) bool { return s.Open != Nobody && s.Claim.IsLeased() }, func(s *State) { s.Stage = Deleted })
+	legal := func(s *State) bool { return s.Open != Nobody && s.Claim.IsLeased() }
+
+	return a.updateIf("BeginDeletion", legal, func(s *State) { s.Stage = Deleted })
 }
 
 // UndoDeletion follows BeginDeletion if the transaction has failed.
 func (a *Attempt) UndoDeletion() error {
-	return a.updateIf("UndoDeletion", func(s *State) bool { return s.Stage == Deleted }, func(s *State) { s.Stage = Handling })
+	legal := func(s *State) bool { return s.Stage == Deleted }
+
+	return a.updateIf("UndoDeletion", legal, func(s *State) { s.Stage = Handling })
 }
 
 // NoteFailedCall records the error that a call of the handler has returned.
@@ -313,13 +320,17 @@ func (a *Attempt) NotePublishing(err error) {
 
 // DropOutputs finishes a processed event whose handler can no longer publish its outputs.
 func (a *Attempt) DropOutputs() error {
-	return a.updateIf("DropOutputs", func(s *State) bool { return s.Claim.Unpublished && s.Stage != Settled }, func(s *State) { s.Stage = Processed })
+	legal := func(s *State) bool { return s.Claim.Unpublished && s.Stage != Settled }
+
+	return a.updateIf("DropOutputs", legal, func(s *State) { s.Stage = Processed })
 }
 
 // NoteStored records the result of storing a message that came straight from the broker. The claim is leased, or still
 // unstored if the event was on record.
 func (a *Attempt) NoteStored(claim Claim, collides bool) error {
-	return a.updateIf("NoteStored", func(s *State) bool { return s.Claim.Kind == Unstored }, func(s *State) {
+	legal := func(s *State) bool { return s.Claim.Kind == Unstored }
+
+	return a.updateIf("NoteStored", legal, func(s *State) {
 		s.Claim = claim
 		s.Collides = collides
 	})
@@ -327,5 +338,7 @@ func (a *Attempt) NoteStored(claim Claim, collides bool) error {
 
 // LoseLease records that another worker may have the message. An event that is complete cannot be lost.
 func (a *Attempt) LoseLease() error {
-	return a.updateIf("LoseLease", func(s *State) bool { return s.Stage.IsActive() && s.Claim.IsLeased() }, func(s *State) { s.Stage = Lost })
+	legal := func(s *State) bool { return s.Stage.IsActive() && s.Claim.IsLeased() }
+
+	return a.updateIf("LoseLease", legal, func(s *State) { s.Stage = Lost })
 }

@@ -72,6 +72,7 @@ func (w *Watchdog) ResumeWith(left time.Duration) {
 
 	w.pauses--
 	if w.pauses == 0 {
-		w.resumed, w.timer = time.Now(), time.AfterFunc(w.left, w.expire)
+		w.resumed = time.Now()
+		w.timer = time.AfterFunc(w.left, w.expire)
 	}
 }

@@ -84,7 +84,8 @@ func (b *Batches) Run(c *process.Call) (result attempt.Result) {
 	}
 
 	if c.Watchdog != nil {
-		defer context.AfterFunc(c.Watchdog.Context(), func() { b.abandon(c) })()
+		stop := context.AfterFunc(c.Watchdog.Context(), func() { b.abandon(c) })
+		defer stop()
 	}
 
 	used := b.meterAlone(c)
@@ -167,13 +168,15 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 
 	b.mu.Lock()
 
-	_, w.alone = b.suspects[c.Event.Key]
-	w.repeated = w.alone
-	w.alone = w.alone || c.AvoidsBatches()
+	_, isSuspect := b.suspects[c.Event.Key]
+	w.repeated = isSuspect
+	w.alone = isSuspect || c.AvoidsBatches()
 	b.waiting = append(b.waiting, w)
 	b.mu.Unlock()
 
-	if !c.MayHaveOutputs && !c.HasPublished() && !b.collects.Load() { // otherwise the next message could publish or write first
+	// Publishing and the function of inbox.Batch come after the handler, so the next message could get ahead of them.
+	nextCouldOvertake := c.MayHaveOutputs || c.HasPublished() || b.collects.Load()
+	if !nextCouldOvertake {
 		c.Ticket.DispatchNext()
 	}
 
@@ -201,13 +204,15 @@ func (b *Batches) join(c *process.Call) (turn, error) {
 			b.fillSlots()
 		case <-ended:
 			ended = nil
+			withdrawn := b.withdraw(w)
 
 			switch {
-			case !b.withdraw(w):
+			case !withdrawn: // the waiter has left the queue, so its turn is coming
 			case c.Ticket.MustWait(), c.Ticket.PredecessorFailed(): // its predecessors have used up its time
 				return turn{}, nil
 			default:
-				return turn{}, fmt.Errorf("inbox: waiting for a transaction for event %s: %w", c.Event.Event, context.Cause(c.Context))
+				return turn{}, fmt.Errorf("inbox: waiting for a transaction for event %s: %w",
+					c.Event.Event, context.Cause(c.Context))
 			}
 		}
 	}
@@ -267,8 +272,13 @@ func (b *Batches) fillSlotsLocked() {
 // successors of a large batch arrive gradually, and the first few would occupy its slot.
 func (b *Batches) awaitsMore(slots, size int) bool {
 	busy := b.slotsInUse >= max(2, slots/2)
+	if !busy || b.waiting[0].alone {
+		return false
+	}
 
-	return busy && !b.waiting[0].alone && len(b.waiting) < min(size, len(b.running)/b.slotsInUse)*3/4-1
+	usualSize := min(size, len(b.running)/b.slotsInUse)
+
+	return len(b.waiting) < usualSize*3/4-1
 }
 
 // take removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
@@ -297,7 +307,8 @@ func (b *Batches) take(size int) (waiters []*waiter) {
 		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call): // of another consumer
 			rest = append(rest, w)
 		default:
-			b.running[w.call.Event.Key], batch[ticket.Outcome()] = w, !w.call.HasPublished()
+			b.running[w.call.Event.Key] = w
+			batch[ticket.Outcome()] = !w.call.HasPublished()
 			waiters = append(waiters, w)
 			last = w.alone || len(waiters) == size
 		}
@@ -327,7 +338,8 @@ func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (member *proce
 
 		return err
 	}, func(_ call.Ending, err error) {
-		b.finish(c, s, *used, err, err == nil && member.Outcome == attempt.Ignored)
+		ignored := err == nil && member.Outcome == attempt.Ignored
+		b.finish(c, s, *used, err, ignored)
 	})
 
 	return member, err
@@ -348,7 +360,8 @@ func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignore
 	}
 
 	o := observation{size: 1, finished: 1, inFlight: b.inFlight()}
-	if w := b.forgetRunning(c); w != nil {
+	w := b.forgetRunning(c)
+	if w != nil {
 		o.usage = used
 		o.repeated = w.repeated
 	}
@@ -384,7 +397,8 @@ func (b *Batches) abandon(c *process.Call) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if w := b.forgetRunning(c); w != nil && !w.slot.freed {
+	w := b.forgetRunning(c)
+	if w != nil && !w.slot.freed {
 		w.slot.timer.Reset(0)
 	}
 

@@ -55,7 +55,10 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 		handlers++
 	}
 
-	return max(1, c.limit/handlers, c.limit-(c.inUse-held)), spare
+	equalShare := c.limit / handlers
+	leftByOthers := c.limit - (c.inUse - held)
+
+	return max(1, equalShare, leftByOthers), spare
 }
 
 // acquire records that a handler takes a connection in addition to held.

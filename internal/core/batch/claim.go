@@ -166,7 +166,8 @@ func (r *batch) unclaim() error {
 	defer cancel()
 
 	db := r.batches.p.DB
-	if err := db.Write(ctx, func(tx *store.Tx) error { return db.Ledger.Unclaim(ctx, tx, r.Store.Stamp, keys) }); err != nil {
+	err := db.Write(ctx, func(tx *store.Tx) error { return db.Ledger.Unclaim(ctx, tx, r.Store.Stamp, keys) })
+	if err != nil {
 		return fmt.Errorf("undoing claims: %w", err)
 	}
 

@@ -78,8 +78,13 @@ func (r *batch) callBatchFunc(ctx context.Context, c *collection) error {
 	r.Session.BeginCall(c.members[0], false)
 
 	run := func() error {
-		return identity.Usable((*c.fn)(process.Values{Context: ctx, Of: c.messages[0].Context()}, c.members[0].SQL(), c.messages))
+		fnCtx := process.Values{Context: ctx, Of: c.messages[0].Context()}
+		err := (*c.fn)(fnCtx, c.members[0].SQL(), c.messages)
+
+		return identity.Usable(err)
 	}
 
-	return call.Observe(func() error { return call.Recover(run) }, func(_ call.Ending, err error) { r.NoteHandlerStep(start, err) })
+	ended := func(_ call.Ending, err error) { r.NoteHandlerStep(start, err) }
+
+	return call.Observe(func() error { return call.Recover(run) }, ended)
 }

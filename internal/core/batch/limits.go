@@ -79,8 +79,13 @@ func (b *Batches) meterAlone(c *process.Call) *usage {
 
 // isOversized reports whether another handler would take the batch beyond its limits.
 func (r *batch) isOversized() bool {
-	return (r.batches.limiter != nil && r.Session.SavepointCount()+r.usage.subtransactions > maxSubtransactions) ||
-		(r.usage.inHandlers > maxHold && 2*r.usage.calls < len(r.Members)-1)
+	if r.batches.limiter != nil && r.Session.SavepointCount()+r.usage.subtransactions > maxSubtransactions {
+		return true
+	}
+
+	mostHaveYetToRun := 2*r.usage.calls < len(r.Members)-1
+
+	return r.usage.inHandlers > maxHold && mostHaveYetToRun
 }
 
 // Batches lock rows in arbitrary order, and PostgreSQL looks for a deadlock only after a second, so batches get a lock

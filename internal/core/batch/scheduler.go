@@ -156,7 +156,9 @@ func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
 	case s.active == narrow && s.allowsLargeBatches():
 		return min(narrowSlots, connections), s.sizer.size(max(s.sizer.narrowTime, s.sizer.fastestCall))
 	default:
-		return connections, max(1, min(size, (inFlight+connections-1)/connections))
+		perConnection := (inFlight + connections - 1) / connections
+
+		return connections, max(1, min(size, perConnection))
 	}
 }
 
@@ -198,9 +200,10 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 
 	elapsed := s.busyTime - s.periodStart
 	ended := s.period.transactions
+	hasSettled := s.runningUnder[s.active] == s.running && ended > s.running
 
 	switch {
-	case s.settling && ((s.runningUnder[s.active] == s.running && ended > s.running) || elapsed > maxSettling):
+	case s.settling && (hasSettled || elapsed > maxSettling):
 		s.settling = false
 	case !s.settling && elapsed >= periodDuration && ended >= periodTransactions && ended%s.round == 0:
 		s.period.seconds = elapsed.Seconds()
@@ -252,7 +255,8 @@ func (s *scheduler) adopt(winner strategy) {
 }
 
 func (s *scheduler) activate(next strategy) {
-	s.active, s.settling = next, next != s.active
+	s.settling = next != s.active
+	s.active = next
 }
 
 // isPromising reports whether a strategy could be the best for the load of the last period.
@@ -285,7 +289,8 @@ func (s *scheduler) startDueTrial() {
 	}
 
 	for _, candidate := range [...]strategy{wide, single, narrow} {
-		if candidate != s.incumbent && s.isPromising(candidate) && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
+		isChallenger := candidate != s.incumbent && s.isPromising(candidate)
+		if isChallenger && s.records[candidate].isDue(s.busyTime, s.period.rate()) {
 			s.records[s.incumbent].rate = s.period.rate()
 			s.trialStart = s.busyTime
 			s.challenger = candidate

@@ -201,7 +201,8 @@ func (o *observer) onRetry(step func(level int) error) bool {
 	if o.aborted == nil {
 		// A Retry has two frames during an attempt, and one frame while it waits.
 		if err := step((s.retryFrames + 1) / 2); err != nil {
-			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w", o.member.Call.Event.Event, err)
+			o.aborted = fmt.Errorf("inbox: Retry cannot repeat the handler inside the transaction of event %s: %w",
+				o.member.Call.Event.Event, err)
 		}
 	}
 

@@ -146,7 +146,7 @@ func readStack() (s stack) {
 			s.parts |= poisoning
 		}
 
-		s.parts = s.parts | part
+		s.parts |= part
 		callee = part
 	}
 

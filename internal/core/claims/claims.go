@@ -58,15 +58,18 @@ func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, 
 	}
 
 	for range process.ClaimTries {
-		if fresh, err := ledger.ClaimLeased(ctx, m.StoreTx(), tokens); err != nil || fresh[event.Key] {
+		fresh, err := ledger.ClaimLeased(ctx, m.StoreTx(), tokens)
+		if err != nil || fresh[event.Key] {
 			return attempt.Claimed, err
 		}
 
-		if owned, err := ledger.Owned(ctx, m.StoreTx(), tokens); err != nil || !owned[event.Key] {
+		owned, err := ledger.Owned(ctx, m.StoreTx(), tokens)
+		if err != nil || !owned[event.Key] {
 			return attempt.Unclaimed, errors.Join(err, store.ErrLeaseLost)
 		}
 
-		switch outcome, err := m.LookUp(ctx, event.Key); {
+		outcome, err := m.LookUp(ctx, event.Key)
+		switch {
 		case err != nil || outcome == attempt.Duplicate:
 			return outcome, err
 		case outcome == attempt.Stored:
@@ -74,7 +77,8 @@ func (l Leased) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, 
 		}
 
 		// The record was purged while the message was stored, so the event is new.
-		if inserted, err := m.InsertRecord(ctx, event); err != nil || inserted {
+		inserted, err := m.InsertRecord(ctx, event)
+		if err != nil || inserted {
 			return attempt.Claimed, err
 		}
 	}
@@ -89,7 +93,7 @@ func (l Leased) IsFinishedBy(m *process.Member) bool { return !l.Ordered && !m.P
 // ack.
 func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 	first := finished[0]
-	t := finished[0].Transaction()
+	t := first.Transaction()
 
 	keys := make([]identity.Key, len(finished))
 	for i, m := range finished {

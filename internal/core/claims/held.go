@@ -28,12 +28,14 @@ func (u *UnlessHeld) Prepare(ctx context.Context) (err error) {
 // Claim implements [process.Claimer].
 func (u *UnlessHeld) Claim(ctx context.Context, m *process.Member) (attempt.Outcome, error) {
 	if event, ok := u.holds.Claimable(m.Call.Event, u.Key); ok {
-		if inserted, err := m.InsertRecord(ctx, event); err != nil || inserted {
+		inserted, err := m.InsertRecord(ctx, event)
+		if err != nil || inserted {
 			return attempt.Claimed, err
 		}
 	}
 
-	if outcome, err := m.LookUp(ctx, m.Call.Event.Key); err != nil || outcome == attempt.Duplicate {
+	outcome, err := m.LookUp(ctx, m.Call.Event.Key)
+	if err != nil || outcome == attempt.Duplicate {
 		return outcome, err
 	}
 

@@ -23,7 +23,8 @@ type Claimer interface {
 const ClaimTries = 3
 
 // ErrUnreadable is returned when the tries are used up.
-var ErrUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the table, or has its shard key changed?")
+var ErrUnreadable = errors.New("its row exists but cannot be read: is there a row-level security policy on the " +
+	"table, or has its shard key changed?")
 
 // ErrClaimAgain is a [Claimer]'s request to roll back and to claim in a new transaction. It is no failure, and is not
 // reported. The claimer must first replace the call's Claimer by a claimer that gets further.
@@ -51,7 +52,8 @@ func (m *Member) LookUp(ctx context.Context, key identity.Key) (outcome attempt.
 // ClaimOrphan claims an unprocessed event whose stored message is gone, because no worker would handle it. It returns
 // Stored if the message exists.
 func (m *Member) ClaimOrphan(ctx context.Context, key identity.Key) (attempt.Outcome, error) {
-	if claimed, err := m.DB().Ledger.ClaimOrphan(ctx, m.StoreTx(), key); err != nil || !claimed {
+	claimed, err := m.DB().Ledger.ClaimOrphan(ctx, m.StoreTx(), key)
+	if err != nil || !claimed {
 		return attempt.Stored, err
 	}
 

@@ -73,9 +73,12 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 		// Later events get a limit that fits this event, because a transaction that waits for a goroutine uses up the
 		// whole limit.
 		longest := p.DB.Timing.LongTurn
-		if c.consumer.turn.Swap(int64(min(longest/10+2*time.Since(t.began), longest))) == 0 {
-			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, and now runs "+
-				"these transactions one after another", c.Event.LogFields())
+		limit := min(longest/10+2*time.Since(t.began), longest)
+
+		previous := c.consumer.turn.Swap(int64(limit))
+		if previous == 0 {
+			p.DB.Settings.Logger.Info("Inbox repeats a handler whose goroutines have overlapping transactions, "+
+				"and now runs these transactions one after another", c.Event.LogFields())
 		}
 
 		return true
@@ -96,7 +99,9 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 		p.Advice.WarnAt(advice.Polling, c.Event.Event, nil)
 	}
 
-	s.isolation, s.patience, s.polled = needed, t.Session.Patience(), t.isolation == sql.LevelSerializable
+	s.isolation = needed
+	s.patience = t.Session.Patience()
+	s.polled = t.isolation == sql.LevelSerializable
 	p.learnIsolation(c, needed)
 
 	return true
@@ -105,9 +110,14 @@ func (p *Processor) adapt(c *Call, t *Transaction) bool {
 // learnGuards follows a successful transaction. Guards cost two round trips for each statement, so a consumer keeps
 // them only if they have helped.
 func (p *Processor) learnGuards(c *Call) {
-	if c.settings.guarded && !c.consumer.guarded.Swap(true) {
-		p.DB.Settings.Logger.Info("Inbox now sets a savepoint for each statement of a handler that continues after failed statements; "+
-			"avoiding the failure, for example with ON CONFLICT, is faster", c.Event.LogFields())
+	if !c.settings.guarded {
+		return
+	}
+
+	wasGuarded := c.consumer.guarded.Swap(true)
+	if !wasGuarded {
+		p.DB.Settings.Logger.Info("Inbox now sets a savepoint for each statement of a handler that continues after "+
+			"failed statements; avoiding the failure, for example with ON CONFLICT, is faster", c.Event.LogFields())
 	}
 }
 

@@ -87,8 +87,9 @@ func (t *Transaction) rollBack(m *Member, demand session.Demand) {
 		t.p.DB.AdmitFewerHandlers()
 	}
 
-	reason := fmt.Errorf("inbox: the transaction was rolled back after %s, because the handler did not use it while others "+
-		"waited for %s; the handler may be in a deadlock with them, through a mutex or a statement outside its transaction",
+	reason := fmt.Errorf("inbox: the transaction was rolled back after %s, "+
+		"because the handler did not use it while others waited for %s; the handler may be in a deadlock with them, "+
+		"through a mutex or a statement outside its transaction",
 		time.Since(t.began).Round(time.Second), wanted)
 
 	now := time.Now()
@@ -106,7 +107,8 @@ func (t *Transaction) judgeRollback() {
 	}
 
 	c := t.running.Load().Call
-	t.deadlocked = time.Since(*store.StateOf[lastRollback](t.p.DB).at.Load()) < t.p.DB.Timing.Resume
+	rolledBackAt := store.StateOf[lastRollback](t.p.DB).at.Load()
+	t.deadlocked = time.Since(*rolledBackAt) < t.p.DB.Timing.Resume
 
 	if t.deadlocked { // handlers that share a mutex would also deadlock with each other
 		c.consumer.hasDeadlocked.Store(true)

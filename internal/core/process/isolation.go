@@ -17,7 +17,8 @@ import (
 // snapshot of the first. It asks for the server's level once per consumer.
 func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	keeper, ok := t.p.DB.Engine.(session.SnapshotKeeper)
-	if len(t.Members) == 1 || !ok || (t.options != nil && t.options.Isolation != sql.LevelDefault) {
+	hasLevel := t.options != nil && t.options.Isolation != sql.LevelDefault
+	if len(t.Members) == 1 || !ok || hasLevel {
 		return nil
 	}
 
@@ -41,10 +42,12 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 		return nil
 	}
 
+	reads := func(m *Member) bool { return m.Call.consumer.reads.Load() }
+	needsGapLocks := func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }
+
 	// Without reads, SERIALIZABLE adds no locks, and admits every statement without a repetition.
 	t.isolation = sql.LevelSerializable
-	if slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Call.consumer.reads.Load() }) &&
-		!slices.ContainsFunc(t.Members, func(m *Member) bool { return m.Call.consumer.needsGapLocks.Load() }) {
+	if slices.ContainsFunc(t.Members, reads) && !slices.ContainsFunc(t.Members, needsGapLocks) {
 		t.isolation = sql.LevelReadCommitted
 	}
 
@@ -77,13 +80,19 @@ func (t *Transaction) learnForBatches() {
 	case !t.Store.Batch:
 	case t.isolation == sql.LevelDefault && t.Session.NeededIsolation() != sql.LevelDefault,
 		t.isolation != sql.LevelDefault && hasRead && c.consumer.needsGapLocks.Load():
-		if !c.consumer.avoidsBatches.Swap(true) {
-			logger.Info("Inbox now runs a handler without batches, in which its reads would be outdated or take locks; "+
+		wasKnown := c.consumer.avoidsBatches.Swap(true)
+		if !wasKnown {
+			logger.Info("Inbox now runs a handler without batches, "+
+				"in which its reads would be outdated or take locks; "+
 				"WithConsumerTxOptions with READ COMMITTED or SERIALIZABLE keeps the batches", c.Event.LogFields())
 		}
-	case t.isolation == sql.LevelSerializable && t.Session.IsExposed() && !c.consumer.hasUnseenBatches.Swap(true):
-		logger.Info("Inbox runs a handler's batches at SERIALIZABLE, because it cannot see the statements on a sql.Tx; "+
-			"any reads block other requests' writes, unless WithConsumerTxOptions sets another level", c.Event.LogFields())
+	case t.isolation == sql.LevelSerializable && t.Session.IsExposed():
+		wasKnown := c.consumer.hasUnseenBatches.Swap(true)
+		if !wasKnown {
+			logger.Info("Inbox runs a handler's batches at SERIALIZABLE, "+
+				"because it cannot see the statements on a sql.Tx; any reads block other requests' writes, "+
+				"unless WithConsumerTxOptions sets another level", c.Event.LogFields())
+		}
 	}
 }
 
@@ -98,20 +107,28 @@ func (c *Call) AvoidsBatches() bool {
 // learnIsolation raises the level at which a consumer's next events begin. The session judges each of them again,
 // because a handler may take another path.
 func (p *Processor) learnIsolation(c *Call, level sql.IsolationLevel) {
-	if before := c.consumer.isolation.Load(); (before != nil && level <= *before) || !c.consumer.isolation.CompareAndSwap(before, &level) {
+	before := c.consumer.isolation.Load()
+	if before != nil && level <= *before {
 		return
 	}
 
-	p.DB.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, because it could read from an outdated "+
-		"snapshot; WithConsumerTxOptions sets a level from the start", c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()}))
+	raised := c.consumer.isolation.CompareAndSwap(before, &level)
+	if !raised {
+		return
+	}
+
+	fields := c.Event.LogFields().Add(watermill.LogFields{"isolation": level.String()})
+	p.DB.Settings.Logger.Info("Inbox repeats a handler and now runs it at this isolation level, "+
+		"because it could read from an outdated snapshot; WithConsumerTxOptions sets a level from the start", fields)
 }
 
 // NoteSerializable implements [session.Handler].
 func (m *Member) NoteSerializable() {
 	site := bypass.CallSite()
+	cause := errors.New("the statement at " + site + " needs this level")
+	fields := m.Call.Event.LogFields().Add(watermill.LogFields{"call_site": site})
 
-	m.transaction.p.Advice.WarnIn(m.Call.Event.Consumer, advice.Serializable, errors.New("the statement at "+site+" needs this level"),
-		m.Call.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
+	m.transaction.p.Advice.WarnIn(m.Call.Event.Consumer, advice.Serializable, cause, fields)
 }
 
 // NoteUnfitIsolation implements [session.Handler].

@@ -58,7 +58,8 @@ func pingInterval(idleLimit time.Duration) time.Duration {
 func (t *Transaction) ping() {
 	limit := t.p.DB.Settings.Idle
 	warning := advice.SlowHandler
-	if prevented := t.Session.KeepAlive(limit); prevented || t.missedPing {
+	prevented := t.Session.KeepAlive(limit)
+	if prevented || t.missedPing {
 		warning = advice.UnpingedHandler
 		t.missedPing = true
 	}
@@ -66,8 +67,9 @@ func (t *Transaction) ping() {
 	if m := t.running.Load(); m != nil && time.Since(t.began) >= limit { // otherwise the claim waits for a duplicate
 		cause := fmt.Errorf("the transaction has been open for %s", limit)
 		if t.p.DB.IsPoolFull() {
-			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; if this handler waits for "+
-				"another handler, raise SetMaxOpenConns or run fewer handlers at a time", t.Store.PoolSize(), cause)
+			cause = fmt.Errorf("the pool of %d has no connection for further handlers, and %w; "+
+				"if this handler waits for another handler, "+
+				"raise SetMaxOpenConns or run fewer handlers at a time", t.Store.PoolSize(), cause)
 		}
 
 		t.p.Advice.WarnAt(warning, m.Call.Event.Event, cause)
@@ -86,15 +88,22 @@ func (t *Transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.
 // learnIdleLimit follows the end of a transaction. If the server has ended it for being idle, the consumer's next
 // transactions lift the limit.
 func (t *Transaction) learnIdleLimit() {
-	if c := t.first.Call; t.hitIdleLimit() && !c.consumer.outlastsIdleLimit.Swap(true) {
-		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, and now runs "+
-			"the handler without the server's idle limit", c.Event.LogFields())
+	if !t.hitIdleLimit() {
+		return
+	}
+
+	c := t.first.Call
+
+	wasKnown := c.consumer.outlastsIdleLimit.Swap(true)
+	if !wasKnown {
+		t.p.DB.Settings.Logger.Info("Inbox lost the transaction of a slow handler that it could not ping, "+
+			"and now runs the handler without the server's idle limit", c.Event.LogFields())
 	}
 }
 
 // LogFields describes the event whose handler was called last.
 func (t *Transaction) LogFields() watermill.LogFields {
-	return cmp.Or(t.running.Load(), &t.first).Call.Event.LogFields()
+	return cmp.Or(t.running.Load(), t.first).Call.Event.LogFields()
 }
 
 // isNested reports whether the call is made inside a running handler, which holds a connection.

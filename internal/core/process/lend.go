@@ -77,7 +77,8 @@ func (m *Member) lend(ctx context.Context) loan {
 	l.ctx = c.CallContext(m.interruptible(parent), m, msg)
 
 	msg.SetContext(l.ctx)
-	msg.Metadata, msg.Payload = maps.Clone(l.metadata), bytes.Clone(l.payload)
+	msg.Metadata = maps.Clone(l.metadata)
+	msg.Payload = bytes.Clone(l.payload)
 
 	return l
 }

@@ -35,8 +35,8 @@ type Member struct {
 	ran          bool
 
 	transaction *Transaction
-	scope       session.Scope // set when the transaction begins
-	guarded     bool          // see settings
+	scope       *session.Scope // set when the transaction begins
+	guarded     bool           // see settings
 	steps       *stopwatch
 	succeeded   atomic.Bool // the handler has returned no error, so outputs.Returned is final
 
@@ -62,10 +62,14 @@ func (m *Member) RunHandler(ctx context.Context) (err error) {
 	t := m.transaction
 	c := m.Call
 
-	m.ran, m.steps = true, t.p.Timed.stopwatch(c)
+	m.ran = true
+	m.steps = t.p.Timed.stopwatch(c)
 	t.unfinished = m
 	t.running.Store(m)
-	t.Session.BeginCall(m, t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0) // any failure repeats a batch, so it may omit savepoints
+
+	// After any failure, the events of a batch run again, so a batch can do without savepoints.
+	mayOmitSavepoints := t.Store.Batch && c.consumer.cautiousCallsLeft.Load() <= 0
+	t.Session.BeginCall(m, mayOmitSavepoints)
 
 	m.Grant()
 	c.Bind(c.Context, m)
@@ -187,7 +191,7 @@ func (m *Member) Raw(fn func(driverConn any) error) error {
 }
 
 // Scope returns the handler's serialised access to the transaction.
-func (m *Member) Scope() *session.Scope { return &m.scope }
+func (m *Member) Scope() *session.Scope { return m.scope }
 
 // DB returns the database of the inbox.
 func (m *Member) DB() *store.DB { return m.transaction.p.DB }
@@ -308,7 +312,8 @@ func (m *Member) InSavepoint(fn func(*sql.Tx) error) (err error) {
 		m.afterCommit = m.afterCommit[:min(registered, len(m.afterCommit))]
 		m.mu.Unlock()
 
-		if undoErr := savepoint.Rollback(); undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
+		undoErr := savepoint.Rollback()
+		if undoErr != nil && !errors.Is(undoErr, sql.ErrTxDone) {
 			err = errors.Join(err, undoErr)
 		}
 	}()

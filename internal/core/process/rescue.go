@@ -64,7 +64,11 @@ func (t *Transaction) RescueOutputs() {
 // statement was unusual enough to engage the guard. Only the stamp tells such a commit from another transaction's
 // commit.
 func (t *Transaction) mayHideCommit(ctx context.Context) bool {
-	return t.Store.Stamp != "" && (ctx.Err() != nil || (t.Store.Guard != nil && t.Store.Guard.IsEngaged()))
+	if t.Store.Stamp == "" {
+		return false
+	}
+
+	return ctx.Err() != nil || (t.Store.Guard != nil && t.Store.Guard.IsEngaged())
 }
 
 // finalOutputs returns the handler's messages, or no messages unless the handler has succeeded.

@@ -129,9 +129,12 @@ func (t *throttle) release(p permit, conflict bool) (persistent bool) {
 	case t.isSerial(): // conflicts come from transactions that began earlier, and their absence proves nothing
 	case !conflict:
 		t.repayLocked()
-	case t.debt.Add(conflictDebt) > maxDebt:
-		t.beginPhase()
-		persistent = t.phase.Load() >= persistentPhase
+	default:
+		debt := t.debt.Add(conflictDebt)
+		if debt > maxDebt {
+			t.beginPhase()
+			persistent = t.phase.Load() >= persistentPhase
+		}
 	}
 
 	t.admit(2)
@@ -196,7 +199,11 @@ func (t *throttle) enqueue() chan permit {
 
 // admit grants permits to at most n waiting callers.
 func (t *throttle) admit(n int) {
-	for ; n > 0 && len(t.waiting) > 0 && (!t.isSerial() || t.counter().Load() == 0); n-- {
+	for range min(n, len(t.waiting)) {
+		if t.isSerial() && t.counter().Load() != 0 {
+			return
+		}
+
 		t.grant(0)
 	}
 }

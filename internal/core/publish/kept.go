@@ -71,7 +71,8 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit tim
 	ps.mu.RUnlock()
 
 	if publisher == nil {
-		return p.Messages, errors.New("this process has no publisher of that name; create it with Inbox.Publisher before handlers start")
+		return p.Messages, errors.New("this process has no publisher of that name; " +
+			"create it with Inbox.Publisher before handlers start")
 	}
 
 	given := ps.Detach(ctx, p.Messages)
@@ -80,7 +81,9 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit tim
 	ps.observe(given, true)
 
 	err := call.Recover(func() error { return publisher.broker.Publish(p.Topic, given...) })
-	if !stop() && errors.Is(identity.Usable(err), context.Canceled) { // which a router would not log
+
+	inTime := stop()
+	if !inTime && errors.Is(identity.Usable(err), context.Canceled) { // a router would not log context.Canceled
 		err = limitError(limit)
 	}
 

@@ -25,11 +25,13 @@ func CancelAfter(limit time.Duration, messages []*message.Message) (stop func() 
 		}
 	}
 
-	return time.AfterFunc(limit, func() {
+	timer := time.AfterFunc(limit, func() {
 		for _, cancel := range cancels {
 			cancel(limitError(limit))
 		}
-	}).Stop
+	})
+
+	return timer.Stop
 }
 
 func limitError(limit time.Duration) error {

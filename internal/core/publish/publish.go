@@ -70,7 +70,8 @@ func (p *Publisher) keepOrPublish(keeper Keeper, topic string, messages []*messa
 			return err
 		}
 
-		if kept, err := keeper.Keep(wire.Publication{Publisher: p.name, Topic: topic, Messages: snapshot(messages)}); kept || err != nil {
+		kept, err := keeper.Keep(wire.Publication{Publisher: p.name, Topic: topic, Messages: snapshot(messages)})
+		if kept || err != nil {
 			return err
 		}
 	}
@@ -113,8 +114,9 @@ func WithDecorator(ctx context.Context, decorate func(*message.Message)) context
 }
 
 // ErrAttemptFailed is returned for a message whose handler has ended without a commit.
-var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an attempt that has failed, so the message is not published; " +
-	"wait for goroutines before the handler returns, or start them in inbox.AfterCommit with its context")
+var ErrAttemptFailed = errors.New("inbox: the message's context belongs to an attempt that has failed, " +
+	"so the message is not published; wait for goroutines before the handler returns, " +
+	"or start them in inbox.AfterCommit with its context")
 
 // hasErrorKey is requestreply.HasErrorMetadataKey, which every reply of Watermill's request-reply component has.
 const hasErrorKey = "_watermill_requestreply_has_error"

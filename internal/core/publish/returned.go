@@ -55,7 +55,9 @@ func publishAndReport(name string, broker message.Publisher, topic string, messa
 	err := broker.Publish(topic, messages...)
 	if err != nil {
 		result.Messages = WithAddedMetadata(result.Messages, messages)
-		result.Err = fmt.Errorf("inbox: publishing the returned messages to topic %q: %w", identity.Printable(topic), markRefusal(identity.Usable(err)))
+		cause := markRefusal(identity.Usable(err))
+		result.Err = fmt.Errorf("inbox: publishing the returned messages to topic %q: %w",
+			identity.Printable(topic), cause)
 	}
 
 	report(result)

@@ -59,8 +59,10 @@ func (h *handover) answer() answer {
 	// router's own ack, even if a middleware has acked earlier.
 	h.msg.Ack()
 
+	anyDropped := slices.ContainsFunc(h.returned, func(msg *message.Message) bool { return !routed.IsTaken(msg) })
+
 	switch {
-	case !slices.ContainsFunc(h.returned, func(msg *message.Message) bool { return !routed.IsTaken(msg) }):
+	case !anyDropped:
 		return published
 	case h.withError, h.msg.Metadata.Get(routed.PoisonReasonKey) != "":
 		return poisoned

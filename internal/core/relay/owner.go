@@ -57,7 +57,9 @@ func (p *pass) keepLease(ctx context.Context, consumer string) (leads bool, err 
 	}
 
 	until := time.Now().Add(duration)
-	lease := fmt.Sprintf("resend %08x%08x", crc32.ChecksumIEEE([]byte(consumer)), crc32.ChecksumIEEE([]byte(strings.Join(p.Publishers.Names(), "\n"))))
+	consumerHash := crc32.ChecksumIEEE([]byte(consumer))
+	publishersHash := crc32.ChecksumIEEE([]byte(strings.Join(p.Publishers.Names(), "\n")))
+	lease := fmt.Sprintf("resend %08x%08x", consumerHash, publishersHash)
 
 	err = p.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) (err error) {
 		leads, err = p.DB.Upkeep.Lead(ctx, tx, lease, p.owner, duration)

@@ -39,7 +39,8 @@ type progress struct {
 }
 
 // errNotReturned is all that the inbox knows about a router's publisher that is not its own.
-const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, and deliver the event again"
+const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, " +
+	"and deliver the event again"
 
 func newProgress(outputs wire.Outputs) *progress {
 	outputs.Returned = publish.Copy(outputs.Returned)
@@ -60,9 +61,15 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	for p = r.events[d.Event.Key]; p != nil && p.left.Stamp == d.Outputs.Stamp; p = r.events[d.Event.Key] {
-		// Retry may be calling the middleware again.
+	for {
+		p = r.events[d.Event.Key]
+		if p == nil || p.left.Stamp != d.Outputs.Stamp {
+			break
+		}
+
 		p.readAnswer()
+
+		// Retry may be calling the middleware again, and then the router never gets the earlier call's messages.
 		if p.handover != nil && (p.handover.msg == d.Message || p.handover.withError) {
 			p.endHandover()
 		}
@@ -99,7 +106,8 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	p.withheld = false
 	p.leased = d.Leased && !identity.IsRequest(d.Message.Metadata)
 	p.noteCall(r.DB.Timing.Send)
-	p.turnAt, p.isResending = p.calledAt, d.isResend()
+	p.turnAt = p.calledAt
+	p.isResending = d.isResend()
 	r.remember(p)
 
 	return p, p.left, isFirst
@@ -112,7 +120,9 @@ func (r *Relay) await(ctx context.Context, p *progress, patience time.Duration) 
 
 	turn := p.turn
 	if h := p.handover; turn == nil {
-		acked, nacked, ended = h.msg.Acked(), h.msg.Nacked(), h.ended
+		acked = h.msg.Acked()
+		nacked = h.msg.Nacked()
+		ended = h.ended
 	}
 
 	r.mu.Unlock()
@@ -162,7 +172,8 @@ func (r *Relay) remember(p *progress) {
 		r.events = make(map[identity.Key]*progress)
 	}
 
-	r.events[p.event.Key], p.usedAt = p, time.Now()
+	r.events[p.event.Key] = p
+	p.usedAt = time.Now()
 
 	if !r.scheduled {
 		r.scheduled = true
@@ -180,7 +191,9 @@ func (p *progress) noteCall(limit time.Duration) {
 func (p *progress) isPublishing() bool {
 	p.readAnswer()
 
-	return (p.turn != nil || (p.handover != nil && !p.handover.withError)) && time.Since(p.calledAt) < p.callLimit
+	isWithRouter := p.handover != nil && !p.handover.withError
+
+	return (p.turn != nil || isWithRouter) && time.Since(p.calledAt) < p.callLimit
 }
 
 // noteKept records which messages of inbox.Publisher are left.
@@ -223,15 +236,21 @@ func (p *progress) noteResult(result publish.Result) {
 
 	p.noteFailure(identity.LastError(result.Err), true)
 
+	canRepeatCall := result.Publisher != "" &&
+		slices.Equal(message.Messages(result.Messages).IDs(), message.Messages(p.left.Returned).IDs())
+	if !canRepeatCall {
+		return
+	}
+
 	switch {
-	case result.Publisher == "" || !slices.Equal(message.Messages(result.Messages).IDs(), message.Messages(p.left.Returned).IDs()):
 	case errors.Is(result.Err, publish.ErrRefused) && p.left.Stamp != 0 && p.turn == nil:
 		// Waiting cannot help. As a publication, the messages fail inside the middleware, where a PoisonQueue can take
 		// the event.
 		p.left.Kept = append(slices.Clip(p.left.Kept), result.Publication)
 		p.dropReturned()
 	case p.left.Routed == nil:
-		p.left.Routed, p.left.Returned = &result.Publication, publish.WithAddedMetadata(p.left.Returned, result.Messages)
+		p.left.Routed = &result.Publication
+		p.left.Returned = publish.WithAddedMetadata(p.left.Returned, result.Messages)
 		p.changes++
 	}
 }

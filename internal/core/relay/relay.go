@@ -53,14 +53,18 @@ type Relay struct {
 }
 
 // Stamp marks the outputs of a new commit.
-func Stamp(o *wire.Outputs) { o.Stamp, o.Program = 1+rand.Int64N(math.MaxInt64), program() }
+func Stamp(o *wire.Outputs) {
+	o.Stamp = 1 + rand.Int64N(math.MaxInt64)
+	o.Program = program()
+}
 
 // Row returns the row that stores outputs.
 //
 // Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a
 // crash nobody could tell whether the router had published them.
 func Row(o wire.Outputs) store.Outputs {
-	waits := (o.ReturnedFailed && len(o.Returned) > 0) || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
+	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
+	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
 
 	return store.Outputs{Encoded: wire.AppendOutputs(nil, o), Stamp: o.Stamp, Waits: waits && o.Stamp != 0}
 }
@@ -119,7 +123,11 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 	failed := make(publish.Failures)
 	err = r.publishKept(ctx, p, d, left, failed)
 
-	if d.ReturnTo == Nobody || len(left.Returned) == 0 || (err != nil && !d.mayOvertake(failed)) {
+	if d.ReturnTo == Nobody || len(left.Returned) == 0 {
+		return nil, err
+	}
+
+	if err != nil && !d.mayOvertake(failed) {
 		return nil, err
 	}
 
@@ -143,7 +151,9 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 // reach Retry or a PoisonQueue. publishKept skips the destinations in failed, and adds the destinations that fail.
 func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures) (err error) {
 	call := func(publication wire.Publication) *wire.Publication {
-		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, r.beginCall(p, d, publication.Messages), failed)
+		limit := r.beginCall(p, d, publication.Messages)
+
+		left, failure := r.Publishers.PublishKept(ctx, d.Event.Event, publication, limit, failed)
 		if failure != nil {
 			err = errors.Join(err, failure)
 		}
@@ -154,15 +164,19 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 	var staying []wire.Publication
 
 	for i, publication := range outputs.Kept {
-		if left := call(publication); left != nil {
+		left := call(publication)
+		if left != nil {
 			staying = append(staying, *left)
 		} else if len(staying) == 0 {
 			r.locked(func() { p.noteKept(outputs.Kept[i+1:]) })
 		}
 	}
 
-	if d.isResend() && outputs.Routed != nil && call(*outputs.Routed) == nil {
-		r.locked(p.dropReturned)
+	if d.isResend() && outputs.Routed != nil {
+		left := call(*outputs.Routed)
+		if left == nil {
+			r.locked(p.dropReturned)
+		}
 	}
 
 	r.update(p, func() {
@@ -186,7 +200,8 @@ func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) 
 		deadline, hasDeadline = d.HandlerContext.Deadline()
 	}
 
-	limit := max(r.DB.Timing.Send+time.Duration(len(messages)-1)*(r.DB.Timing.Send/share), time.Until(deadline))
+	forFurtherMessages := time.Duration(len(messages)-1) * (r.DB.Timing.Send / share)
+	limit := max(r.DB.Timing.Send+forFurtherMessages, time.Until(deadline))
 	r.locked(func() { p.noteCall(limit) })
 
 	if !hasDeadline && d.ranHandler() {
@@ -205,7 +220,8 @@ func (r *Relay) Publishing() (keys []identity.Key) {
 	defer r.mu.Unlock()
 
 	for key, p := range r.events {
-		if p.turn != nil && !p.isResending && p.isPublishing() && time.Since(p.turnAt) > r.DB.Timing.Heartbeat && len(keys) < most {
+		isDelivering := p.turn != nil && !p.isResending && p.isPublishing()
+		if isDelivering && time.Since(p.turnAt) > r.DB.Timing.Heartbeat && len(keys) < most {
 			keys = append(keys, key)
 		}
 	}
@@ -232,7 +248,11 @@ func (r *Relay) IsWithheld(key identity.Key) bool {
 // routerTopic returns the topic to which a router publishes the returned messages of a delivery. It returns "" if they
 // are replies, which stay saved, or if no router is known to publish them.
 func (d Delivery) routerTopic() string {
-	if d.isResend() || identity.IsRequest(d.Message.Metadata) || message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
+	if d.isResend() || identity.IsRequest(d.Message.Metadata) {
+		return ""
+	}
+
+	if message.PublisherNameFromCtx(d.Message.Context()) == oldTestPublisher {
 		return ""
 	}
 
@@ -266,7 +286,8 @@ func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, w
 	uuids := message.Messages(returned).IDs()
 
 	if topic != "" && d.ReturnTo == Router && !routed.IsAcked(d.Message) {
-		h := newHandover(d.Message, returned, r.beginCall(p, d, returned))
+		limit := r.beginCall(p, d, returned)
+		h := newHandover(d.Message, returned, limit)
 		h.withError = withError && !d.hasInboxSubscriber() // a subscriber of the inbox keeps the error from the router
 
 		r.update(p, func() { p.handover = h })

@@ -46,7 +46,8 @@ func (r *Relay) Run(ctx context.Context) {
 		if now := time.Now(); !failing {
 			blockingSince = now
 		} else if now.Sub(blockingSince) > r.DB.Timing.Overtake {
-			blockingSince, p.blocksFrom = now, now.Add(overtakingTime)
+			blockingSince = now
+			p.blocksFrom = now.Add(overtakingTime)
 		}
 
 		done := make(chan error, 1)
@@ -94,7 +95,9 @@ func (p *pass) resendAll(ctx context.Context) error {
 
 // resendShard goes through the outputs in the order of their commits, which keeps the order within a topic.
 func (p *pass) resendShard(ctx context.Context, shard *store.DB) error {
-	for after := (store.Position{}); ; {
+	var after store.Position
+
+	for {
 		start := time.Now()
 
 		page, err := readDue(ctx, shard, after)
@@ -153,13 +156,19 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) { return shard.Ledger.Record(ctx, tx, w.Key, true) })
-
-	outputs, _ := wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
-	if err != nil || (len(outputs.Kept) == 0 && outputs.Routed == nil) || (!isOwn && outputs.Program != program()) {
+	if err != nil {
 		return err
 	}
 
-	if leads, err := p.keepLease(ctx, consumer); !leads {
+	outputs, _ := wire.DecodeOutputs(record.Outputs) // a newer version resends its own outputs
+	canResend := len(outputs.Kept) > 0 || outputs.Routed != nil
+	isForeign := !isOwn && outputs.Program != program()
+	if !canResend || isForeign {
+		return nil
+	}
+
+	leads, err := p.keepLease(ctx, consumer)
+	if !leads {
 		return err
 	}
 
@@ -170,7 +179,8 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	progress, left, _ := p.takeTurn(ctx, d)
 	defer p.endTurn(progress)
 
-	if err := p.publishKept(ctx, progress, d, left, failed); p.failure == nil {
+	err = p.publishKept(ctx, progress, d, left, failed)
+	if p.failure == nil {
 		p.failure = err
 	}
 

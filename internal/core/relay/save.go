@@ -50,8 +50,10 @@ func (r *Relay) saveAndRepeat() {
 	crowded := len(r.events) > maxRemembered
 
 	for key, p := range r.events {
+		isSavedSuccess := p.handover == nil && p.saved == p.changes && (p.lastError == "" || p.left.IsEmpty())
+
 		memory := longMemory
-		if (p.handover == nil && p.saved == p.changes && (p.lastError == "" || p.left.IsEmpty())) || crowded {
+		if isSavedSuccess || crowded {
 			memory = shortMemory
 		}
 
@@ -185,9 +187,9 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 		}
 	}
 
-	deleting := r.commit(ctx, shard, finished, func(tx *store.Tx) error { return shard.Ledger.DeleteOutputs(ctx, tx, rowsOf(finished)) })
+	deleteErr := r.commit(ctx, shard, finished, func(tx *store.Tx) error { return shard.Ledger.DeleteOutputs(ctx, tx, rowsOf(finished)) })
 
-	return errors.Join(deleting, r.commit(ctx, shard, partial, func(tx *store.Tx) error {
+	replaceErr := r.commit(ctx, shard, partial, func(tx *store.Tx) error {
 		for _, c := range partial {
 			if !r.failingSince.IsZero() { // the database's encoding may lack a character
 				c.lastError = identity.ASCII(c.lastError)
@@ -199,7 +201,9 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 		}
 
 		return nil
-	}))
+	})
+
+	return errors.Join(deleteErr, replaceErr)
 }
 
 // rowsOf includes the copies under former identities, which have the stamp of their original.

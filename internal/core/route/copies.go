@@ -14,22 +14,27 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-var errOwnCopy = errors.New("the message has the id of the event that is being handled, so this consumer would skip it as a duplicate; " +
-	"give it a new id; if the topic is on another broker, use inbox.WithoutTx")
+var errOwnCopy = errors.New("the message has the id of the event that is being handled, " +
+	"so this consumer would skip it as a duplicate; give it a new id; if the topic is on another broker, " +
+	"use inbox.WithoutTx")
 
 // Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of
 // the handled event.
 func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {
 	c := keeper.(*process.Member).Call
-	if topic == "" || topic != message.SubscribeTopicFromCtx(c.Context) ||
-		areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker)) ||
-		!slices.ContainsFunc(messages, func(msg *message.Message) bool { return m.IsCopy(c.Context, msg, c.Event.Event) }) {
+
+	comesBack := topic != "" && topic == message.SubscribeTopicFromCtx(c.Context) &&
+		!areDifferentBrokers(message.SubscriberNameFromCtx(c.Context), publish.NameOf(broker))
+	isCopy := func(msg *message.Message) bool { return m.IsCopy(c.Context, msg, c.Event.Event) }
+
+	if !comesBack || !slices.ContainsFunc(messages, isCopy) {
 		return nil
 	}
 
 	m.Advice.WarnAt(advice.OwnCopy, c.Event.Event, nil) // the handler may ignore the error
 
-	return fmt.Errorf("inbox: publishing to topic %q in event %s: %w", identity.Printable(topic), c.Event.Event, errOwnCopy)
+	return fmt.Errorf("inbox: publishing to topic %q in event %s: %w",
+		identity.Printable(topic), c.Event.Event, errOwnCopy)
 }
 
 // brokerClient matches the names that a router gives to the subscribers and publishers of Watermill's Pub/Subs and of

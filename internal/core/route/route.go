@@ -53,7 +53,10 @@ func (r *Statements) owns(db *store.DB) bool {
 
 // routeAt routes the statements at a position in an attempt of this inbox. innermost is the position of their context.
 func (r *Statements) routeAt(p, innermost *attempt.Position) (join.Route, error) {
-	switch member, nesting := process.MemberAt(p), p.Attempt.Nesting(); {
+	member := process.MemberAt(p)
+	nesting := p.Attempt.Nesting()
+
+	switch {
 	case member != nil && !member.Open():
 		return join.Route{}, session.ErrEnded
 	case member != nil && nesting != nil:
@@ -78,7 +81,8 @@ func (r *Statements) warnOfWrite(w advice.Warning, a *attempt.Attempt) func() {
 
 // WarnOfLimit warns of a connection limit on Inbox.DB.
 func (r *Statements) WarnOfLimit(limit int) {
-	r.Advice.WarnIn("", advice.LimitOnDB, fmt.Errorf("the limit was %d, and the pool's is %d", limit, r.Pool.Stats().MaxOpenConnections), nil)
+	cause := fmt.Errorf("the limit was %d, and the pool's is %d", limit, r.Pool.Stats().MaxOpenConnections)
+	r.Advice.WarnIn("", advice.LimitOnDB, cause, nil)
 }
 
 // Messages routes the messages of Inbox.Publisher.

@@ -13,7 +13,10 @@ const base = 4
 
 // callWithNumber calls fn with a number on the stack. All calls are direct, so that fn needs no allocation.
 func callWithNumber(number int, fn func() error) error {
-	switch digit, rest := number%base, number/base; {
+	digit := number % base
+	rest := number / base
+
+	switch {
 	case number == 0:
 		return start(fn)
 	case digit == 0:
@@ -117,7 +120,8 @@ func (m *marks) numbersOnStack() (numbers []int, current int) {
 		for _, address := range stack[:n] {
 			if address == m.start {
 				numbers = append(numbers, 0)
-			} else if digit, last := slices.Index(m.digits[:], address), len(numbers)-1; digit >= 0 && last >= 0 {
+			} else if digit := slices.Index(m.digits[:], address); digit >= 0 && len(numbers) > 0 {
+				last := len(numbers) - 1
 				numbers[last] = numbers[last]*base + digit
 			}
 

@@ -20,7 +20,8 @@ func (h *Handler) WarnOfCallSite(w advice.Warning) {
 	}
 
 	if site := CallSite(); !h.Advice.HasWarned(w, site) {
-		h.Advice.WarnIn(site, w, errors.New("the context was dropped at or before "+site), h.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
+		fields := h.Event.LogFields().Add(watermill.LogFields{"call_site": site})
+		h.Advice.WarnIn(site, w, errors.New("the context was dropped at or before "+site), fields)
 	}
 }
 
@@ -37,7 +38,9 @@ func CallSite() string {
 		callers = callers[:end]
 	}
 
-	for frames, more := runtime.CallersFrames(callers), true; more; {
+	frames := runtime.CallersFrames(callers)
+
+	for more := true; more; {
 		var frame runtime.Frame
 
 		frame, more = frames.Next()

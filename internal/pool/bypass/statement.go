@@ -42,7 +42,8 @@ func (s *Statement) Report(query *sqltext.Statement) {
 // it counts as the handler's failure and not as an outage. A handler may ignore the failure of a deliberate statement,
 // except in a batch, where the batch's other handlers may be the cause.
 func (s *Statement) fail(problem, fix string) error {
-	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s", CallSite(), problem, fix)
+	err := fmt.Errorf("inbox: the statement at %s runs outside the handler's transaction, and %s; %s",
+		CallSite(), problem, fix)
 	if !s.Deliberate || s.Tx.Batch {
 		s.Session.Fail(err)
 	}
@@ -94,8 +95,11 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 		switch {
 		case held >= starvedChecks:
 			cancel(errHeldByHandlers)
-		case stuck >= starvedChecks && s.Session.CanGiveWay() && s.DB.AdmitFewerHandlers():
-			cancel(errGivingWay)
+		case stuck >= starvedChecks && s.Session.CanGiveWay():
+			lowered := s.DB.AdmitFewerHandlers()
+			if lowered {
+				cancel(errGivingWay)
+			}
 		}
 
 		return ctx.Err() == nil
@@ -112,8 +116,11 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 
 		return func() { s.borrowed.Add(-1) }, nil
 	case errors.Is(cause, errHeldByHandlers):
-		return nil, s.fail(fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size),
-			fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", max(pool.Size+1, store.SmallestSharedPool)))
+		neededSize := max(pool.Size+1, store.SmallestSharedPool)
+		problem := fmt.Sprintf("gets no connection, because handlers hold the whole pool of %d", pool.Size)
+		fix := fmt.Sprintf("pass msg.Context(), or raise SetMaxOpenConns to %d or more", neededSize)
+
+		return nil, s.fail(problem, fix)
 	case errors.Is(cause, errGivingWay):
 		return nil, s.giveWay(pool.Size)
 	default:
@@ -129,8 +136,10 @@ func (s *Statement) giveWay(size int) error {
 		"of the pool of %d", site, size)
 
 	s.Session.GiveWay(err)
-	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, because the pool had no second "+
-		"connection for it; passing msg.Context() or a larger pool avoids that", s.Event.LogFields().Add(watermill.LogFields{"call_site": site}))
+
+	fields := s.Event.LogFields().Add(watermill.LogFields{"call_site": site})
+	s.DB.Settings.Logger.Info("Inbox repeats a handler and runs fewer handlers for a while, "+
+		"because the pool had no second connection for it; passing msg.Context() or a larger pool avoids that", fields)
 
 	return err
 }
@@ -185,7 +194,8 @@ func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64
 		return s.Watch(backend, send)
 	}
 
-	defer limiter.LimitWait(ctx, conn, s.DB.Timing.Bypass)()
+	restore := limiter.LimitWait(ctx, conn, s.DB.Timing.Bypass)
+	defer restore()
 
 	err := send()
 	if err != nil && s.DB.Engine.ClassifyError(err) == store.Conflict {
@@ -252,7 +262,8 @@ func (w *lockWatch) check() (again bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.DB.Timing.Bypass)
 	defer cancel()
 
-	if err := w.Session.InspectLocks(ctx, w.inspect); err == nil {
+	err := w.Session.InspectLocks(ctx, w.inspect)
+	if err == nil {
 		w.starvedSince = time.Time{}
 	} else if w.starvedSince.IsZero() {
 		w.starvedSince = time.Now()
@@ -284,7 +295,8 @@ func (w *lockWatch) inspect(conn store.IdleConn) {
 		w.problem = "seems to wait for a lock that this transaction holds"
 	case blocker == store.OtherBlocker && time.Duration(w.seen)*w.DB.Timing.Bypass >= w.DB.Timing.Idle:
 		// Two handlers may be waiting for each other's transactions, in a deadlock that the server cannot see.
-		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way", w.DB.Timing.Idle)
+		w.problem = fmt.Sprintf("has waited for %s for a lock, perhaps that of a handler which waits in the same way",
+			w.DB.Timing.Idle)
 	default:
 		return
 	}

@@ -82,7 +82,8 @@ func (s *Server) take() (received []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	received, s.received = s.received, nil
+	received = s.received
+	s.received = nil
 
 	return received
 }

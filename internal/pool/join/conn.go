@@ -196,7 +196,11 @@ func (cs *connSession) noteChange() {
 	cs.scope.Tx().Leftovers.Add(1)
 }
 
-func (cs *connSession) noteResult(err error) { cs.failed = cs.failed || (cs.changed && err != nil) }
+func (cs *connSession) noteResult(err error) {
+	if cs.changed && err != nil {
+		cs.failed = true
+	}
+}
 
 // end assumes that the user has undone any change, unless a statement has failed. The real connection is then closed
 // after the transaction, instead of passing its state to the pool's next user.

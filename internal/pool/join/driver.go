@@ -76,14 +76,16 @@ func (d *Driver) Connect(context.Context) (driver.Conn, error) {
 // Open always fails. Only wrappers of drivers call it. A wrapper may hide the call of IsValid, so that real connections
 // leak.
 func (*Driver) Open(string) (driver.Conn, error) {
-	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; wrap the driver of the pool passed to inbox.New")
+	return nil, errors.New("inbox: the driver of Inbox.DB cannot be wrapped; " +
+		"wrap the driver of the pool passed to inbox.New")
 }
 
 // Driver returns d.
 func (d *Driver) Driver() driver.Driver { return d }
 
-var errNotJoined = errors.New("inbox: a statement has a handler's context, but its transaction was begun without that context and would " +
-	"commit separately; begin it with BeginTx(msg.Context(), …)")
+var errNotJoined = errors.New("inbox: a statement has a handler's context, " +
+	"but its transaction was begun without that context and would commit separately; " +
+	"begin it with BeginTx(msg.Context(), …)")
 
 var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction that was begun outside the handler " +
 	"and would commit after the event is recorded; add the middleware that begins it after ib.Middleware, " +
@@ -94,8 +96,11 @@ var errOuterTx = errors.New("inbox: a handler's statement runs in a transaction 
 func (d *Driver) Route(ctx context.Context, outer *Route) (route Route, err error) {
 	if outer != nil && (outer.Scope != nil || outer.Detached) { // the transaction decides, whatever ctx says
 		route = *outer
-	} else if route, err = d.route(ctx); err != nil {
-		return Route{}, err
+	} else {
+		route, err = d.route(ctx)
+		if err != nil {
+			return Route{}, err
+		}
 	}
 
 	if outer != nil && outer.Scope == nil && route.Scope != nil {

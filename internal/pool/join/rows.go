@@ -34,8 +34,8 @@ type resultSet struct {
 
 // open runs the query.
 func (r *rows) open(ctx context.Context, on runner, query string, args []any) (err error) {
-	r.source, err = on.QueryContext(ctx, query, args...)
-	if err != nil { //nolint:rowserrcheck // Discard checks it
+	r.source, err = on.QueryContext(ctx, query, args...) //nolint:rowserrcheck // Discard checks it
+	if err != nil {
 		return err
 	}
 
@@ -48,7 +48,7 @@ func (r *rows) open(ctx context.Context, on runner, query string, args []any) (e
 func (r *rows) enter(set *resultSet) (err error) {
 	set.columns, err = r.source.ColumnTypes()
 	if err != nil {
-		return cmp.Or(r.Discard(), err)
+		return r.discardAfter(err)
 	}
 
 	r.last = set
@@ -66,7 +66,7 @@ func (r *rows) fetch() (gotRow bool, err error) {
 	switch {
 	case r.source.Next():
 		if err := r.source.Scan(r.targets...); err != nil {
-			return false, cmp.Or(r.Discard(), err)
+			return false, r.discardAfter(err)
 		}
 
 		return true, nil
@@ -111,7 +111,19 @@ func (r *rows) Discard() error {
 
 	r.source = nil
 
-	return cmp.Or(source.Err(), source.Close())
+	readErr := source.Err()
+	closeErr := source.Close()
+
+	return cmp.Or(readErr, closeErr)
+}
+
+// discardAfter closes the source after err. It returns the source's own error if there is one, and otherwise err.
+func (r *rows) discardAfter(err error) error {
+	if sourceErr := r.Discard(); sourceErr != nil {
+		return sourceErr
+	}
+
+	return err
 }
 
 // read calls fn with exclusive use of the source and the buffers.

@@ -41,7 +41,8 @@ func (s *Session) FindDemand(connWait, timeout time.Duration) Demand {
 	ctx, cancel := context.WithTimeout(s.ctx, connWait)
 	defer cancel()
 
-	if !s.ifIdle(inspect) {
+	inspected := s.ifIdle(inspect)
+	if !inspected {
 		if !s.exposed.Load() {
 			return NoDemand
 		}

@@ -40,7 +40,8 @@ func (s *Session) KeepAlive(timeout time.Duration) (prevented bool) {
 // transaction itself, fn may get another connection instead. The error means that the pool had none before ctx ended.
 // fn must not write.
 func (s *Session) InspectLocks(ctx context.Context, fn func(conn store.IdleConn)) error {
-	if s.ifIdle(fn) || !s.exposed.Load() {
+	called := s.ifIdle(fn)
+	if called || !s.exposed.Load() {
 		return nil
 	}
 
@@ -93,7 +94,8 @@ func (s *Session) readAhead() {
 	c.startWaiting()
 	defer c.waiting.Store(false)
 
-	if done, err := result.ReadAhead(readAheadRows); done || err != nil {
+	done, err := result.ReadAhead(readAheadRows)
+	if done || err != nil {
 		_ = c.finish(err) // the next Read returns it
 	}
 }

@@ -14,8 +14,9 @@ import (
 // may act on rows that have changed under its locks. So the session fails, and the inbox repeats the handler with a
 // longer wait.
 
-var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows while a BeginTx or InTx of the handler was idle, " +
-	"and that transaction then continued, which could lose an update; let the goroutine use the same sql.Tx, or end the transaction first")
+var errOvertaken = errors.New("inbox: another goroutine wrote or locked rows while a BeginTx or InTx of the handler " +
+	"was idle, and that transaction then continued, which could lose an update; " +
+	"let the goroutine use the same sql.Tx, or end the transaction first")
 
 // SetTurnLimit sets how long a savepoint may be idle before other goroutines stop waiting for its end. It must precede
 // the first handler.
@@ -45,7 +46,8 @@ func (sc *Scope) checkOvertaking(mayConflict bool) error {
 // InTx, because a statement may come from a goroutine that the function of the InTx has started.
 func (sc *Scope) overtake(byInTx bool) {
 	for _, sp := range sc.session.savepoints {
-		if sp.contains(sc.savepoint) || (!sp.used && (!sp.ofInTx || !byInTx)) {
+		canBeOvertaken := sp.used || (sp.ofInTx && byInTx)
+		if sp.contains(sc.savepoint) || !canBeOvertaken {
 			continue
 		}
 

@@ -58,10 +58,10 @@ func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, pol
 	case !repeated:
 		r.first = time.Now()
 	case r.writes == d.writes:
-		r.repeats = r.repeats + 1
-		r.quiet = r.quiet + 1
+		r.repeats++
+		r.quiet++
 	default:
-		r.repeats = r.repeats + 1
+		r.repeats++
 		r.quiet = 0
 	}
 
@@ -69,7 +69,10 @@ func (d *pollDetector) note(query *sqltext.Statement, args []any) (repeated, pol
 	d.reads[key] = r
 	waited := time.Since(r.first) - d.patience
 
-	return repeated, (r.quiet >= pollingReads && waited >= pollingTime) || (r.repeats >= pollingReads && waited >= writingPollingTime)
+	pollsWithoutWrites := r.quiet >= pollingReads && waited >= pollingTime
+	pollsWithWrites := r.repeats >= pollingReads && waited >= writingPollingTime
+
+	return repeated, pollsWithoutWrites || pollsWithWrites
 }
 
 // Patience returns how much longer the event's next transaction may repeat a read. It grows with each transaction at a

@@ -45,7 +45,9 @@ func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	s.beginReads(h)
 
 	_, costly := s.dialect.(store.SpareKeeper)
-	s.reuse.omits, s.reuse.callBegan, s.reuse.use = mayOmit && costly, s.tx.Statements(), SavepointUse{}
+	s.reuse.omits = mayOmit && costly
+	s.reuse.callBegan = s.tx.Statements()
+	s.reuse.use = SavepointUse{}
 }
 
 // SavepointUse describes the latest call of a handler.
@@ -61,7 +63,8 @@ func (s *Session) ReleaseSpare() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if exists, _ := s.tx.TakeSpare(); !exists || !s.knowsSavepoints() || s.check() != nil { // the commit reports a failure
+	exists, _ := s.tx.TakeSpare()
+	if !exists || !s.knowsSavepoints() || s.check() != nil { // the commit reports a failure
 		return nil
 	}
 
@@ -100,7 +103,8 @@ func (s *Session) set(sp *savepoint) error {
 		s.reuse.use.First = true
 	}
 
-	switch exists, empty := s.tx.TakeSpare(); {
+	exists, empty := s.tx.TakeSpare()
+	switch {
 	case keeper == nil || !exists:
 		return s.send("SAVEPOINT ", sp)
 	case empty:
@@ -149,7 +153,8 @@ func (sc *Scope) noteUndoable() {
 
 // checkRollback precedes the rollback of sp. It fails the session if sp was omitted and has something to undo.
 func (s *Session) checkRollback(sp *savepoint) error {
-	if !sp.ofBeginTx || (!sp.wrote && !sp.undoable && s.abortedBy == nil && !s.exposed.Load()) {
+	mayHaveEffects := sp.wrote || sp.undoable || s.abortedBy != nil || s.exposed.Load()
+	if !sp.ofBeginTx || !mayHaveEffects {
 		return nil
 	}
 

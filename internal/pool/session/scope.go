@@ -148,7 +148,8 @@ func (sc *Scope) awaitTurn(ctx context.Context, forInTx bool) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case sc.savepoint != nil && sc.savepoint.ended && sc.savepoint.abortedBy != nil:
-			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s", sc.savepoint.abortedBy.Error())
+			return fmt.Errorf("inbox: the transaction was rolled back after a failed statement: %s",
+				sc.savepoint.abortedBy.Error())
 		case sc.savepoint != nil && sc.savepoint.ended:
 			return sql.ErrTxDone
 		}

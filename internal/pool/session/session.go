@@ -27,7 +27,8 @@ var ErrEnded = fmt.Errorf("inbox: the context belongs to a handler whose transac
 	"wait for goroutines before the handler returns, or start them in inbox.AfterCommit with its context: %w",
 	sql.ErrTxDone)
 
-var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, which aborted the transaction")
+var errIgnoredFailure = errors.New("inbox: the handler continued after a failed statement, " +
+	"which aborted the transaction")
 
 // Session coordinates the users of one transaction. It is safe for concurrent use.
 type Session struct {
@@ -96,8 +97,8 @@ func (s *Session) Settle() {
 	_ = s.checkExposure() // Check returns the error
 
 	if len(s.savepoints) > 0 {
-		s.fail(errors.New("inbox: an InTx was still running, or a transaction of BeginTx was neither committed nor rolled back, " +
-			"when the handler returned"))
+		s.fail(errors.New("inbox: an InTx was still running, or a transaction of BeginTx was neither committed nor " +
+			"rolled back, when the handler returned"))
 	}
 }
 
@@ -178,7 +179,8 @@ func (s *Session) fail(reason error) {
 
 // ErrMustRetry is the error of every call after a failure that only a new transaction can resolve, such as a deadlock.
 // It neither wraps nor quotes that failure, so that a repository's own retry loop does not repeat the statement.
-var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, and the inbox calls the handler again")
+var ErrMustRetry = errors.New("inbox: the handler's transaction cannot continue; return this error, " +
+	"and the inbox calls the handler again")
 
 // failForRetry fails the session for a reason that may not recur in a new transaction, and ends the handler's context.
 func (s *Session) failForRetry(reason error) {
@@ -203,7 +205,8 @@ func (s *Session) refuseForRetry(reason error) error {
 
 // handlerError returns the error that a handler's calls get from a failed session, or nil.
 func (s *Session) handlerError() error {
-	if err := s.check(); !s.mustRetry {
+	err := s.check()
+	if !s.mustRetry {
 		return err
 	}
 
@@ -300,12 +303,14 @@ func (s *Session) execOwn(statement string) error {
 	return err
 }
 
-var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, which other events share")
+var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, " +
+	"which other events share")
 
 // checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone.
 // Only a server that needs a [store.Guard] also commits implicitly.
 func (s *Session) checkCommit(effects sqltext.Effects) error {
-	if mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil); !mayCommit || !s.tx.Batch {
+	mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil)
+	if !mayCommit || !s.tx.Batch {
 		return nil
 	}
 
@@ -315,7 +320,8 @@ func (s *Session) checkCommit(effects sqltext.Effects) error {
 // noteMayCommit precedes a statement that may commit the transaction.
 func (s *Session) noteMayCommit() {
 	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
-		s.mayHaveCommitted.Store(detector.EnsureStamp(s.ctx, s.tx) == nil) // after an error the transaction cannot commit
+		err := detector.EnsureStamp(s.ctx, s.tx)
+		s.mayHaveCommitted.Store(err == nil) // after an error the transaction cannot commit
 	}
 }
 

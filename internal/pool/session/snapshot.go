@@ -119,7 +119,8 @@ func (s *Session) Adapt(patience time.Duration) {
 
 // NeededIsolation returns the level of the [IsolationError] with which the session has failed, or sql.LevelDefault.
 func (s *Session) NeededIsolation() sql.IsolationLevel {
-	if wanted := (*IsolationError)(nil); errors.As(s.knownFailure(), &wanted) {
+	var wanted *IsolationError
+	if errors.As(s.knownFailure(), &wanted) {
 		return wanted.Needed
 	}
 
@@ -146,13 +147,17 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 		own = &sc.savepoint.accesses
 	}
 
-	s.snapshot.needsGapLocks = !own.admit(query.Access) || s.snapshot.needsGapLocks
+	fitsReadCommitted := own.admit(query.Access)
+	s.snapshot.needsGapLocks = s.snapshot.needsGapLocks || !fitsReadCommitted
 	s.snapshot.hasRead = s.snapshot.hasRead || query.Access == sqltext.SnapshotRead
 
 	repeated, polling := s.polling.note(query, args)
 	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
-	switch outdated := !s.admits(query.Access) || (repeated && !s.adapted); {
+	admitted := s.admits(query.Access)
+	outdated := !admitted || (repeated && !s.adapted)
+
+	switch {
 	case outdated && s.needsGapLocks():
 		return s.requireIsolation(sql.LevelSerializable)
 	case outdated, (polling || needsNoLock) && s.isolation == sql.LevelSerializable:
@@ -206,7 +211,10 @@ func (s *Session) admits(access sqltext.Access) bool {
 			s.snapshot.outdated = true
 		}
 
-		return s.snapshot.admit(access) && (!s.snapshot.taken || !s.exposed.Load())
+		admitted := s.snapshot.admit(access)
+		sharesSnapshot := s.snapshot.taken && s.exposed.Load()
+
+		return admitted && !sharesSnapshot
 	}
 }
 

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -122,7 +121,8 @@ func (st statement) failed(err error) error {
 
 	switch {
 	case st.ctx.Err() != nil: // drivers close the connection or roll back, or else the outcome is unknown
-		err = fmt.Errorf("inbox: a statement was interrupted by its context, which ends the handler's whole transaction: %w: %w",
+		err = fmt.Errorf("inbox: a statement was interrupted by its context, "+
+			"which ends the handler's whole transaction: %w: %w",
 			st.ctx.Err(), err)
 		s.fail(err)
 	case errors.Is(err, driver.ErrBadConn), s.dialect.ClassifyError(err) == store.Conflict, s.isBatchLockTimeout(err):
@@ -132,7 +132,9 @@ func (st statement) failed(err error) error {
 	case canAbort && st.scope.savepoint == nil && dialect.AbortsTx(err):
 		s.abortedBy = err
 	case canAbort && dialect.AbortsTx(err):
-		st.scope.savepoint.abortedBy = cmp.Or(st.scope.savepoint.abortedBy, err)
+		if st.scope.savepoint.abortedBy == nil {
+			st.scope.savepoint.abortedBy = err
+		}
 	default:
 		s.noteFailedStatement()
 	}

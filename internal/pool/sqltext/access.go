@@ -60,8 +60,12 @@ func (c *accessCheck) add(t token) {
 	case t.is("of") && (previous.is("update") || previous.is("share")):
 		c.hidden = true
 	case t == "(" && previous.isName() && (c.hasValues || (!c.inserts() && !c.second.is("temporary"))):
-		c.hidden = c.hidden || (!previous.isAny(harmlessCalls) && !previous.isAny(lockCalls) && !previous.isAny(unlockCalls))
+		c.hidden = c.hidden || !isBuiltIn(previous)
 	}
+}
+
+func isBuiltIn(function token) bool {
+	return function.isAny(harmlessCalls) || function.isAny(lockCalls) || function.isAny(unlockCalls)
 }
 
 func (c *accessCheck) inserts() bool { return c.verb.is("insert") || c.verb.is("replace") }

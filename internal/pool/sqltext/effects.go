@@ -55,7 +55,8 @@ func (c *effectsCheck) add(t token) {
 		c.verb = ""
 		c.table = ""
 	case verb == "" && t != "(":
-		c.verb, e.MayCommit = t, e.MayCommit || t.isAny(commitVerbs)
+		c.verb = t
+		e.MayCommit = e.MayCommit || t.isAny(commitVerbs)
 		e.Commits = e.Commits || t.is("commit") || t.is("end")
 	case previous == verb && (verb.is("set") || verb.is("use")):
 		e.ChangesSession = e.ChangesSession || !t.is("local")

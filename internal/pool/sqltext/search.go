@@ -35,7 +35,9 @@ func (c *searchCheck) add(t token) {
 		if c.clause.is("set") {
 			c.changed = append(c.changed, column)
 		} else {
-			c.hasKey, c.hasID, c.hasState = true, c.hasID || column == "id", c.hasState || slices.Contains(c.changed, column)
+			c.hasKey = true
+			c.hasID = c.hasID || column == "id"
+			c.hasState = c.hasState || slices.Contains(c.changed, column)
 		}
 	}
 }

@@ -117,7 +117,8 @@ func (c *dataCheck) add(t token) {
 	case c.words < len(c.head) && t != "(":
 		c.head[c.words] = t
 		c.words++
-		c.nonEmpty, c.proven = true, c.single && c.headIsData()
+		c.nonEmpty = true
+		c.proven = c.single && c.headIsData()
 	}
 }
 
@@ -154,7 +155,8 @@ func commandOf(text string) Command {
 
 	verb, rest := cutWord(skipSimpleComments(text))
 
-	switch object, _ := cutWord(strings.TrimPrefix(rest, " ")); {
+	object, _ := cutWord(strings.TrimPrefix(rest, " "))
+	switch {
 	case verb.isAny(dataVerbs):
 		return DataCommand
 	case verb.is("savepoint"), verb.is("release") && object.is("savepoint"), verb.is("rollback") && object.is("to"):

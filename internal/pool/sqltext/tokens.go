@@ -78,7 +78,10 @@ func enclosed(text, opening, closing string) int {
 }
 
 func isWordByte(b byte) bool {
-	return ('a' <= b && b <= 'z') || ('A' <= b && b <= 'Z') || ('0' <= b && b <= '9') || b == '_' || b == '$' || b == '.' || b >= 0x80
+	isLetter := ('a' <= b && b <= 'z') || ('A' <= b && b <= 'Z')
+	isDigit := '0' <= b && b <= '9'
+
+	return isLetter || isDigit || b == '_' || b == '$' || b == '.' || b >= 0x80
 }
 
 func (t token) isName() bool { return t != "" && (isWordByte(t[0]) || t[0] == '"' || t[0] == '`') }
