@@ -70,7 +70,7 @@ func IsPosition(value any) bool {
 	return ok
 }
 
-func (p Position) into(ctx context.Context) context.Context { return &positioned{ctx, p} }
+func (p Position) addTo(ctx context.Context) context.Context { return &positioned{ctx, p} }
 
 // positioned is a context with a position. [context.WithValue] would need a second allocation.
 type positioned struct {
@@ -96,13 +96,13 @@ func (a *Attempt) DispatchContext(ctx context.Context, topic, consumer string) c
 		p.outer = &Position{outer: origin} // the publisher's attempt, which this attempt must not join
 	}
 
-	return p.into(ctx)
+	return p.addTo(ctx)
 }
 
 // CallContext returns the context for a call of the handler with msg. The context stays bound to m, so a goroutine
 // that outlives the call cannot write in a later transaction of the attempt.
 func (a *Attempt) CallContext(ctx context.Context, m Member, msg *message.Message) context.Context {
-	return Position{Attempt: a, Call: m, Message: msg, route: routeOf(ctx), outer: From(ctx)}.into(ctx)
+	return Position{Attempt: a, Call: m, Message: msg, route: routeOf(ctx), outer: From(ctx)}.addTo(ctx)
 }
 
 // WithStandIn returns the context for a copy that the running handler gets in place of its message.
@@ -110,7 +110,7 @@ func WithStandIn(ctx context.Context, standIn *message.Message) context.Context 
 	p := *From(ctx)
 	p.Message = standIn
 
-	return p.into(ctx)
+	return p.addTo(ctx)
 }
 
 // Detach returns a context that has the same attempt but no transaction.
@@ -118,7 +118,7 @@ func Detach(ctx context.Context) context.Context {
 	p := *From(ctx)
 	p.Detached = true
 
-	return p.into(ctx)
+	return p.addTo(ctx)
 }
 
 // EnterOnce returns the context for a function of inbox.Once.
@@ -126,7 +126,7 @@ func EnterOnce(ctx context.Context) context.Context {
 	p := *From(ctx)
 	p.InOnce = true
 
-	return p.into(ctx)
+	return p.addTo(ctx)
 }
 
 // Leave returns the context for a message that the attempt publishes. The context still names the event, but no
@@ -136,7 +136,7 @@ func Leave(ctx context.Context) context.Context {
 	p.Detached = true
 	p.left = true
 
-	return p.into(context.WithoutCancel(ctx))
+	return p.addTo(context.WithoutCancel(ctx))
 }
 
 // Member returns the member whose transaction the code at this position uses, or nil. The transaction may have ended.

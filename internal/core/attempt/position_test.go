@@ -116,7 +116,7 @@ func TestKeepValues_takes_no_cancellation_from_the_handler(t *testing.T) {
 func TestAPrintedContextShowsNoFields(t *testing.T) {
 	t.Parallel()
 
-	if got := fmt.Sprint(Position{}.into(context.Background())); got != "context.Background.WithValue(inbox)" {
+	if got := fmt.Sprint(Position{}.addTo(context.Background())); got != "context.Background.WithValue(inbox)" {
 		t.Errorf("got %s", got)
 	}
 }

@@ -142,7 +142,7 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 		return attempt.Result{}, err
 	}
 
-	t, err := b.join(c)
+	t, err := b.enqueueAndWait(c)
 	c.Unbind() // the transaction of the batch has ended
 
 	if t.slot != nil {
@@ -161,9 +161,9 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 	}
 }
 
-// join waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the
+// enqueueAndWait waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the
 // context ends the waiting, unless the batch has started.
-func (b *Batches) join(c *process.Call) (turn, error) {
+func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 	w := &waiter{call: c, turn: make(chan turn, 1)}
 
 	b.mu.Lock()
@@ -246,7 +246,7 @@ func (b *Batches) fillSlotsLocked() {
 			return
 		}
 
-		waiters := b.take(size)
+		waiters := b.takeWaiters(size)
 		if len(waiters) == 0 {
 			return
 		}
@@ -281,12 +281,12 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 	return len(b.waiting) < usualSize*3/4-1
 }
 
-// take removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
+// takeWaiters removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
 //
 // A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all
 // members wait for the database's lock. A message also waits for the previous message of its ordering key, unless both
 // are in the same batch.
-func (b *Batches) take(size int) (waiters []*waiter) {
+func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 	var (
 		batch = make(map[*ordering.Outcome]bool) // the outcomes of the taken waiters that a successor may join
 		last  bool                               // nothing more is taken
@@ -339,14 +339,14 @@ func (b *Batches) runAlone(c *process.Call, s *slot, used *usage) (member *proce
 		return err
 	}, func(_ call.Ending, err error) {
 		ignored := err == nil && member.Outcome == attempt.Ignored
-		b.finish(c, s, *used, err, ignored)
+		b.finishAlone(c, s, *used, err, ignored)
 	})
 
 	return member, err
 }
 
-// finish is called when an event has been processed alone. If that has failed, the event becomes a suspect.
-func (b *Batches) finish(c *process.Call, s *slot, used usage, err error, ignored bool) {
+// finishAlone is called when an event has been processed alone. If that has failed, the event becomes a suspect.
+func (b *Batches) finishAlone(c *process.Call, s *slot, used usage, err error, ignored bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 

@@ -52,11 +52,11 @@ func (p *Processor) consumerOf(c *Call) *consumer {
 	return found.(*consumer)
 }
 
-// adapt changes the settings of a call after its transaction t has failed, and reports whether other settings may help.
+// adaptSettings changes the settings of a call after its transaction t has failed, and reports whether other settings may help.
 //
 // The handler may have caught an error, such as a unique violation, and continued although PostgreSQL had aborted the
 // transaction. Or it may have read from a snapshot that is too old, see [session.IsolationError].
-func (p *Processor) adapt(c *Call, t *Transaction) bool {
+func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 	if t.Session == nil {
 		return false
 	}

@@ -23,8 +23,8 @@ func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*mes
 		defer nesting.End()
 	}
 
-	l := m.lend(ctx)
-	defer m.takeBack(&l)
+	l := m.lendMessage(ctx)
+	defer m.restoreMessage(&l)
 
 	returned := false
 	if m.steps != nil {
@@ -40,7 +40,7 @@ func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*mes
 
 	m.steps.add(StepHandler, start, err)
 
-	return m.detach(outputs), err
+	return m.detachOutputs(outputs), err
 }
 
 // loan has what is needed to take a message back from its handler.
@@ -59,8 +59,8 @@ type loan struct {
 	payload  message.Payload
 }
 
-// lend puts the transaction into the context of the call's message.
-func (m *Member) lend(ctx context.Context) loan {
+// lendMessage puts the transaction into the context of the call's message.
+func (m *Member) lendMessage(ctx context.Context) loan {
 	c := m.Call
 	msg := m.Call.Message
 	l := loan{original: msg.Context(), uuid: msg.UUID, metadata: msg.Metadata, payload: msg.Payload}
@@ -96,9 +96,9 @@ func (m *Member) interruptible(parent context.Context) context.Context {
 	return ctx
 }
 
-// detach prepares returned messages for being published after the commit. By then the handler's context has ended, and
+// detachOutputs prepares returned messages for being published after the commit. By then the handler's context has ended, and
 // the incoming message, which the handler may have returned, has its original contents again.
-func (m *Member) detach(outputs []*message.Message) []*message.Message {
+func (m *Member) detachOutputs(outputs []*message.Message) []*message.Message {
 	isThisCall := func(p *attempt.Position) bool { return p.Call == m }
 
 	for i, output := range outputs {
@@ -118,8 +118,8 @@ func (m *Member) detach(outputs []*message.Message) []*message.Message {
 	return outputs
 }
 
-// takeBack revokes the transaction and restores the message.
-func (m *Member) takeBack(l *loan) {
+// restoreMessage revokes the transaction and restores the message.
+func (m *Member) restoreMessage(l *loan) {
 	c := m.Call
 	msg := m.Call.Message
 

@@ -40,8 +40,8 @@ func (b blocks) add(failed publish.Failures, lastError string) {
 	}
 }
 
-// of returns the destinations that an event with this previous error must skip.
-func (b blocks) of(lastError string) publish.Failures {
+// blockedFor returns the destinations that an event with this previous error must skip.
+func (b blocks) blockedFor(lastError string) publish.Failures {
 	blocked := make(publish.Failures)
 
 	for to, causes := range b {

@@ -79,7 +79,7 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 		}
 
 		patience := r.DB.Timing.Publish - time.Since(p.calledAt)
-		if patience <= 0 || !r.await(ctx, p, patience) {
+		if patience <= 0 || !r.awaitOtherDelivery(ctx, p, patience) {
 			p = nil
 
 			break
@@ -113,9 +113,9 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	return p, p.left, isFirst
 }
 
-// await releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It
+// awaitOtherDelivery releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It
 // returns false if ctx has ended.
-func (r *Relay) await(ctx context.Context, p *progress, patience time.Duration) bool {
+func (r *Relay) awaitOtherDelivery(ctx context.Context, p *progress, patience time.Duration) bool {
 	var acked, nacked, ended <-chan struct{}
 
 	turn := p.turn
@@ -148,7 +148,7 @@ func (r *Relay) endTurn(p *progress) {
 	})
 }
 
-func (r *Relay) locked(fn func()) {
+func (r *Relay) withLock(fn func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -325,8 +325,8 @@ func shareUUID(a, b []*message.Message) bool {
 // isAhead reports whether saved outputs show progress that the known outputs lack. Returned messages that are no longer
 // saved may have become a publication, which leaves the size unchanged.
 func isAhead(saved, known wire.Outputs) bool {
-	return size(saved) < size(known) || len(saved.Returned) < len(known.Returned)
+	return countCalls(saved) < countCalls(known) || len(saved.Returned) < len(known.Returned)
 }
 
-// size counts the calls of publishers that outputs need.
-func size(o wire.Outputs) int { return len(o.Kept) + min(len(o.Returned), 1) }
+// countCalls counts the calls of publishers that outputs need.
+func countCalls(o wire.Outputs) int { return len(o.Kept) + min(len(o.Returned), 1) }

@@ -168,14 +168,14 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 		if left != nil {
 			staying = append(staying, *left)
 		} else if len(staying) == 0 {
-			r.locked(func() { p.noteKept(outputs.Kept[i+1:]) })
+			r.withLock(func() { p.noteKept(outputs.Kept[i+1:]) })
 		}
 	}
 
 	if d.isResend() && outputs.Routed != nil {
 		left := call(*outputs.Routed)
 		if left == nil {
-			r.locked(p.dropReturned)
+			r.withLock(p.dropReturned)
 		}
 	}
 
@@ -191,7 +191,7 @@ func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, output
 
 // beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a
 // thirtieth of it for each further message, but not before the handler's deadline. It returns 0 for the first attempt
-// of a handler without a deadline, whose publisher may be waiting for a slow receiver.
+// blockedFor a handler without a deadline, whose publisher may be waiting for a slow receiver.
 func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) time.Duration {
 	const share = 30
 
@@ -202,7 +202,7 @@ func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) 
 
 	forFurtherMessages := time.Duration(len(messages)-1) * (r.DB.Timing.Send / share)
 	limit := max(r.DB.Timing.Send+forFurtherMessages, time.Until(deadline))
-	r.locked(func() { p.noteCall(limit) })
+	r.withLock(func() { p.noteCall(limit) })
 
 	if !hasDeadline && d.ranHandler() {
 		return 0

@@ -109,7 +109,7 @@ func TestWhichEventsWaitBehindAFailure(t *testing.T) {
 		b := make(blocks)
 		b.add(publish.Failures{to: fmt.Errorf("message 1: %w", io.EOF)}, c.before)
 
-		if waits := b.of(c.laterEvent)[to] != nil; waits != c.waits {
+		if waits := b.blockedFor(c.laterEvent)[to] != nil; waits != c.waits {
 			t.Errorf("%s: the later event waits: %t", name, waits)
 		}
 	}

@@ -59,7 +59,7 @@ func (r *Relay) Run(ctx context.Context) {
 		case err := <-done:
 			isPublishers := errors.Is(err, publish.ErrUnpublished) // the upkeep reports the database's failures
 			if isPublishers && !failing && ctx.Err() == nil {
-				advice.ResendFailed.Log(r.DB.Settings.Logger, err, r.fields())
+				advice.ResendFailed.Log(r.DB.Settings.Logger, err, r.logFields())
 			}
 
 			failing = isPublishers
@@ -173,7 +173,7 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 	}
 
 	d := Delivery{Event: store.Event{Event: w.Event, Key: w.Key}, Outputs: outputs, shard: shard}
-	failed := p.blocks.of(w.LastError)
+	failed := p.blocks.blockedFor(w.LastError)
 	mayBlock := time.Now().After(p.blocksFrom)
 
 	progress, left, _ := p.takeTurn(ctx, d)

@@ -75,7 +75,7 @@ func (r *Relay) Save() {
 	r.saving.Lock()
 	defer r.saving.Unlock()
 
-	changes := r.unsaved()
+	changes := r.unsavedChanges()
 	if len(changes) == 0 {
 		return
 	}
@@ -111,9 +111,9 @@ func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) 
 	}
 }
 
-// unsaved returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot
+// unsavedChanges returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot
 // deadlock.
-func (r *Relay) unsaved() (changes []change) {
+func (r *Relay) unsavedChanges() (changes []change) {
 	r.mu.Lock()
 
 	for _, p := range r.events {
@@ -248,15 +248,15 @@ func (r *Relay) noteSave(err error) {
 		r.failingSince = time.Time{}
 		r.warned = false
 	case store.IsPoolClosed(err):
-		r.locked(func() { clear(r.events) })
+		r.withLock(func() { clear(r.events) })
 	case r.failingSince.IsZero():
 		r.failingSince = time.Now()
 	case !r.warned && time.Since(r.failingSince) > r.DB.Timing.Resend && !r.DB.Outages.IsUnavailable():
 		r.warned = true
-		advice.UnrecordedOutputs.Log(r.DB.Settings.Logger, err, r.fields())
+		advice.UnrecordedOutputs.Log(r.DB.Settings.Logger, err, r.logFields())
 	}
 }
 
-func (r *Relay) fields() watermill.LogFields {
+func (r *Relay) logFields() watermill.LogFields {
 	return watermill.LogFields{"table": r.DB.Tables.Ledger.String()}
 }

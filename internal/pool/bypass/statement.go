@@ -89,8 +89,8 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 		exhausted := pool.IsExhausted == nil || pool.IsExhausted()
 		kept, anyComing := s.countConnections()
 
-		held = countIf(held, exhausted && pool.Size > 0 && kept >= pool.Size && !anyComing)
-		stuck = countIf(stuck, isStuck() && !anyComing)
+		held = extendSeries(held, exhausted && pool.Size > 0 && kept >= pool.Size && !anyComing)
+		stuck = extendSeries(stuck, isStuck() && !anyComing)
 
 		switch {
 		case held >= starvedChecks:
@@ -144,8 +144,8 @@ func (s *Statement) giveWay(size int) error {
 	return err
 }
 
-// countIf returns the length of a series of checks after a further check.
-func countIf(series int, found bool) int {
+// extendSeries returns the length of a series of checks after a further check.
+func extendSeries(series int, found bool) int {
 	if !found {
 		return 0
 	}

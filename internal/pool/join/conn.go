@@ -52,7 +52,7 @@ func (c *conn) Ping(ctx context.Context) error {
 	case route.Scope != nil:
 		return route.Scope.Use(ctx, func() error { return route.Scope.Tx().Conn.PingContext(ctx) })
 	default:
-		return c.onReal(ctx, route, func() error { return c.real.PingContext(ctx) })
+		return c.withRealConn(ctx, route, func() error { return c.real.PingContext(ctx) })
 	}
 }
 
@@ -85,8 +85,8 @@ func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	return mayUndo
 }
 
-// onReal takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are broken.
-func (c *conn) onReal(ctx context.Context, route Route, fn func() error) (err error) {
+// withRealConn takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are broken.
+func (c *conn) withRealConn(ctx context.Context, route Route, fn func() error) (err error) {
 	if c.real != nil {
 		return fn()
 	}
@@ -241,7 +241,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		t.real = route.Scope.Tx().SQL.Tx
 		t.ender = t.route.Scope
 	} else {
-		err = c.onReal(ctx, route, func() (err error) {
+		err = c.withRealConn(ctx, route, func() (err error) {
 			t.real, err = c.real.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: opts.ReadOnly})
 			t.ender = t.real
 

@@ -79,7 +79,7 @@ func (s *stmt) validate(ctx context.Context, route Route) error {
 	}
 
 	if c := s.conn; route.Scope == nil {
-		return c.onReal(ctx, route, func() error { return closeAtOnce(c.real.PrepareContext(ctx, s.query)) })
+		return c.withRealConn(ctx, route, func() error { return closeAtOnce(c.real.PrepareContext(ctx, s.query)) })
 	}
 
 	return route.Scope.Prepare(ctx, func() error { return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query)) })
@@ -226,7 +226,7 @@ func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) er
 	case s.onPool != nil && anyConn && route.Bypass == nil:
 		return send(preparedRunner{s.onPool.stmt})
 	default:
-		return c.onReal(ctx, route, func() error { return send(c.real) })
+		return c.withRealConn(ctx, route, func() error { return send(c.real) })
 	}
 }
 

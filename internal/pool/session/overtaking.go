@@ -28,7 +28,7 @@ func (s *Session) NeedsLongerTurns() bool { return errors.Is(s.knownFailure(), e
 // checkOvertaking precedes a statement. mayConflict says that the statement may write or lock rows.
 func (sc *Scope) checkOvertaking(mayConflict bool) error {
 	for sp := sc.savepoint; sp != nil; sp = sp.parent {
-		if err := sc.session.resume(sp); err != nil {
+		if err := sc.session.failIfOvertaken(sp); err != nil {
 			return err
 		}
 
@@ -57,9 +57,9 @@ func (sc *Scope) overtake(byInTx bool) {
 	}
 }
 
-// resume fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not
+// failIfOvertaken fails the session if another goroutine has overtaken sp. The calling goroutine's own writes have not
 // conflicted with sp, or they would wait for ever on a pool.
-func (s *Session) resume(sp *savepoint) error {
+func (s *Session) failIfOvertaken(sp *savepoint) error {
 	if !slices.ContainsFunc(sp.overtakenBy, func(goroutine string) bool { return goroutine != s.goroutine() }) {
 		return nil
 	}

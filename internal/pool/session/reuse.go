@@ -89,8 +89,8 @@ func (s *Session) spareKeeper(sp *savepoint) store.SpareKeeper {
 	return keeper
 }
 
-// set sets a savepoint on the server, unless it can be omitted or is already there.
-func (s *Session) set(sp *savepoint) error {
+// setSavepoint sets a savepoint on the server, unless it can be omitted or is already there.
+func (s *Session) setSavepoint(sp *savepoint) error {
 	sp.omitted = s.reuse.omits && sp.ofBeginTx && s.knowsSavepoints()
 	if sp.omitted {
 		return nil

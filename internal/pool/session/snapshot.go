@@ -154,7 +154,7 @@ func (sc *Scope) checkSnapshot(query *sqltext.Statement, args []any) error {
 	repeated, polling := s.polling.note(query, args)
 	needsNoLock := s.tx.Batch && query.Access == sqltext.SnapshotRead && !s.needsGapLocks()
 
-	admitted := s.admits(query.Access)
+	admitted := s.admitAccess(query.Access)
 	outdated := !admitted || (repeated && !s.adapted)
 
 	switch {
@@ -181,7 +181,7 @@ func (s *Session) admitExposure() error {
 // checkExposure is checkSnapshot for the statements that user code sends unseen, on the sql.Tx itself.
 func (s *Session) checkExposure() error {
 	inUse := s.exposed.Load() && s.failure == nil
-	if !inUse || !s.followsSnapshot() || s.admits(sqltext.NoAccess) {
+	if !inUse || !s.followsSnapshot() || s.admitAccess(sqltext.NoAccess) {
 		return nil
 	}
 
@@ -197,9 +197,9 @@ func (s *Session) followsSnapshot() bool {
 	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
 }
 
-// admits records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its
+// admitAccess records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its
 // own at the default level, so it must be alone with the snapshot.
-func (s *Session) admits(access sqltext.Access) bool {
+func (s *Session) admitAccess(access sqltext.Access) bool {
 	switch s.isolation {
 	case sql.LevelSerializable:
 		return true

@@ -94,7 +94,7 @@ func (st statement) finish(err error) error {
 	s.noteUse()
 
 	if err != nil {
-		return st.failed(err)
+		return st.handleFailure(err)
 	}
 
 	st.noteLocks()
@@ -110,8 +110,8 @@ func (st statement) finish(err error) error {
 	return nil
 }
 
-// failed decides how much a statement's error undoes: the transaction, a savepoint, or only the statement.
-func (st statement) failed(err error) error {
+// handleFailure decides how much a statement's error undoes: the transaction, a savepoint, or only the statement.
+func (st statement) handleFailure(err error) error {
 	s := st.scope.session
 
 	st.noteFailedLock()

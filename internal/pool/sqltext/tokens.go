@@ -44,9 +44,9 @@ func measure(text string) (length int, skip bool) {
 	case strings.HasPrefix(text, "/*!"), strings.HasPrefix(text, "/*M!"): // MySQL and MariaDB execute these comments
 		return -1, false
 	case strings.HasPrefix(text, "/*"):
-		return enclosed(text, "/*", "*/"), true
+		return enclosedLength(text, "/*", "*/"), true
 	case first == '\'', first == '"', first == '`':
-		length = enclosed(text, text[:1], text[:1])
+		length = enclosedLength(text, text[:1], text[:1])
 		if length > 0 && text[length-2] == '\\' { // an escape, or not
 			return -1, false
 		}
@@ -61,14 +61,14 @@ func measure(text string) (length int, skip bool) {
 	}
 
 	if end := strings.IndexByte(text[1:length], '$'); text[0] == '$' && end >= 0 { // PostgreSQL's $tag$ … $tag$
-		return enclosed(text, text[:end+2], text[:end+2]), false
+		return enclosedLength(text, text[:end+2], text[:end+2]), false
 	}
 
 	return length, false
 }
 
-// enclosed returns the length of text from its opening up to and including the closing, or -1.
-func enclosed(text, opening, closing string) int {
+// enclosedLength returns the length of text from its opening up to and including the closing, or -1.
+func enclosedLength(text, opening, closing string) int {
 	inner := strings.Index(text[len(opening):], closing)
 	if inner < 0 {
 		return -1
