@@ -42,7 +42,8 @@ func Encode(ctx context.Context) []byte {
 
 	for _, f := range fields {
 		if value := ctx.Value(f.key); value != nil {
-			if encoded, err := json.Marshal(value); err == nil { // it fails for a producer's timestamp after the year 9999
+			// Marshal fails for a producer's timestamp after the year 9999.
+			if encoded, err := json.Marshal(value); err == nil {
 				values[f.name] = encoded
 			}
 		}

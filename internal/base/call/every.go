@@ -35,7 +35,7 @@ func (r *Repeater) Start(interval time.Duration, fn func() (again bool)) {
 	})
 }
 
-// Stop follows Start. It waits for a running call, and may be called again.
+// Stop must be called after Start. It waits for a running call, and may be called again.
 func (r *Repeater) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -57,8 +57,8 @@ func (p *Probe) Err() error {
 	return p.answer
 }
 
-// Refresh asks the subscriber in the background, unless a question is open or the last answer is younger than maxAge. A
-// subscriber that never answers therefore costs one goroutine, and delays no heartbeat.
+// Refresh asks the subscriber in the background, unless a call of Ready is still running or the last answer is younger
+// than maxAge. A subscriber that never answers therefore costs one goroutine, and delays no heartbeat.
 func (p *Probe) Refresh(ctx context.Context, maxAge, timeout time.Duration) {
 	if p == nil || errors.Is(p.Err(), ErrEnded) {
 		return
@@ -80,7 +80,7 @@ func (p *Probe) Refresh(ctx context.Context, maxAge, timeout time.Duration) {
 		defer p.mu.Unlock()
 
 		p.asking = false
-		if ctx.Err() == nil { // an interrupted question says nothing about the broker
+		if ctx.Err() == nil { // an interrupted call says nothing about the broker
 			p.answer = answer
 			p.answered = time.Now()
 		}

@@ -22,7 +22,7 @@ import (
 // ErrTruncated is returned for bytes that are not a complete encoding.
 var ErrTruncated = errors.New("stored messages are truncated")
 
-const nilPayload = math.MaxUint32 // instead of the length
+const nilPayload = math.MaxUint32 // is written in place of the length of a nil payload
 
 // AppendMessages appends the encoding of messages.
 func AppendMessages(b []byte, messages ...*message.Message) []byte {
@@ -156,8 +156,8 @@ const keptVersion = 1
 
 var errOutputsVersion = errors.New("outputs were written by a newer version of the library")
 
-// AppendOutputs appends the encoding of outputs. Without publications it begins with that of [AppendMessages], which
-// every version reads. The stamp and its fields come last, where earlier versions ignore them.
+// AppendOutputs appends the encoding of outputs. Without publications it begins with the encoding of [AppendMessages],
+// which every version reads. The stamp and its fields come last, where earlier versions ignore them.
 func AppendOutputs(b []byte, o Outputs) []byte {
 	b = appendOutputMessages(b, o)
 	if o.Stamp == 0 {
@@ -238,6 +238,7 @@ func DecodeOutputs(b []byte) (o Outputs, err error) {
 		return Outputs{}, ErrTruncated
 	}
 
+	// The optional trailer has the stamp (8 bytes), the program (4 bytes) and the flags (1 byte).
 	const programAt, flagsAt = 8, 12
 
 	end := d.take(flagsAt + 1)

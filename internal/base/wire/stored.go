@@ -109,7 +109,7 @@ func DecodeStored(b []byte) (Stored, error) {
 
 	s.Message = messages[0]
 
-	ahead := d
+	ahead := d // a copy, so that d stays in place if the first record is not the broker's data
 	firstRecord := ahead.take(ahead.number())
 	if data, ok := bytes.CutPrefix(firstRecord, []byte(brokerDataMarker)); ok {
 		s.BrokerData = bytes.Clone(data)

@@ -66,7 +66,8 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 	}
 
 	around, isInside := position.Dispatched()
-	if isInside { // also for a part of the dispatched message, and for that message in another inbox
+	// This also applies to a part split from the dispatched message, and to that message in another inbox.
+	if isInside {
 		around.Source.NoteTransactional()
 		setup.Watchdog = around.Watchdog
 	}
@@ -77,7 +78,7 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 	switch {
 	case sameEvent && isOwn: // also if an outer middleware has replaced the message
 		return origin, nil
-	case sameEvent:
+	case sameEvent: // another inbox has dispatched this event
 		if foreign := origin.State().Claim; foreign.IsLeased() {
 			claim.ForeignLease = &foreign.Token
 		}
@@ -91,9 +92,17 @@ func (a *Admission) findAttempt(c *process.Call, position *attempt.Position) (_ 
 
 // InTx returns the call for an inbox.InTx that completes a dispatched message, and the attempt's state before the call.
 // The caller sets Run, and must pass the call to [process.Processor.Process].
-func InTx(ctx context.Context, a *attempt.Attempt, msg *message.Message, s process.Scheduler) (*process.Call, attempt.State, error) {
+func InTx(
+	ctx context.Context, a *attempt.Attempt, msg *message.Message, s process.Scheduler,
+) (*process.Call, attempt.State, error) {
 	c := &process.Call{
-		Attempt: a, Context: ctx, Message: msg, InTx: true, Nested: isNested(attempt.From(ctx)), Scheduler: s, Ticket: ordering.Unordered,
+		Attempt:   a,
+		Context:   ctx,
+		Message:   msg,
+		InTx:      true,
+		Nested:    isNested(attempt.From(ctx)),
+		Scheduler: s,
+		Ticket:    ordering.Unordered,
 	}
 	state, err := begin(c, attempt.InTx)
 
@@ -161,7 +170,9 @@ func isNested(position *attempt.Position) bool {
 // RunningCall returns the position of the innermost handler that is running in a transaction of db, and from which a
 // context comes. It returns nil if there is no such handler.
 func RunningCall(position *attempt.Position, db *store.DB) *attempt.Position {
-	return position.Origin(func(p *attempt.Position) bool { return p.Call != nil && p.Call.Open() && p.Attempt.DB.Same(db) })
+	return position.Origin(func(p *attempt.Position) bool {
+		return p.Call != nil && p.Call.Open() && p.Attempt.DB.Same(db)
+	})
 }
 
 // IsAdmitted reports whether the handler that has got msg is already running in a transaction of this inbox. That

@@ -194,8 +194,10 @@ func KeepValues(ctx, handlerCtx context.Context) context.Context {
 
 type keptValues struct {
 	context.Context
-	values  context.Context
-	derived bool // values already has the values of Context. Asking both would double the cost of a lookup with each retry
+	values context.Context
+	// derived is set if values descends from Context. Asking both would then double the cost of a lookup with each
+	// retry.
+	derived bool
 }
 
 func (k keptValues) Value(key any) any {
@@ -205,7 +207,8 @@ func (k keptValues) Value(key any) any {
 
 	value := k.values.Value(key)
 
-	// Package context finds the cause of a cancellation as a value, which WithoutCancel hides.
+	// context.Cause finds the cancellable context through a private key, and must not find the handler's context. That
+	// key is recognised by the fact that WithoutCancel hides its value.
 	_, isContext := value.(context.Context)
 	isCancellation := isContext && context.WithoutCancel(k.values).Value(key) == nil
 	if isCancellation || (value == nil && !k.derived) {

@@ -90,8 +90,10 @@ const (
 
 // Claim says how a transaction claims the event.
 type Claim struct {
-	Kind       Kind
-	UnlessHeld store.OrderingKey // an unstored message must not overtake the stored messages of this key; 0 if it has no key
+	Kind Kind
+	// UnlessHeld is the ordering key of an unstored message, or 0. The message must not overtake the stored messages of
+	// this key.
+	UnlessHeld store.OrderingKey
 
 	// ForeignLease is the lease under which an inbox with another connection pool has dispatched this event, or nil.
 	// That inbox may use the same tables.
@@ -247,14 +249,14 @@ func (s *State) close(r *Result) {
 	}
 }
 
-// BeginDeletion precedes the commit of a transaction that deletes the stored message.
+// BeginDeletion is called before the commit of a transaction that deletes the stored message.
 func (a *Attempt) BeginDeletion() error {
 	legal := func(s *State) bool { return s.Open != Nobody && s.Claim.IsLeased() }
 
 	return a.updateIf("BeginDeletion", legal, func(s *State) { s.Stage = Deleted })
 }
 
-// UndoDeletion follows BeginDeletion if the transaction has failed.
+// UndoDeletion is called after BeginDeletion if the transaction has failed.
 func (a *Attempt) UndoDeletion() error {
 	legal := func(s *State) bool { return s.Stage == Deleted }
 

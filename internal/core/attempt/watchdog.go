@@ -16,7 +16,7 @@ type Watchdog struct {
 
 	mu      sync.Mutex
 	timer   *time.Timer
-	left    time.Duration // when it was last paused or resumed
+	left    time.Duration // the time that remained at the last pause or resumption
 	resumed time.Time
 	pauses  int
 }

@@ -59,7 +59,12 @@ func Schedulers(p *process.Processor, maxSize int) func() process.Scheduler {
 
 	return func() process.Scheduler {
 		return &Batches{
-			p: p, budget: budget, limiter: limiter, scheduler: newScheduler(maxSize), contention: newContention(), running: make(map[identity.Key]*waiter),
+			p:          p,
+			budget:     budget,
+			limiter:    limiter,
+			scheduler:  newScheduler(maxSize),
+			contention: newContention(),
+			running:    make(map[identity.Key]*waiter),
 		}
 	}
 }
@@ -79,7 +84,7 @@ func (b *Batches) AwaitTurn(c *process.Call) bool {
 
 // Run implements [process.Scheduler]. Like [process.Processor.Run], it waits while the database is unavailable.
 func (b *Batches) Run(c *process.Call) (result attempt.Result) {
-	if c.Nested { // it must not wait for a slot that the outer handler holds
+	if c.Nested { // a nested call must not wait for a slot that the outer handler holds
 		return b.p.Run(c)
 	}
 
@@ -112,7 +117,8 @@ func (b *Batches) plan() (slots, size int) {
 	connections, spare := b.budget.allowance(b.p.DB.Pool.Stats(), b.slotsInUse)
 
 	slots, size = b.scheduler.plan(connections, b.inFlight())
-	if slots == connections && b.scheduler.savesLittle(size) { // an idle reserve would make this slower than no batching
+	// If batches save little, leaving the pool's reserve idle would make them slower than no batching.
+	if slots == connections && b.scheduler.savesLittle(size) {
 		slots += spare
 	}
 
@@ -124,7 +130,7 @@ func (b *Batches) inFlight() int { return len(b.running) + len(b.waiting) }
 // waiter is an event that waits for its turn, and then for the end of its transaction.
 type waiter struct {
 	call     *process.Call
-	slot     *slot     // while it is running
+	slot     *slot     // set while the event is running
 	alone    bool      // the event has failed in a batch, or would fail a batch
 	repeated bool      // its handler has run before, and the scheduler has counted that call
 	turn     chan turn // has room for the only turn that the waiter gets
@@ -161,8 +167,8 @@ func (b *Batches) process(c *process.Call, used *usage) (attempt.Result, error) 
 	}
 }
 
-// enqueueAndWait waits until the event was processed in a batch, or until it is its turn to be processed alone. The end of the
-// context ends the waiting, unless the batch has started.
+// enqueueAndWait waits until the event was processed in a batch, or until it is its turn to be processed alone. The end
+// of the context ends the waiting, unless the batch has started.
 func (b *Batches) enqueueAndWait(c *process.Call) (turn, error) {
 	w := &waiter{call: c, turn: make(chan turn, 1)}
 
@@ -281,7 +287,8 @@ func (b *Batches) awaitsMore(slots, size int) bool {
 	return len(b.waiting) < usualSize*3/4-1
 }
 
-// takeWaiters removes the next waiters from the queue: either one event that must run alone, or a batch of up to size events.
+// takeWaiters removes the next waiters from the queue: either one event that must run alone, or a batch of up to size
+// events.
 //
 // A second delivery of an event stays in the queue until the first delivery has ended. In a batch, it would make all
 // members wait for the database's lock. A message also waits for the previous message of its ordering key, unless both
@@ -302,9 +309,12 @@ func (b *Batches) takeWaiters(size int) (waiters []*waiter) {
 		switch {
 		case ticket.PredecessorFailed():
 			w.turn <- turn{}
-		case b.running[w.call.Event.Key] != nil, ticket.MustWait() && !batch[ticket.Predecessor()], w.alone && len(waiters) > 0:
+		case b.running[w.call.Event.Key] != nil,
+			ticket.MustWait() && !batch[ticket.Predecessor()],
+			w.alone && len(waiters) > 0:
 			rest = append(rest, w)
-		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call): // of another consumer
+		case len(waiters) > 0 && b.p.ConfiguredOptions(w.call) != b.p.ConfiguredOptions(waiters[0].call):
+			// The event belongs to another consumer, which has other transaction options.
 			rest = append(rest, w)
 		default:
 			b.running[w.call.Event.Key] = w
@@ -370,7 +380,7 @@ func (b *Batches) finishAlone(c *process.Call, s *slot, used usage, err error, i
 		o.ending = failed
 	}
 
-	if b.collects.Load() { // a batch would share this time
+	if b.collects.Load() { // the events of a batch share one call, so this time says nothing about each event
 		o.inHandlers = 0
 		o.fastestCall = 0
 	}

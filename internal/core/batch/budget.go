@@ -17,8 +17,8 @@ const (
 // users. It is safe for concurrent use.
 type connectionBudget struct {
 	mu       sync.Mutex
-	inUse    int   // by all handlers
-	handlers int   // that use a connection
+	inUse    int   // connections that all handlers hold together
+	handlers int   // handlers that hold at least one connection
 	limit    int   // the pool without the reserve
 	waits    int64 // the pool's last WaitCount
 	quiet    int   // see quietTransactions
@@ -61,7 +61,7 @@ func (c *connectionBudget) allowance(pool sql.DBStats, held int) (connections, s
 	return max(1, equalShare, leftByOthers), spare
 }
 
-// acquire records that a handler takes a connection in addition to held.
+// acquire records that a handler takes a connection. held is the number of its connections before that.
 func (c *connectionBudget) acquire(held int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,7 +76,7 @@ func (c *connectionBudget) acquire(held int) {
 	}
 }
 
-// release records that a handler returns a connection, and still holds held.
+// release records that a handler returns a connection. held is the number of its connections after that.
 func (c *connectionBudget) release(held int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -25,7 +25,7 @@ func orderingKeyOf(m *process.Member) store.OrderingKey {
 	return 0
 }
 
-// findHolds is called before the transaction begins.
+// findHolds finds out which of the members' ordering keys are held. It is called before the transaction begins.
 func (r *batch) findHolds(ctx context.Context) (err error) {
 	var keys []store.OrderingKey
 
@@ -142,9 +142,9 @@ func (r *batch) setWrote(m *process.Member, wrote bool) {
 	r.wrote[m] = wrote
 }
 
-// unclaim follows a failure. A handler that has committed the transaction by itself has also committed the claims of
-// members for which nothing was written. unclaim makes these events unprocessed again. They are lost if the process
-// dies first, or on PostgreSQL if the handler has begun another transaction.
+// unclaim is called after the batch has failed. A handler that has committed the transaction by itself has also
+// committed the claims of members for which nothing was written. unclaim makes these events unprocessed again. They are
+// lost if the process dies first, or on PostgreSQL if the handler has begun another transaction.
 func (r *batch) unclaim() error {
 	var keys []identity.Key
 

@@ -110,7 +110,8 @@ type contention struct {
 
 func newContention() contention { return contention{floor: firstLockTimeout} }
 
-// forHandlers returns the timeout for a batch with an expected duration. It suffices to wait for a similar batch.
+// forHandlers returns the timeout for a batch with an expected duration. The timeout is long enough to wait for a
+// similar batch.
 func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool) time.Duration {
 	if !c.lastConflict.IsZero() {
 		expected = min(expected, targetHold) // more is due to lock waits, which a longer timeout would prolong
@@ -121,7 +122,7 @@ func (c *contention) forHandlers(expected time.Duration, besideOtherBatches bool
 	return min(max(c.floor, 2*expected), maxLockTimeout)
 }
 
-// forBatchFunc returns the timeout for a function for many messages, or 0 for none. Such a function can lock its rows
+// forBatchFunc returns the timeout for a function of inbox.Batch, or 0 for none. Such a function can lock its rows
 // in order, and may outlast any timeout in every batch.
 func (c *contention) forBatchFunc(expected time.Duration) time.Duration {
 	if timeout := c.forHandlers(expected, false); timeout < maxLockTimeout {

@@ -147,7 +147,8 @@ func (s *scheduler) plan(connections, inFlight int) (slots, size int) {
 	switch {
 	case !s.observed: // the handler may be slow
 		return min(narrowSlots, connections), 1
-	case connections == 1 && s.sizer.timings < timingWindow: // a batch costs no concurrency, so a few slow calls are no reason to do without
+	case connections == 1 && s.sizer.timings < timingWindow:
+		// With one connection, a batch costs no concurrency, so a few slow calls at the start must not prevent batches.
 		return 1, s.sizer.size(0)
 	case connections == 1:
 		return 1, s.sizer.size(s.sizer.handlerTime)
@@ -217,12 +218,13 @@ func (s *scheduler) end(now time.Time, a admission, o observation) {
 	s.round = s.running + 1
 }
 
-// learn updates the batch size. It also serves for a transaction that finishes after end has written it off.
+// learn updates the batch size. It is also called for a transaction that finishes after its slot has timed out.
 func (s *scheduler) learn(now time.Time, a admission, o observation) {
 	o.duration = now.Sub(a.at)
 	s.sizer.observe(a.strategy, o)
 }
 
+// advance brings busyTime up to date.
 func (s *scheduler) advance(now time.Time) {
 	if s.running > 0 {
 		s.busyTime += now.Sub(s.advancedAt)
@@ -235,11 +237,11 @@ func (s *scheduler) endPeriod() {
 	s.sizer.relax(s.period.batches > 0)
 
 	switch {
-	case s.active != s.incumbent:
+	case s.active != s.incumbent: // the challenger's trial is over
 		s.records[s.active].rate = s.period.rate()
 		s.trialDuration = s.busyTime - s.trialStart
 		s.activate(s.incumbent)
-	case s.challenger != s.incumbent:
+	case s.challenger != s.incumbent: // the incumbent's period after the trial is over
 		s.adopt(s.judgeTrial())
 	case !s.isPromising(s.incumbent), s.periodStart == 0 && s.sizer.fastestCall > localCall.Seconds():
 		s.adopt(wide)

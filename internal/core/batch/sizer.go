@@ -18,9 +18,9 @@ const (
 	// snapshots of all sessions, and replicas.
 	maxSubtransactions = 63
 
-	conflictShrink = 0.7 // of the batch that had a conflict
-	victimShrink   = 0.9 // for each further victim of a deadlock
-	conflictGrowth = 1.1 // per period
+	conflictShrink = 0.7 // after a conflict, the limit is at most this share of the batch's size
+	victimShrink   = 0.9 // multiplies the limit for each further victim of a deadlock
+	conflictGrowth = 1.1 // multiplies the limit in each period
 )
 
 // sizer estimates the best batch size from the handler's speed, failures, lock conflicts and savepoints.

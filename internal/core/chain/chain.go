@@ -45,7 +45,9 @@ const maxInspections = 64
 //
 // found is the known code that ran in h. Without inspect, only Retry, PoisonQueue and OuterTx are found. PoolWrite is
 // found only if h never looked up a transaction, except to publish.
-func observe(member *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool) (outputs []*message.Message, found Parts, err error) {
+func observe(
+	member *process.Member, h message.HandlerFunc, msg *message.Message, inspect bool,
+) (outputs []*message.Message, found Parts, err error) {
 	o := &observer{Context: msg.Context(), member: member, msg: msg}
 	if inspect {
 		o.inspections.Store(maxInspections)
@@ -236,7 +238,8 @@ func (o *observer) undoAttempt(level int) error {
 	return restore()
 }
 
-// notePoisoned also revokes the transaction: a poison publisher that joined it would lose the message in the rollback.
+// notePoisoned records that PoisonQueue is taking the message. It also revokes the transaction: a poison publisher that
+// joined it would lose the message in the rollback.
 func (o *observer) notePoisoned() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -247,7 +250,8 @@ func (o *observer) notePoisoned() {
 
 	o.found |= PoisonQueue
 
-	if _, marked := o.msg.Metadata[routed.PoisonReasonKey]; marked { // otherwise only a part of the message was poisoned
+	// Without the mark, PoisonQueue has taken only a part that was split from the message.
+	if _, marked := o.msg.Metadata[routed.PoisonReasonKey]; marked {
 		o.poisoned = true
 		o.member.Abandon()
 	}

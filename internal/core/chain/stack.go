@@ -88,7 +88,9 @@ func identify(frame runtime.Frame) Parts {
 // identifyMiddleware reads a name such as main.setUp.Retry.Middleware.func1 from its end, because inlining puts the
 // callers first.
 func identifyMiddleware(function string) Parts {
-	words := strings.FieldsFunc(strings.ToLower(function), func(r rune) bool { return strings.ContainsRune(".(*)-", r) })
+	words := strings.FieldsFunc(strings.ToLower(function), func(r rune) bool {
+		return strings.ContainsRune(".(*)-", r)
+	})
 
 	for _, word := range slices.Backward(words) {
 		if part, ok := middlewares[word]; ok {
@@ -119,7 +121,7 @@ func partAt(pc uintptr) Parts {
 type stack struct {
 	parts       Parts
 	retryFrames int
-	underRun    bool // false on a goroutine that the handler has started
+	underRun    bool // observe is on the stack; false on a goroutine that the handler has started
 }
 
 func (s stack) isPoisoning() bool { return s.underRun && s.parts.Has(poisoning) }
@@ -189,7 +191,12 @@ func Outside() (found attempt.Middlewares) {
 
 // libraries are the packages whose frames lie between a router and a handler, besides the inbox and Watermill's
 // middlewares.
-var libraries = []string{"runtime.", "github.com/ThreeDotsLabs/watermill/", "github.com/sony/gobreaker.", "github.com/cenkalti/backoff"}
+var libraries = []string{
+	"runtime.",
+	"github.com/ThreeDotsLabs/watermill/",
+	"github.com/sony/gobreaker.",
+	"github.com/cenkalti/backoff",
+}
 
 // ownFolder is the folder of the inbox's module, as stack frames name it.
 var ownFolder = func() string {
@@ -206,6 +213,8 @@ func neverFails(frame runtime.Frame) bool {
 	case folder == ownFolder, folder == ownFolder+"/cqrsinbox", strings.HasPrefix(folder, ownFolder+"/internal/"):
 		return true
 	default:
-		return slices.ContainsFunc(libraries, func(library string) bool { return strings.HasPrefix(frame.Function, library) })
+		return slices.ContainsFunc(libraries, func(library string) bool {
+			return strings.HasPrefix(frame.Function, library)
+		})
 	}
 }

@@ -109,7 +109,9 @@ func DeleteMessages(ctx context.Context, finished []*process.Member) error {
 		return first.Call.Wrap(ctx, "completing", err)
 	}
 
-	for _, m := range finished { // before the commit, because a renewal of the lease after it would not find the message
+	// The attempts learn of the deletion before the commit. Afterwards, a renewal of the lease would not find the
+	// message.
+	for _, m := range finished {
 		if err := m.Call.BeginDeletion(); err != nil {
 			return m.Call.Wrap(ctx, "completing", err)
 		}

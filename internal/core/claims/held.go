@@ -39,7 +39,8 @@ func (u *UnlessHeld) Claim(ctx context.Context, m *process.Member) (attempt.Outc
 		return outcome, err
 	}
 
-	return attempt.Held, nil // or the event is already stored, which the subscriber finds out when it stores the message
+	// The event may also be stored already. The subscriber finds that out when it stores the message.
+	return attempt.Held, nil
 }
 
 // Holds tells a transaction which ordering keys are held.
@@ -48,9 +49,12 @@ type Holds struct {
 	found   store.HeldKeys // otherwise, the keys were read before the transaction
 }
 
-// FindHolds precedes a transaction that claims events with the given ordering keys. alone says that the transaction's
-// first statement claims a single event. FindHolds sends nothing to a database whose claim can test the keys.
-func FindHolds(ctx context.Context, db *store.DB, keys []store.OrderingKey, shardKey store.ShardKey, alone bool) (h Holds, err error) {
+// FindHolds is called before a transaction that claims events with the given ordering keys. alone says that the
+// transaction's first statement claims a single event. FindHolds sends nothing to a database whose claim can test the
+// keys.
+func FindHolds(
+	ctx context.Context, db *store.DB, keys []store.OrderingKey, shardKey store.ShardKey, alone bool,
+) (h Holds, err error) {
 	h.found, h.inClaim, err = db.PrepareClaim(ctx, keys, shardKey, alone)
 
 	return h, err

@@ -34,8 +34,15 @@ type Routers struct {
 func (rs *Routers) Add(r *message.Router) {
 	rs.inUse.Store(true)
 
-	followed := &router{all: rs, Router: r, subscriptions: make(map[*subscription]bool), unassigned: make(map[string]int)}
-	r.AddSubscriberDecorators(func(sub message.Subscriber) (message.Subscriber, error) { return subscriber{sub, followed}, nil })
+	followed := &router{
+		all:           rs,
+		Router:        r,
+		subscriptions: make(map[*subscription]bool),
+		unassigned:    make(map[string]int),
+	}
+	r.AddSubscriberDecorators(func(sub message.Subscriber) (message.Subscriber, error) {
+		return subscriber{sub, followed}, nil
+	})
 }
 
 // InUse reports whether any router has ever had the plugin.
@@ -85,10 +92,12 @@ type router struct {
 
 	all           *Routers
 	subscriptions map[*subscription]bool
-	begun         int            // the number of subscriptions so far
-	unassigned    map[string]int // for each handler without a message, the number of the first subscription that could be its own
-	unanswered    inFlight       // the messages of ended subscriptions
-	stopWork      func()
+	begun         int // the number of subscriptions so far
+	// unassigned has the handlers that have had no message, each with the number of the first subscription that could
+	// belong to it.
+	unassigned map[string]int
+	unanswered inFlight // the messages of ended subscriptions
+	stopWork   func()
 }
 
 type subscription struct {
@@ -125,7 +134,7 @@ func (r *router) begin() *subscription {
 	return s
 }
 
-// startWork starts the work once all handlers have subscribed, so a router that fails to start does none. The caller
+// startWork starts the work once all handlers have subscribed, so a router that fails to start does no work. The caller
 // holds the lock.
 func (r *router) startWork() {
 	ctx, cancel := context.WithCancel(context.Background())

@@ -50,7 +50,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 // has returned.
 type inFlight []routed.Answer
 
-// add drops the given answers whenever the slice is full.
+// add appends answers. If the slice is full, it first drops the messages that have been acked or nacked.
 func (f inFlight) add(answers ...routed.Answer) inFlight {
 	if len(f)+len(answers) > cap(f) {
 		f = slices.DeleteFunc(f, routed.Answer.IsGiven)

@@ -15,18 +15,20 @@ import (
 // consumer is what the inbox has learned about a handler. Each finding saves a later event a repeated transaction or a
 // round trip, and no guarantee depends on it. It is safe for concurrent use.
 type consumer struct {
-	guarded         atomic.Bool                        // the handler continues after failed statements, so each statement gets a savepoint
+	// guarded is set if the handler continues after failed statements. Each statement then gets a savepoint.
+	guarded         atomic.Bool
 	isolation       atomic.Pointer[sql.IsolationLevel] // nil until the handler has needed a newer snapshot
 	serverIsolation atomic.Pointer[sql.IsolationLevel] // see chooseBatchIsolation
 
 	reads, needsGapLocks, avoidsBatches, hasUnseenBatches atomic.Bool // see learnForBatches
 
-	turn                atomic.Int64 // how long the handler's goroutines wait for each other's transactions, as a time.Duration
+	// turn is how long the handler's goroutines wait for each other's transactions, as a time.Duration.
+	turn                atomic.Int64
 	publishes           atomic.Bool  // the handler has used inbox.Publisher
 	outlastsIdleLimit   atomic.Bool  // see learnIdleLimit
 	hasDeadlocked       atomic.Bool  // see deadlockWatch
 	mayBlockFor         atomic.Int64 // how long a handler may block others, as a time.Duration; see deadlockWatch
-	beginsWithSavepoint atomic.Bool  // so the claim sets a savepoint in advance
+	beginsWithSavepoint atomic.Bool  // the handler begins with a savepoint, so the claim sets it in advance
 	cautiousCallsLeft   atomic.Int32 // see cautiousCalls
 
 	throttle throttle
@@ -52,7 +54,8 @@ func (p *Processor) consumerOf(c *Call) *consumer {
 	return found.(*consumer)
 }
 
-// adaptSettings changes the settings of a call after its transaction t has failed, and reports whether other settings may help.
+// adaptSettings changes the settings of a call after its transaction t has failed, and reports whether other settings
+// may help.
 //
 // The handler may have caught an error, such as a unique violation, and continued although PostgreSQL had aborted the
 // transaction. Or it may have read from a snapshot that is too old, see [session.IsolationError].
@@ -107,8 +110,8 @@ func (p *Processor) adaptSettings(c *Call, t *Transaction) bool {
 	return true
 }
 
-// learnGuards follows a successful transaction. Guards cost two round trips for each statement, so a consumer keeps
-// them only if they have helped.
+// learnGuards is called after a successful transaction. Guards, the savepoints around single statements, cost two round
+// trips for each statement, so a consumer keeps them only if they have helped.
 func (p *Processor) learnGuards(c *Call) {
 	if !c.settings.guarded {
 		return
@@ -128,9 +131,11 @@ func (c *Call) HasPublished() bool { return c.consumer.publishes.Load() }
 // savepoint. Omitting savepoints again risks one failed batch, which wastes far fewer calls.
 const cautiousCalls = 1000
 
-// learnSavepoints follows a successful call. A failing handler ends its batch with or without savepoints.
+// learnSavepoints records how a successful call has used savepoints. Failed calls do not count. A failing handler ends
+// its batch with or without savepoints.
 func (c *consumer) learnSavepoints(use session.SavepointUse, inBatch bool) {
-	if !inBatch && c.beginsWithSavepoint.Load() != use.First { // a store would make the processors compete for the cache line
+	// Storing an unchanged value would make the processors compete for the cache line.
+	if !inBatch && c.beginsWithSavepoint.Load() != use.First {
 		c.beginsWithSavepoint.Store(use.First)
 	}
 

@@ -26,12 +26,12 @@ const (
 	slowMargin = 4
 )
 
-// deadlockWatch is the state of the search for such a deadlock in one transaction. It belongs to the pings until they
-// stop.
+// deadlockWatch is the state of the search for such a deadlock in one transaction. Only the goroutine of the pings may
+// use it until the pings stop.
 type deadlockWatch struct {
-	statements int64     // of the transaction, at the latest check
-	checks     int       // in a row that have found the transaction unused and in demand
-	since      time.Time // of the first of these checks
+	statements int64     // the transaction's count of statements at the latest check
+	checks     int       // consecutive checks that have found the transaction unused and in demand
+	since      time.Time // the time of the first of these checks
 	rolledBack bool
 }
 
@@ -39,7 +39,7 @@ type deadlockWatch struct {
 // for a mutex, a handler may be freed by another handler's rollback.
 type lastRollback struct{ at atomic.Pointer[time.Time] }
 
-// checkForDeadlock follows a ping, and reports whether it has rolled the transaction back.
+// checkForDeadlock is called after each ping, and reports whether it has rolled the transaction back.
 func (t *Transaction) checkForDeadlock() bool {
 	w := &t.watch
 	db := t.p.DB
@@ -93,14 +93,15 @@ func (t *Transaction) rollBack(m *Member, demand session.Demand) {
 		time.Since(t.began).Round(time.Second), wanted)
 
 	now := time.Now()
-	store.StateOf[lastRollback](t.p.DB).at.Store(&now) // first, because the rollback lets other handlers conclude
+	// The time is stored first, because the rollback frees other handlers, which read it in judgeRollback.
+	store.StateOf[lastRollback](t.p.DB).at.Store(&now)
 
 	t.watch.rolledBack = true
 	t.Session.GiveWayNow(reason)
 	t.p.Advice.WarnEvery(t.p.DB.Timing.Idle, advice.BlockingHandler, m.Call.Event.Event, reason)
 }
 
-// judgeRollback follows the end of the user code, and decides whether a rollback has resolved a deadlock.
+// judgeRollback is called when the user code has ended, and decides whether a rollback has resolved a deadlock.
 func (t *Transaction) judgeRollback() {
 	if !t.watch.rolledBack {
 		return

@@ -56,8 +56,9 @@ func (t *Transaction) chooseBatchIsolation(ctx context.Context) error {
 	return nil
 }
 
-// learnForBatches follows a transaction. SERIALIZABLE adds locks only to reads, so a handler that needs gap locks keeps
-// its batches unless it also reads. Alone, it may need no other level than the server's.
+// learnForBatches decides after a transaction whether the consumer can keep using batches. SERIALIZABLE adds locks only
+// to reads, so a handler that needs gap locks keeps its batches unless it also reads. Outside a batch, the server's
+// default level may be enough for such a handler.
 func (t *Transaction) learnForBatches() {
 	m := t.running.Load()
 	if _, keeps := t.p.DB.Engine.(session.SnapshotKeeper); !keeps || m == nil {
@@ -96,8 +97,8 @@ func (t *Transaction) learnForBatches() {
 	}
 }
 
-// AvoidsBatches reports whether no isolation level gives a batch of the call's consumer current rows without further
-// locks.
+// AvoidsBatches reports whether the call's consumer must run alone, because a batch would either read outdated rows or
+// take additional locks.
 func (c *Call) AvoidsBatches() bool {
 	learned := c.consumer.isolation.Load()
 

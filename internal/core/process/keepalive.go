@@ -85,8 +85,8 @@ func (t *Transaction) wasCutShort() bool {
 // hitIdleLimit reports whether the server has probably ended the transaction for lack of pings.
 func (t *Transaction) hitIdleLimit() bool { return t.lost && t.missedPing && !t.idleLimitLifted }
 
-// learnIdleLimit follows the end of a transaction. If the server has ended it for being idle, the consumer's next
-// transactions lift the limit.
+// learnIdleLimit is called after a transaction has ended. If the server has ended it for being idle, the consumer's
+// next transactions lift the limit.
 func (t *Transaction) learnIdleLimit() {
 	if !t.hitIdleLimit() {
 		return

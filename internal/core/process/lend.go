@@ -43,7 +43,7 @@ func (m *Member) CallHandler(ctx context.Context, h message.HandlerFunc) ([]*mes
 	return m.detachOutputs(outputs), err
 }
 
-// loan has what is needed to take a message back from its handler.
+// loan keeps the original state of a message while a handler has the message.
 //
 // Handlers may change a message. That must not reach the next attempt, the middlewares in front of the inbox, or a
 // subscriber that delivers the same value again, as watermill-kafka and watermill-sql do. So the handler gets copies of
@@ -96,8 +96,8 @@ func (m *Member) interruptible(parent context.Context) context.Context {
 	return ctx
 }
 
-// detachOutputs prepares returned messages for being published after the commit. By then the handler's context has ended, and
-// the incoming message, which the handler may have returned, has its original contents again.
+// detachOutputs prepares returned messages for being published after the commit. By then the handler's context has
+// ended, and the incoming message, which the handler may have returned, has its original contents again.
 func (m *Member) detachOutputs(outputs []*message.Message) []*message.Message {
 	isThisCall := func(p *attempt.Position) bool { return p.Call == m }
 

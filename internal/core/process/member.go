@@ -244,7 +244,8 @@ func (m *Member) AfterRollback(fn func()) {
 	}
 }
 
-// runAfterRollback follows such an end of the transaction, and calls each function of AfterRollback once.
+// runAfterRollback calls each function of AfterRollback once. The transaction must have ended without committing the
+// event.
 func (m *Member) runAfterRollback() {
 	m.mu.Lock()
 	due := m.afterRollback

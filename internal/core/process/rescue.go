@@ -13,8 +13,8 @@ import (
 // claim, and in a batch the claims of the other events. The transaction then fails, and the next attempts find
 // duplicates, which publish only the messages on record.
 
-// RescueOutputs follows the Stop of a failed transaction. It stores the messages of the handlers that have succeeded,
-// if their claims are committed. Any goroutine may call it, also repeatedly.
+// RescueOutputs is called after a failed transaction has been stopped. It stores the messages of the handlers that have
+// succeeded, if their claims are committed. Any goroutine may call it, also repeatedly.
 func (t *Transaction) RescueOutputs() {
 	detector, ok := t.p.DB.Engine.(store.CommitDetector)
 	if !ok {
@@ -52,7 +52,7 @@ func (t *Transaction) RescueOutputs() {
 
 		switch {
 		case err == nil:
-		case !committed: // as far as is known; the next attempt meets the same error
+		case !committed: // no commit is known, and the next attempt meets the same error
 			return
 		default:
 			advice.LostOutputs.Log(db.Settings.Logger, err, event.LogFields())

@@ -42,7 +42,8 @@ const (
 // waiting. The throttle only delays transactions, and no guarantee depends on it. Its zero value is open. It is safe
 // for concurrent use.
 type throttle struct {
-	running atomic.Pointer[atomic.Int32] // counts the permits that a serial transaction waits for; replaced after a stall
+	// running counts the permits that a serial transaction waits for. After a stall, a new counter replaces it.
+	running atomic.Pointer[atomic.Int32]
 
 	// These fields are changed under mu, and also read without it.
 	debt  atomic.Int32
@@ -112,8 +113,8 @@ func (t *throttle) acquire(ctx context.Context, patience time.Duration, isNested
 // the handler.
 func (t *throttle) isRevoked(p permit) bool { return p.revocable && !t.isOpen() }
 
-// release follows the end of a transaction, and reports whether the transaction's conflict has outlasted several serial
-// phases.
+// release returns the permit of an ended transaction, and reports whether the transaction's conflict has outlasted
+// several serial phases.
 func (t *throttle) release(p permit, conflict bool) (persistent bool) {
 	p.running.Add(-1)
 	if !conflict && t.debt.Load() == 0 {
@@ -164,7 +165,7 @@ func (t *throttle) repayLocked() {
 	}
 }
 
-// beginLongestPhase follows a conflict that has cost so much time that it must not recur soon.
+// beginLongestPhase is called after a conflict that has cost so much time that it must not recur soon.
 func (t *throttle) beginLongestPhase() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

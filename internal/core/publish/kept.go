@@ -31,7 +31,7 @@ var ErrBlocked = errors.New("an earlier event's message has failed")
 // failed, and adds a destination that fails. Messages that were read from the database get the values of ctx. For
 // limit, see [CancelAfter].
 //
-// It returns the publication for a later attempt, or nil if the messages are out and are no reply.
+// It returns the publication for a later attempt, or nil if the messages are published and are not a reply.
 func (ps *Publishers) PublishKept(
 	ctx context.Context, ev identity.Event, p wire.Publication, limit time.Duration, failed Failures,
 ) (left *wire.Publication, err error) {
@@ -65,7 +65,9 @@ func IsReply(p wire.Publication) bool {
 }
 
 // publish gives copies of the messages to the broker's publisher, and returns the messages for a later attempt.
-func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit time.Duration) ([]*message.Message, error) {
+func (ps *Publishers) publish(
+	ctx context.Context, p wire.Publication, limit time.Duration,
+) ([]*message.Message, error) {
 	ps.mu.RLock()
 	publisher := ps.byName[p.Publisher]
 	ps.mu.RUnlock()
@@ -95,8 +97,8 @@ func (ps *Publishers) publish(ctx context.Context, p wire.Publication, limit tim
 	return p.Messages, nil
 }
 
-// Detach returns copies of messages whose contexts have neither a transaction nor an end. Messages that were read from
-// the database get the values of ctx.
+// Detach returns copies of messages whose contexts have no transaction and are never cancelled. Messages that were read
+// from the database get the values of ctx.
 func (ps *Publishers) Detach(ctx context.Context, messages []*message.Message) []*message.Message {
 	copies := Copy(messages)
 

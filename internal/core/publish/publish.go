@@ -51,6 +51,7 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 		keepers[i] = p.all.host.Route(msg, chained)
 	}
 
+	// Consecutive messages with the same keeper stay together in one call.
 	for start, end := 0, 0; start < len(messages); start = end {
 		for end < len(messages) && keepers[end] == keepers[start] {
 			end++

@@ -28,8 +28,8 @@ type Result struct {
 
 type watcherKey struct{}
 
-// OnResult has report called when a publisher from [Watch] or [Publishers.Add] has tried to publish any of the
-// messages. report must check the messages, because a Pub/Sub may pass their context on to other handlers.
+// OnResult arranges for report to be called when a publisher from [Watch] or [Publishers.Add] has tried to publish any
+// of the messages. report must check the messages, because a Pub/Sub may pass their context on to other handlers.
 func OnResult(messages []*message.Message, report func(Result)) {
 	for _, msg := range messages {
 		msg.SetContext(context.WithValue(msg.Context(), watcherKey{}, report))
@@ -42,7 +42,8 @@ func watcherOf(msg *message.Message) func(Result) {
 	return report
 }
 
-// publishAndReport returns the broker's error unchanged.
+// publishAndReport publishes messages, and passes the result to their function from [OnResult], if any. It returns the
+// broker's error unchanged.
 func publishAndReport(name string, broker message.Publisher, topic string, messages []*message.Message) error {
 	i := slices.IndexFunc(messages, func(msg *message.Message) bool { return watcherOf(msg) != nil })
 	if i < 0 {

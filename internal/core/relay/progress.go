@@ -30,15 +30,15 @@ type progress struct {
 
 	turnAt, calledAt time.Time // when the latest turn and the latest call of a publisher began
 	callLimit        time.Duration
-	isResending      bool // the latest turn is that of Inbox.Run
+	isResending      bool // Inbox.Run has taken the latest turn
 
-	backoff time.Duration // before the router gets failed messages again; belongs to the turn
+	backoff time.Duration // the pause before the router gets failed messages again; guarded by the turn
 
 	changes, saved int // the database lacks a change if these differ
 	usedAt         time.Time
 }
 
-// errNotReturned is all that the inbox knows about a router's publisher that is not its own.
+// errNotReturned is the stored error if the router's publisher does not report its own error to the inbox.
 const errNotReturned = "the router has not published the messages that the handler returned; see the router's log, " +
 	"and deliver the event again"
 
@@ -113,8 +113,8 @@ func (r *Relay) takeTurn(ctx context.Context, d Delivery) (p *progress, left wir
 	return p, p.left, isFirst
 }
 
-// awaitOtherDelivery releases r.mu until the delivery that has the turn or the handover has ended, or patience has passed. It
-// returns false if ctx has ended.
+// awaitOtherDelivery releases r.mu until the delivery that has the turn or the handover has ended, or patience has
+// passed. It returns false if ctx has ended.
 func (r *Relay) awaitOtherDelivery(ctx context.Context, p *progress, patience time.Duration) bool {
 	var acked, nacked, ended <-chan struct{}
 
@@ -166,7 +166,7 @@ func (r *Relay) update(p *progress, change func()) {
 	}
 }
 
-// remember keeps a progress, and has it saved. The caller holds r.mu.
+// remember keeps p in memory, and schedules a save. The caller holds r.mu.
 func (r *Relay) remember(p *progress) {
 	if r.events == nil {
 		r.events = make(map[identity.Key]*progress)
@@ -282,7 +282,7 @@ func (p *progress) readAnswer() {
 		p.noteFailure(cmp.Or(p.lastError, errNotReturned), true)
 	case unproven:
 		p.withheld = true
-		if p.left.ReturnedFailed && p.left.Routed == nil { // they may be out now, so they no longer wait
+		if p.left.ReturnedFailed && p.left.Routed == nil { // the messages may be published by now
 			p.left.ReturnedFailed = false
 			p.changes++
 		}
@@ -297,8 +297,9 @@ func (p *progress) dropReturned() {
 	p.changes++
 }
 
-// dropPublished removes the calls that known lacks, because those are out. A call stays if known has any of its UUIDs:
-// returned messages may have become a publication, and a middleware may have added or removed messages before that.
+// dropPublished removes the calls that known lacks, because these calls have succeeded. A call stays if known has any
+// of its UUIDs: returned messages may have become a publication, and a middleware may have added or removed messages
+// before that.
 func (p *progress) dropPublished(known wire.Outputs) {
 	isOut := func(messages []*message.Message) bool {
 		return !shareUUID(messages, known.Returned) &&

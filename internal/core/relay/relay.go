@@ -1,9 +1,9 @@
-// Package relay sees a committed event's messages out. It publishes the messages of inbox.Publisher, follows the
-// returned messages until the router has acked, and then deletes the published messages from the database, so that no
-// duplicate sends them again.
+// Package relay makes sure that a committed event's messages reach the broker. It publishes the messages of
+// inbox.Publisher, follows the returned messages until the router has acked, and then deletes the published messages
+// from the database, so that no duplicate sends them again.
 //
 //	relay.go     one delivery of an event publishes what is left of its outputs
-//	progress.go  what this process knows beyond the database: which messages are out, and who is publishing
+//	progress.go  what this process knows beyond the database: which messages are sent, and who is publishing
 //	handover.go  what the router's answer says about the returned messages
 //	save.go      writes that knowledge a few times a second, for all events at once
 //	resend.go    Inbox.Run publishes the messages for which no delivery comes
@@ -60,8 +60,8 @@ func Stamp(o *wire.Outputs) {
 
 // Row returns the row that stores outputs.
 //
-// Returned messages wait only after a known failure. Until then the broker's redelivery answers for them, and after a
-// crash nobody could tell whether the router had published them.
+// Returned messages wait only after a known failure. Until then the broker's redelivery is responsible for them, and
+// after a crash nobody could tell whether the router had published them.
 func Row(o wire.Outputs) store.Outputs {
 	returnedWait := o.ReturnedFailed && len(o.Returned) > 0
 	waits := returnedWait || slices.ContainsFunc(o.Kept, func(p wire.Publication) bool { return !publish.IsReply(p) })
@@ -73,7 +73,7 @@ func Row(o wire.Outputs) store.Outputs {
 type Delivery struct {
 	Event   store.Event
 	Outputs wire.Outputs     // as committed, or as read from the database
-	Message *message.Message // that the subscriber has delivered; nil in Inbox.Run, and for a poison copy
+	Message *message.Message // the delivered message; nil in Inbox.Run, and for a poison copy
 
 	// ReturnTo says who gets the messages that the handler has returned.
 	ReturnTo Recipient
@@ -86,7 +86,7 @@ type Delivery struct {
 	// subscriber, and is not needed if ReturnTo is Nobody.
 	NoteError func(error)
 
-	shard *store.DB // that has the event, if the caller knows it
+	shard *store.DB // the event's shard, if the caller knows it
 }
 
 // isResend reports whether no message of a subscriber has caused the delivery.
@@ -109,7 +109,8 @@ const (
 )
 
 // Publish publishes the unpublished messages of inbox.Publisher. It returns the handler's returned messages if they
-// have a recipient and are not out; it does so even with an error, unless they would overtake a message of their topic.
+// have a recipient and are still unpublished; it does so even with an error, unless they would overtake a message of
+// their topic.
 func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Message, err error) {
 	p, left, isFirst := r.takeTurn(ctx, d)
 
@@ -131,7 +132,9 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 		return nil, err
 	}
 
-	if left.Routed != nil && !d.hasInboxSubscriber() { // a broker may redeliver at once, and Retry does not see the router's failures
+	// The router has failed to publish before. Pause here, because a broker may redeliver at once, and Retry does not
+	// see the router's failures.
+	if left.Routed != nil && !d.hasInboxSubscriber() {
 		p.backoff = min(2*p.backoff+store.RetryPause, time.Second)
 		store.Sleep(ctx, p.backoff)
 	}
@@ -149,7 +152,9 @@ func (r *Relay) Publish(ctx context.Context, d Delivery) (returned []*message.Me
 // publishKept makes the saved calls of inbox.Publisher in their order, and notes the progress after each call.
 // Inbox.Run also repeats the router's failed call. A delivery leaves that call to its router, so that an error does not
 // reach Retry or a PoisonQueue. publishKept skips the destinations in failed, and adds the destinations that fail.
-func (r *Relay) publishKept(ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures) (err error) {
+func (r *Relay) publishKept(
+	ctx context.Context, p *progress, d Delivery, outputs wire.Outputs, failed publish.Failures,
+) (err error) {
 	call := func(publication wire.Publication) *wire.Publication {
 		limit := r.beginCall(p, d, publication.Messages)
 
@@ -276,7 +281,7 @@ func (d Delivery) mayOvertake(failed publish.Failures) bool {
 	return topic != ""
 }
 
-// handOver follows the returned messages to the router.
+// handOver arranges for the relay to learn whether the router publishes the returned messages.
 func (r *Relay) handOver(p *progress, d Delivery, returned []*message.Message, withError bool) {
 	topic := d.routerTopic()
 	if topic == "" && !d.hasInboxSubscriber() { // nobody needs a result, so the caller's messages stay untouched

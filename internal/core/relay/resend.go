@@ -41,7 +41,13 @@ func (r *Relay) Run(ctx context.Context) {
 			return
 		}
 
-		p := &pass{Relay: r, owner: owner, leasedUntil: make(map[string]time.Time), skipped: make(map[string]bool), blocks: make(blocks)}
+		p := &pass{
+			Relay:       r,
+			owner:       owner,
+			leasedUntil: make(map[string]time.Time),
+			skipped:     make(map[string]bool),
+			blocks:      make(blocks),
+		}
 
 		if now := time.Now(); !failing {
 			blockingSince = now
@@ -80,7 +86,7 @@ type pass struct {
 
 	blocks     blocks
 	blocksFrom time.Time // earlier failures block nothing
-	failure    error     // the first of a publisher
+	failure    error     // the first error of any publisher
 }
 
 func (p *pass) resendAll(ctx context.Context) error {
@@ -155,7 +161,9 @@ func (p *pass) resend(ctx context.Context, shard *store.DB, w store.Waiting) err
 		return nil
 	}
 
-	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) { return shard.Ledger.Record(ctx, tx, w.Key, true) })
+	record, err := store.Query(ctx, shard, func(tx *store.Tx) (store.Record, error) {
+		return shard.Ledger.Record(ctx, tx, w.Key, true)
+	})
 	if err != nil {
 		return err
 	}
@@ -200,5 +208,7 @@ func (p *pass) isBeingPublished(key identity.Key) bool {
 		return true
 	}
 
-	return slices.ContainsFunc(p.processes, func(other heartbeat.Process) bool { return other.IsAlive() && slices.Contains(other.Publishing, key) })
+	return slices.ContainsFunc(p.processes, func(other heartbeat.Process) bool {
+		return other.IsAlive() && slices.Contains(other.Publishing, key)
+	})
 }

@@ -28,10 +28,10 @@ const (
 	changesPerTransaction = 500
 )
 
-// change is a progress as it is to be saved.
+// change is a copy of a progress, which can be saved without holding Relay.mu.
 type change struct {
 	progress *progress
-	number   int
+	number   int // the value of progress.changes when the copy was made
 
 	event     store.Event
 	shard     *store.DB
@@ -111,8 +111,8 @@ func forgetPoisonCopies(ctx context.Context, shard *store.DB, changes []change) 
 	}
 }
 
-// unsavedChanges returns the changes that the database lacks, ordered by key, so that the transactions of two processes cannot
-// deadlock.
+// unsavedChanges returns the changes that the database lacks, ordered by key, so that the transactions of two processes
+// cannot deadlock.
 func (r *Relay) unsavedChanges() (changes []change) {
 	r.mu.Lock()
 
@@ -187,7 +187,9 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 		}
 	}
 
-	deleteErr := r.commit(ctx, shard, finished, func(tx *store.Tx) error { return shard.Ledger.DeleteOutputs(ctx, tx, rowsOf(finished)) })
+	deleteErr := r.commit(ctx, shard, finished, func(tx *store.Tx) error {
+		return shard.Ledger.DeleteOutputs(ctx, tx, rowsOf(finished))
+	})
 
 	replaceErr := r.commit(ctx, shard, partial, func(tx *store.Tx) error {
 		for _, c := range partial {
@@ -206,7 +208,8 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 	return errors.Join(deleteErr, replaceErr)
 }
 
-// rowsOf includes the copies under former identities, which have the stamp of their original.
+// rowsOf returns the rows to delete. It includes the copies under former identities, which have the stamp of their
+// original.
 func rowsOf(finished []change) (rows []store.OutputsID) {
 	for _, c := range finished {
 		rows = append(rows, store.OutputsID{Key: c.event.Key, Stamp: c.left.Stamp})

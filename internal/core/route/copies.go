@@ -20,7 +20,9 @@ var errOwnCopy = errors.New("the message has the id of the event that is being h
 
 // Check implements [publish.Host].Check. It refuses a message that would come back to its consumer as a duplicate of
 // the handled event.
-func (m *Messages) Check(keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message) error {
+func (m *Messages) Check(
+	keeper publish.Keeper, broker message.Publisher, topic string, messages []*message.Message,
+) error {
 	c := keeper.(*process.Member).Call
 
 	comesBack := topic != "" && topic == message.SubscribeTopicFromCtx(c.Context) &&

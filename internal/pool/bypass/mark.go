@@ -105,7 +105,7 @@ func unwindMark(abort func()) uintptr {
 	return <-mark
 }
 
-// numbersOnStack returns the numbers of the calling goroutine, innermost first. The first of them, up to current,
+// numbersOnStack returns the numbers of the calling goroutine, innermost first. The numbers in numbers[:current]
 // belong to calls that are certainly running. The frames of the other calls may be left over: a panic keeps all frames
 // on the stack until the deferred function that recovers has returned.
 func (m *marks) numbersOnStack() (numbers []int, current int) {

@@ -128,7 +128,7 @@ func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err
 	}
 }
 
-// giveWay makes the inbox repeat the handler. That is no warning, because correct code can need a second connection
+// giveWay makes the inbox repeat the handler. It logs no warning, because correct code can need a second connection
 // too.
 func (s *Statement) giveWay(size int) error {
 	site := CallSite()
@@ -188,7 +188,9 @@ const lockAdvice = "pass msg.Context(), or run the statement in inbox.AfterCommi
 
 // WatchConn is [Statement.Watch] for a connection of database/sql. On an engine that cannot inspect locks, it limits a
 // write's wait instead.
-func (s *Statement) WatchConn(ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error) error {
+func (s *Statement) WatchConn(
+	ctx context.Context, conn *sql.Conn, backend int64, plainRead bool, send func() error,
+) error {
 	limiter, ok := s.DB.Engine.(store.WaitLimiter)
 	if !ok || plainRead {
 		return s.Watch(backend, send)

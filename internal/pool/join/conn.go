@@ -70,8 +70,8 @@ func (c *conn) route(ctx context.Context) (Route, error) {
 	return c.session.steer(route), nil
 }
 
-// beforeJoined precedes a statement in a handler's transaction. It reports whether the statement may be meant to undo
-// an earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
+// beforeJoined is called before a statement in a handler's transaction. It reports whether the statement may be meant
+// to undo an earlier change to the session. If so, the caller passes the result to [connSession.noteResult].
 func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	if c.tx != nil {
 		return false
@@ -85,7 +85,8 @@ func (c *conn) beforeJoined(query *sqltext.Statement) (mayUndo bool) {
 	return mayUndo
 }
 
-// withRealConn takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are broken.
+// withRealConn takes a real connection if c has none, and calls fn. Like the pool, it skips idle connections that are
+// broken.
 func (c *conn) withRealConn(ctx context.Context, route Route, fn func() error) (err error) {
 	if c.real != nil {
 		return fn()
@@ -168,7 +169,7 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// connSession follows a virtual connection's statements in a handler's transaction, until the connection returns to the
+// connSession tracks a virtual connection's statements in a handler's transaction, until the connection returns to the
 // virtual pool. Only a sql.Conn has several statements in that time. Its user expects them to share a database session,
 // and may change that session and change it back.
 type connSession struct {

@@ -30,7 +30,7 @@ type Route struct {
 // MayBeMistake reports whether [Route.Report] does anything. If not, the caller need not parse its statement.
 func (r Route) MayBeMistake() bool { return r.OnWrite != nil || r.Bypass != nil }
 
-// Report precedes a statement, and logs it if it does not belong on this route.
+// Report is called before a statement runs, and logs a statement that does not belong on this route.
 func (r Route) Report(query *sqltext.Statement) {
 	if r.OnWrite != nil && !query.PlainRead {
 		r.OnWrite()

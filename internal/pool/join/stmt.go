@@ -82,7 +82,9 @@ func (s *stmt) validate(ctx context.Context, route Route) error {
 		return c.withRealConn(ctx, route, func() error { return closeAtOnce(c.real.PrepareContext(ctx, s.query)) })
 	}
 
-	return route.Scope.Prepare(ctx, func() error { return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query)) })
+	return route.Scope.Prepare(ctx, func() error {
+		return closeAtOnce(route.Scope.Tx().SQL.PrepareContext(ctx, s.query))
+	})
 }
 
 // share adds a user to the pool's prepared statement for query, and returns nil if the pool has none. If prepared is
@@ -212,7 +214,9 @@ func (s *stmt) runOutside(ctx context.Context, route Route, send func(runner) er
 	if route.Bypass != nil {
 		unwatched := send
 		send = func(r runner) error {
-			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.parse().PlainRead, func() error { return unwatched(r) })
+			return route.Bypass.WatchConn(ctx, c.real, c.backend, s.parse().PlainRead, func() error {
+				return unwatched(r)
+			})
 		}
 	}
 

@@ -112,7 +112,7 @@ func (c *Cursor) Read(read func() (done bool, err error)) error {
 // would cost the whole transaction.
 const drainLimit = 5 * time.Second
 
-// startWaiting precedes a wait for the server, and makes sure that the statement's context can end the wait.
+// startWaiting is called before a wait for the server, and makes sure that the statement's context can end the wait.
 func (c *Cursor) startWaiting() {
 	switch {
 	case c.statement.ctx.Err() == nil:

@@ -18,7 +18,7 @@ const (
 	ConnectionDemand
 )
 
-// waitsPerTimeout gives the time after which a statement counts as waiting if the server does not show lock waits.
+// If the server does not show lock waits, a statement counts as waiting after timeout/waitsPerTimeout.
 const waitsPerTimeout = 8
 
 // FindDemand returns the resource that others are waiting for while the handler does not use the transaction.

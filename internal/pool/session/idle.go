@@ -48,7 +48,8 @@ func (s *Session) InspectLocks(ctx context.Context, fn func(conn store.IdleConn)
 	return s.tx.OnOtherConn(ctx, fn)
 }
 
-// ifIdle calls fn with exclusive use of the connection, unless the handler may be using it, and reports whether it has.
+// ifIdle calls fn with exclusive use of the connection, unless the handler may be using it, and reports whether fn was
+// called.
 func (s *Session) ifIdle(fn func(conn store.IdleConn)) (called bool) {
 	if !s.mu.TryLock() {
 		return false
@@ -67,7 +68,7 @@ func (s *Session) ifIdleLocked(fn func(conn store.IdleConn)) (called bool) {
 
 // markExposed records that user code gets the transaction itself. That is the last chance to ask the server for the id
 // of the connection. The caller may be inside a statement, for example in a driver's hook, so markExposed never waits
-// for one.
+// for a statement to end.
 func (s *Session) markExposed() {
 	if !s.exposed.Load() && s.tx.NeedsBackendID() && s.mu.TryLock() {
 		if s.cursor == nil {

@@ -25,7 +25,9 @@ func (s *Session) SetTurnLimit(limit time.Duration) { s.turnLimit = limit }
 // NeedsLongerTurns reports whether the session failed for a reason that a higher [Session.SetTurnLimit] may prevent.
 func (s *Session) NeedsLongerTurns() bool { return errors.Is(s.knownFailure(), errOvertaken) }
 
-// checkOvertaking precedes a statement. mayConflict says that the statement may write or lock rows.
+// checkOvertaking is called before each statement. It fails if another goroutine has overtaken one of the scope's
+// savepoints, and records which savepoints the statement overtakes. mayConflict says that the statement may write or
+// lock rows.
 func (sc *Scope) checkOvertaking(mayConflict bool) error {
 	for sp := sc.savepoint; sp != nil; sp = sp.parent {
 		if err := sc.session.failIfOvertaken(sp); err != nil {

@@ -22,7 +22,7 @@ const maxReads = 4096
 // pollDetector finds a handler that waits for another commit. It never decides whether a statement is safe, so a wrong
 // guess costs only a repeated transaction.
 type pollDetector struct {
-	began    time.Time     // of the transaction, if the inbox has chosen its level
+	began    time.Time     // when the transaction began, if the inbox has chosen its level
 	patience time.Duration // extends the times above
 
 	reads  map[string]read // by text and arguments
@@ -33,7 +33,7 @@ type read struct {
 	first   time.Time
 	repeats int
 	quiet   int // repeats since the last write
-	writes  int // the handler's, at the last repeat
+	writes  int // the value of pollDetector.writes at the last repeat
 }
 
 // note records a statement. It reports whether the statement repeats a read, and whether the handler seems to be

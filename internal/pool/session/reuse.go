@@ -11,12 +11,12 @@ import (
 // SAVEPOINT and RELEASE would add two round trips to each transaction of the user. The session saves them in three
 // ways:
 //
-//   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the spare
-//     in one round trip, and the commit ends the spare. See [store.SpareKeeper].
-//   - An empty spare, in which no statement has run, serves as the next savepoint. The claim can set an empty spare, and a
-//     rollback leaves an empty spare.
-//   - A batch omits the savepoints of BeginTx. If a savepoint is needed after all, the batch fails, and its handlers run
-//     alone.
+//   - The outermost savepoint is not released, but kept as the transaction's spare. The next savepoint replaces the
+//     spare in one round trip, and the commit ends the spare. See [store.SpareKeeper].
+//   - An empty spare, in which no statement has run, serves as the next savepoint. The claim can set an empty spare,
+//     and a rollback leaves an empty spare.
+//   - A batch omits the savepoints of BeginTx. If a savepoint is needed after all, the batch fails, and its handlers
+//     run alone.
 //
 // All three stop for the rest of the transaction once user code may have handled savepoints or the transaction's mode.
 
@@ -36,7 +36,8 @@ type savepointReuse struct {
 	use          SavepointUse
 }
 
-// BeginCall precedes the call of a handler. mayOmit allows omitting savepoints, at the risk of a failed transaction.
+// BeginCall prepares the session for the call of a handler. mayOmit allows omitting savepoints, at the risk of a failed
+// transaction.
 func (s *Session) BeginCall(h Handler, mayOmit bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,8 +127,8 @@ func (s *Session) keepAsSpare(sp *savepoint, empty bool) bool {
 	return true
 }
 
-// checkControl precedes a statement. A statement that does more than read or change rows may depend on real savepoints,
-// so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
+// checkControl is called before each statement. A statement that does more than read or change rows may depend on real
+// savepoints, so it stops their reuse. For example, only RELEASE ends the effect of SET TRANSACTION READ ONLY.
 func (s *Session) checkControl(query *sqltext.Statement) error {
 	if (len(s.savepoints) == 0 && s.reuse.userControls) || query.DataOnly {
 		return nil
@@ -151,7 +152,7 @@ func (sc *Scope) noteUndoable() {
 	}
 }
 
-// checkRollback precedes the rollback of sp. It fails the session if sp was omitted and has something to undo.
+// checkRollback is called before the rollback of sp. It fails the session if sp was omitted and has something to undo.
 func (s *Session) checkRollback(sp *savepoint) error {
 	mayHaveEffects := sp.wrote || sp.undoable || s.abortedBy != nil || s.exposed.Load()
 	if !sp.ofBeginTx || !mayHaveEffects {

@@ -102,7 +102,8 @@ func (sc *Scope) EnterCallback() (leave func()) {
 type Owner interface{ IsCalling() bool }
 
 // RecogniseOwner lets the session recognise its owner. That saves a [call.Goroutine] for
-// each of their savepoints, which would take a tenth of an event's processor time. It must precede the first handler.
+// each of the owner's savepoints, which would take a tenth of an event's processor time. It must precede the first
+// handler.
 func (s *Session) RecogniseOwner(owner Owner) { s.owner = owner }
 
 // goroutine identifies the calling goroutine within the session.

@@ -306,8 +306,8 @@ func (s *Session) execOwn(statement string) error {
 var errCommitInBatch = errors.New("inbox: a statement of the handler may commit the transaction, " +
 	"which other events share")
 
-// checkCommit precedes a statement, and fails a batch that the statement could commit. The handler then runs alone.
-// Only a server that needs a [store.Guard] also commits implicitly.
+// checkCommit is called before each statement, and fails a batch that the statement could commit. The handler then runs
+// alone. Only a server that needs a [store.Guard] also commits implicitly.
 func (s *Session) checkCommit(effects sqltext.Effects) error {
 	mayCommit := effects.Commits || (effects.MayCommit && s.tx.Guard != nil)
 	if !mayCommit || !s.tx.Batch {
@@ -317,7 +317,7 @@ func (s *Session) checkCommit(effects sqltext.Effects) error {
 	return s.refuseForRetry(errCommitInBatch)
 }
 
-// noteMayCommit precedes a statement that may commit the transaction.
+// noteMayCommit is called before a statement that may commit the transaction.
 func (s *Session) noteMayCommit() {
 	if detector, ok := s.dialect.(store.CommitDetector); ok && !s.mayHaveCommitted.Load() {
 		err := detector.EnsureStamp(s.ctx, s.tx)

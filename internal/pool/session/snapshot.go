@@ -33,7 +33,7 @@ func (e *IsolationError) Error() string {
 	return fmt.Sprintf("inbox: the handler needs isolation level %s to read what it would read on a pool", e.Needed)
 }
 
-// snapshot follows the snapshot that the transaction has at REPEATABLE READ.
+// snapshot tracks the snapshot that the transaction has at REPEATABLE READ.
 type snapshot struct {
 	taken    bool // a statement may have taken it
 	outdated bool // a write, a lock or another handler has followed, so the handler may know of newer rows
@@ -41,13 +41,13 @@ type snapshot struct {
 	hasRead, needsGapLocks bool // at any level; see [Session.LocksAndReads]
 }
 
-// accesses follows the statements of a transaction of the user. On a pool, any other statement is a transaction of its
+// accesses tracks the statements of a transaction of the user. On a pool, any other statement is a transaction of its
 // own.
 type accesses struct{ hasRead, hasLockedRange, hasMissedRow bool }
 
 // admit records an access, and reports whether READ COMMITTED gives the pool's result for it. A second read expects the
-// view of the first read, and a statement after a write by key may expect that nobody has added a row with that key. So
-// may a write after a write by id that has found nothing to change, for which READ COMMITTED keeps no lock.
+// view of the first read. A statement after a write by key may expect that nobody has added a row with that key. A
+// write may expect the same after a write by id has changed nothing, because READ COMMITTED then keeps no lock.
 func (a *accesses) admit(access sqltext.Access) (ok bool) {
 	switch access {
 	case sqltext.NoAccess:
@@ -127,7 +127,7 @@ func (s *Session) NeededIsolation() sql.IsolationLevel {
 	return sql.LevelDefault
 }
 
-// beginReads precedes a handler, for which the snapshot of an earlier handler is outdated.
+// beginReads is called before each handler. A snapshot that an earlier handler of the batch has taken is outdated.
 func (s *Session) beginReads(h Handler) {
 	s.snapshot.taken = s.snapshot.taken || s.exposed.Load()
 	s.snapshot.outdated = s.snapshot.taken
@@ -197,8 +197,8 @@ func (s *Session) followsSnapshot() bool {
 	return keeps && (s.adapted || s.isolation == sql.LevelDefault || s.isolation == sql.LevelRepeatableRead)
 }
 
-// admitAccess records an access, and applies the table above. Code that has the sql.Tx itself expects a transaction of its
-// own at the default level, so it must be alone with the snapshot.
+// admitAccess records an access, and reports whether the table at the top of this file allows it. Code that has the
+// sql.Tx itself expects a transaction of its own at the default level, so it must be alone with the snapshot.
 func (s *Session) admitAccess(access sqltext.Access) bool {
 	switch s.isolation {
 	case sql.LevelSerializable:

@@ -142,7 +142,7 @@ func (st statement) handleFailure(err error) error {
 	return err
 }
 
-// sessionLocks follows locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are
+// sessionLocks tracks locks such as pg_advisory_lock and GET_LOCK. On a pool, the writes under such a lock are
 // committed before the lock is released. In a handler they are committed later, so the lock's next holder can miss
 // them.
 type sessionLocks struct {
@@ -150,8 +150,8 @@ type sessionLocks struct {
 	held   []int // for each held lock, the value of writes when it was taken; innermost last
 }
 
-// noteLocks follows a successful statement. A held lock counts as a leftover of the connection, because the inbox may
-// refuse the statement that releases the lock.
+// noteLocks is called after a successful statement. A held lock counts as a leftover of the connection, because the
+// inbox may refuse the statement that releases the lock.
 func (st statement) noteLocks() {
 	s := st.scope.session
 
@@ -171,8 +171,8 @@ func (st statement) noteLocks() {
 	}
 }
 
-// noteFailedLock follows a failed statement. The server may have granted the statement's lock before the failure, for
-// example just as a batch's lock timeout expired. Only closing the connection releases that lock.
+// noteFailedLock is called after a failed statement. The server may have granted the statement's lock before the
+// failure, for example just as a batch's lock timeout expired. Only closing the connection releases that lock.
 func (st statement) noteFailedLock() {
 	if st.effects.TakesLock {
 		st.scope.session.tx.Leftovers.Add(1)
@@ -183,7 +183,8 @@ func (st statement) noteFailedLock() {
 // tables.
 type sessionReverter interface{ RevertsSession() }
 
-// noteSessionChange precedes a statement that changes the session. Even a failed statement may have made its change.
+// noteSessionChange is called before a statement that changes the session. Even a failed statement may have made its
+// change.
 func (s *Session) noteSessionChange() {
 	if _, reverts := s.dialect.(sessionReverter); !reverts {
 		s.tx.Leftovers.AddUnlessCommitted()
@@ -208,8 +209,8 @@ func (sc *Scope) noteStaging(tables []sqltext.Staging) {
 	}
 }
 
-// clearStaging precedes the commit of a nested transaction. It does nothing while another transaction of the user is
-// open, which may still need its rows.
+// clearStaging empties or drops the temporary tables before the commit of a nested transaction. It does nothing while
+// another transaction of the user is open, which may still need its rows.
 func (s *Session) clearStaging(sp *savepoint) error {
 	dialect, ok := s.dialect.(stager)
 	if !ok || !sp.ofBeginTx || s.outermostBeginTx() != sp || sp != s.innermost() {

@@ -16,7 +16,7 @@ const (
 	RowWrite                    // an UPDATE or DELETE by the column "id", or the call of a session lock
 	KeyedWrite                  // another UPDATE or DELETE of one table, see [searchCheck]
 	CurrentAccess               // a locking read, or any other UPDATE or DELETE
-	MixedAccess                 // one statement that may both read the snapshot and lock, through a subquery or a stored function
+	MixedAccess                 // may both read the snapshot and lock, through a subquery or a stored function
 )
 
 var rowlessVerbs = strings.Fields(`do release savepoint select set show signal use with`)
@@ -30,7 +30,7 @@ type accessCheck struct {
 	hasValues bool // an INSERT is past its table and columns, where a name before a parenthesis is no call
 	hidden    bool // a stored function or a partial lock may read the snapshot
 	writes    bool // UPDATE or DELETE after WITH
-	refuted   bool
+	refuted   bool // the text is ambiguous, or has several statements
 }
 
 func (c *accessCheck) add(t token) {

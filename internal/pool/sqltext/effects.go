@@ -39,7 +39,7 @@ type effectsCheck struct {
 	found Effects
 
 	verb, table      token // of the current statement
-	second, previous token // second precedes previous
+	second, previous token // the last two tokens; second is the earlier token
 }
 
 func (c *effectsCheck) add(t token) {

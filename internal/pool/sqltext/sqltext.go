@@ -127,7 +127,8 @@ func (c *dataCheck) headIsData() bool {
 	case c.words == 0:
 		return true
 	case verb.is("set"):
-		return c.words > 2 && c.head[1].is("local") && !strings.Contains(strings.ToLower(string(c.head[2])), "transaction")
+		return c.words > 2 && c.head[1].is("local") &&
+			!strings.Contains(strings.ToLower(string(c.head[2])), "transaction")
 	default:
 		return verb.isAny(readVerbs) || verb.isAny(writeVerbs)
 	}

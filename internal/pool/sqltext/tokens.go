@@ -47,7 +47,7 @@ func measure(text string) (length int, skip bool) {
 		return enclosedLength(text, "/*", "*/"), true
 	case first == '\'', first == '"', first == '`':
 		length = enclosedLength(text, text[:1], text[:1])
-		if length > 0 && text[length-2] == '\\' { // an escape, or not
+		if length > 0 && text[length-2] == '\\' { // whether the backslash escapes the quote depends on the server
 			return -1, false
 		}
 
