@@ -17,8 +17,9 @@ func CheckEdit(original, edited []byte) error {
 	var syntax *json.SyntaxError
 	if json.Valid(original) && errors.As(json.Unmarshal(edited, new(json.RawMessage)), &syntax) {
 		lines := bytes.Split(edited[:syntax.Offset], []byte("\n"))
+		column := len(bytes.Runes(lines[len(lines)-1]))
 
-		return fmt.Errorf("the edited payload is no longer valid JSON (line %d, column %d)", len(lines), len(bytes.Runes(lines[len(lines)-1])))
+		return fmt.Errorf("the edited payload is no longer valid JSON (line %d, column %d)", len(lines), column)
 	}
 
 	return nil

@@ -17,6 +17,7 @@ func FoldName(name string) string { return producer.FoldName(name) }
 // also in lower and in upper case.
 func Spellings(id string) []string {
 	all := producer.Spellings(id)
+	others := slices.DeleteFunc(all[1:], func(s string) bool { return s == id })
 
-	return slices.Compact(append([]string{id}, slices.DeleteFunc(all[1:], func(s string) bool { return s == id })...))
+	return slices.Compact(append([]string{id}, others...))
 }

@@ -1,7 +1,6 @@
 package bridge
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 
@@ -99,7 +98,10 @@ func (r Router) Begin(ctx context.Context, level sql.IsolationLevel) (inner Rout
 		route, err = r.driver.Route(ctx, nil)
 	}
 
-	err = cmp.Or(err, ctx.Err())
+	if err == nil {
+		err = ctx.Err()
+	}
+
 	if err == nil && route.Scope != nil {
 		route.Scope, err = route.Scope.Begin(context.WithoutCancel(ctx), level)
 		savepoint = &Scope{route.Scope}

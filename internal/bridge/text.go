@@ -26,8 +26,9 @@ func escape(text string, keepLines bool) string {
 		r, size := utf8.DecodeRuneInString(text)
 		valid := r != utf8.RuneError || size > 1
 		layout := r == '\n' || r == '\t' || strings.HasPrefix(text, "\r\n")
+		visible := valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r))
 
-		if (valid && (unicode.IsGraphic(r) || strings.ContainsRune(joiners, r))) || (keepLines && layout) {
+		if visible || (keepLines && layout) {
 			b.WriteString(text[:size])
 		} else {
 			b.WriteString(strings.Trim(strconv.Quote(text[:size]), `"`))

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -15,10 +14,12 @@ import (
 // fn must use the context that it gets, and no query with arguments.
 func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
 	if db.mayAutocommit() {
-		switch err := db.withoutTx(ctx, lockWait, fn); {
-		case err == nil:
+		err := db.withoutTx(ctx, lockWait, fn)
+		if err == nil {
 			return nil
-		case !errors.Is(err, errNeedsTx):
+		}
+
+		if !errors.Is(err, errNeedsTx) {
 			db.autocommitFailed.Store(time.Now().UnixNano())
 		}
 	}
@@ -31,8 +32,9 @@ func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ct
 func (db *DB) mayAutocommit() bool {
 	driver := db.driver.Load()
 	failed := time.Unix(0, db.autocommitFailed.Load())
+	paused := time.Since(failed) < db.Timing.AutocommitPause
 
-	return driver != nil && driver.Autocommits && !db.Settings.Unprepared && time.Since(failed) >= db.Timing.AutocommitPause
+	return driver != nil && driver.Autocommits && !db.Settings.Unprepared && !paused
 }
 
 // withoutTx calls fn with a Tx whose field SQL is nil. A success after lockWait counts as a failure: fn may have
@@ -50,7 +52,11 @@ func (db *DB) withoutTx(ctx context.Context, lockWait time.Duration, fn func(ctx
 			db.discard(conn.Conn)
 		}
 
-		return cmp.Or(err, limited.Err())
+		if err != nil {
+			return err
+		}
+
+		return limited.Err()
 	})
 }
 

@@ -23,14 +23,17 @@ var errNoTransaction = errors.New("cannot begin a transaction")
 
 // ErrPoolInUse means that the pool has no free connection. Handlers may be the cause: a handler that uses the pool
 // besides its transaction needs a second connection.
-var ErrPoolInUse = errors.New("all connections of the pool are in use, perhaps by handlers that do not use their transaction")
+var ErrPoolInUse = errors.New("all connections of the pool are in use, " +
+	"perhaps by handlers that do not use their transaction")
 
 // poolInUse returns how many connections the pool may have, and whether all of them are in use. The pool also counts a
 // connection as in use while it waits for a silent server to accept it, but that is an outage.
 func (db *DB) poolInUse() (size int, all bool) {
 	pool := db.Pool.Stats()
+	size = pool.MaxOpenConnections
+	inUse := pool.InUse - int(db.hungConnects.Load())
 
-	return pool.MaxOpenConnections, pool.MaxOpenConnections > 0 && pool.InUse-int(db.hungConnects.Load()) >= pool.MaxOpenConnections
+	return size, size > 0 && inUse >= size
 }
 
 // begin takes a connection and begins a transaction on it. After a restart of the server or a failover, all idle
@@ -67,7 +70,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		}
 
 		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 { // only this call has waited, perhaps for a heartbeat
-			waits = waits + 1
+			waits++
 			firstInQueue = false
 		}
 
@@ -153,7 +156,10 @@ func (tx *Tx) abandon(ctx context.Context, err error) error {
 
 // connect returns a connection of the pool. It returns when ctx ends, even if the driver ignores ctx while it connects.
 func (db *DB) connect(ctx context.Context) (*sqlx.Conn, error) {
-	if d := db.driver.Load(); ctx.Done() == nil || (d != nil && d.Known && !d.WaitsForServer) {
+	d := db.driver.Load()
+
+	obeysContext := d != nil && d.Known && !d.WaitsForServer
+	if ctx.Done() == nil || obeysContext {
 		return db.Pool.Connx(ctx)
 	}
 
@@ -251,21 +257,26 @@ func (db *DB) isBroken(conn *sqlx.Conn) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), lateness)
 	defer cancel()
 
-	return db.onDriverConn(conn, func(driverConn any) error {
+	err := db.onDriverConn(conn, func(driverConn any) error {
 		if resetter, ok := driverConn.(driver.SessionResetter); ok {
 			return resetter.ResetSession(ctx)
 		}
 
 		return nil
-	}) != nil
+	})
+
+	return err != nil
+}
+
+// hangUpEngine is an engine that has to act on a connection before the connection is discarded.
+type hangUpEngine interface {
+	HangUp(ctx context.Context, driverConn any)
 }
 
 // discard closes a connection instead of returning it to the pool.
 func (db *DB) discard(conn *sqlx.Conn) {
 	_ = db.onDriverConn(conn, func(driverConn any) error {
-		if e, ok := db.Engine.(interface {
-			HangUp(ctx context.Context, driverConn any)
-		}); ok {
+		if e, ok := db.Engine.(hangUpEngine); ok {
 			ctx, cancel := context.WithTimeout(context.Background(), lateness)
 			defer cancel()
 
@@ -315,7 +326,8 @@ func (db *DB) interruptIfLate(ctx context.Context, conn *sqlx.Conn) (stop func()
 	return func() {
 		close(returned)
 
-		if !forget() { // wait, so that the interrupter cannot close the connection under its next user
+		prevented := forget()
+		if !prevented { // wait, so that the interrupter cannot close the connection under its next user
 			<-interrupted
 		}
 	}

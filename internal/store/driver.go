@@ -50,10 +50,14 @@ const inboxtestPackage = "github.com/watermill-inbox/inbox/inboxtest"
 
 // unwrapConn returns the connection of a known driver inside tracing and logging wrappers, or conn if there is none.
 func (db *DB) unwrapConn(conn any) any {
-	for inner, depth := conn, 0; inner != nil && depth < maxWrappers; inner, depth = innerConn(inner), depth+1 {
+	inner := conn
+
+	for depth := 0; inner != nil && depth < maxWrappers; depth++ {
 		if db.Engine.DescribeDriver(inner).Known {
 			return inner
 		}
+
+		inner = innerConn(inner)
 	}
 
 	return conn
@@ -72,7 +76,11 @@ func innerConn(wrapper any) driver.Conn {
 	}
 
 	v := reflect.Indirect(reflect.ValueOf(wrapper))
-	for i := 0; v.Kind() == reflect.Struct && i < v.NumField(); i++ {
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+
+	for i := range v.NumField() {
 		if field := v.Field(i); field.CanInterface() && field.Type().Implements(reflect.TypeFor[driver.Conn]()) {
 			inner, _ := field.Interface().(driver.Conn)
 
@@ -115,11 +123,14 @@ func (db *DB) detectDriver(conn *sqlx.Conn) error {
 			d.Weakness = fmt.Sprintf("with connections of type %T, %s", driverConn, d.Weakness)
 		}
 
-		switch first := db.driver.CompareAndSwap(nil, &d); {
-		case !first, d.Weakness == "", PackageOf(driverConn) == inboxtestPackage:
-		case d.Known:
+		first := db.driver.CompareAndSwap(nil, &d)
+		if !first || d.Weakness == "" || PackageOf(driverConn) == inboxtestPackage {
+			return nil
+		}
+
+		if d.Known {
 			db.warnOfDriverVersion(d.Weakness)
-		default:
+		} else {
 			db.Settings.Advice.WarnAlways(advice.UnknownDriver, errors.New(d.Weakness), db.logFields())
 		}
 
@@ -135,7 +146,12 @@ func (db *DB) warnOfDriverVersion(weakness string) {
 // cannot be part of detectDriver.
 func (db *DB) checkErrorCode(err error) {
 	FindCode(err, func(err error) uint64 {
-		if db.Engine.LacksCode(err) && !db.lacksCodes.Swap(true) {
+		if !db.Engine.LacksCode(err) {
+			return 0
+		}
+
+		warned := db.lacksCodes.Swap(true)
+		if !warned {
 			db.warnOfDriverVersion(fmt.Sprintf("errors of type %T have no code that the inbox can read, "+
 				"so duplicates, conflicts and outages are taken for ordinary failures", err))
 		}

@@ -128,13 +128,15 @@ func (db *DB) gatherEvidence(f Failure) evidence {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(f.Err, target) })
 	}
 
+	connectionEnded := isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF)
+
 	return evidence{
 		origin:        f.Origin,
 		meaning:       db.Engine.ClassifyError(f.Err),
 		ownStatement:  errors.As(f.Err, new(statementError)),
 		broken:        f.Broken,
 		noTransaction: isAny(errNoTransaction),
-		network:       isAny(driver.ErrBadConn, sql.ErrConnDone, io.EOF, io.ErrUnexpectedEOF) || errors.As(f.Err, new(net.Error)),
+		network:       connectionEnded || errors.As(f.Err, new(net.Error)),
 		timedOut:      isAny(context.DeadlineExceeded),
 		breakerOpen:   IsBreakerOpen(f.Err),
 		noDeadLetters: f.NoDeadLetters,

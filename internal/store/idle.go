@@ -112,10 +112,17 @@ func (tx *Tx) LearnBackendID(ctx context.Context, conn IdleConn) {
 
 	if id, ok := backends.get(conn.driverConn); ok {
 		tx.backendID.Store(id)
-	} else if id, err := tx.db.Engine.(LockInspector).OwnBackendID(ctx, conn); err == nil {
-		tx.backendID.Store(id)
-		backends.put(conn.driverConn, id, tx.db.Pool.Stats().OpenConnections)
+
+		return
 	}
+
+	id, err := tx.db.Engine.(LockInspector).OwnBackendID(ctx, conn)
+	if err != nil {
+		return
+	}
+
+	tx.backendID.Store(id)
+	backends.put(conn.driverConn, id, tx.db.Pool.Stats().OpenConnections)
 }
 
 // OnOtherConn calls fn with another connection of the pool, from which fn can inspect the transaction's locks. ctx
@@ -149,8 +156,12 @@ func (c IdleConn) Ping(ctx context.Context) error {
 // QueryInt runs a statement without arguments that returns one integer.
 func (c IdleConn) QueryInt(ctx context.Context, statement string) (int64, error) {
 	rows, err := c.Query(ctx, statement)
+	if err != nil {
+		return 0, err
+	}
+
 	if len(rows) == 0 {
-		return 0, cmp.Or(err, sql.ErrNoRows)
+		return 0, sql.ErrNoRows
 	}
 
 	return strconv.ParseInt(rows[0][0], 10, 64)
@@ -172,9 +183,12 @@ func (c IdleConn) Query(ctx context.Context, statement string) (found [][]string
 	values := make([]driver.Value, len(rows.Columns()))
 
 	for {
-		if err := rows.Next(values); err == io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
+		err := rows.Next(values)
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a broken connection
 			return found, nil
-		} else if err != nil {
+		}
+
+		if err != nil {
 			return nil, err
 		}
 

@@ -23,17 +23,25 @@ func (o *Outages) AwaitMigration(ctx context.Context, check func(ctx context.Con
 	}
 	defer o.migrating.Release(1)
 
-	for pause, waits := firstProbeBackoff, false; ctx.Err() == nil; pause = min(2*pause, o.db.Timing.MaxProbeBackoff) {
-		switch err := check(ctx); {
+	pause := firstProbeBackoff
+	wasPending := false
+
+	for ctx.Err() == nil {
+		err := check(ctx)
+
+		switch {
 		case errors.Is(err, ErrPending):
-			waits = true
+			wasPending = true
 
 			o.logHeld(advice.PendingMigration, err)
-		case err == nil, LacksTables(err), IsPoolClosed(err), !waits: // other errors may come from the migration's locks
+		case err == nil, LacksTables(err), IsPoolClosed(err):
+			return err
+		case !wasPending: // during a migration, any other error may come from its locks
 			return err
 		}
 
 		Sleep(ctx, pause)
+		pause = min(2*pause, o.db.Timing.MaxProbeBackoff)
 	}
 
 	return ctx.Err()

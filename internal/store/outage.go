@@ -1,7 +1,6 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -73,20 +72,26 @@ func (o *Outages) SinceOutage() time.Duration {
 func (o *Outages) awaitRecovery(ctx context.Context) (recovered time.Time, err error) {
 	called := time.Now()
 
-	if o.probing.Acquire(ctx, 1) == nil {
-		defer o.probing.Release(1)
+	if err := o.probing.Acquire(ctx, 1); err != nil {
+		return time.Time{}, o.explainEnd(ctx)
+	}
+	defer o.probing.Release(1)
 
-		for ctx.Err() == nil && !o.probeSince(ctx, called) {
-			Sleep(ctx, o.backoff)
-			o.backoff = min(2*o.backoff, o.db.Timing.MaxProbeBackoff)
+	for ctx.Err() == nil {
+		available := o.probeSince(ctx, called)
+		if available {
+			break
 		}
+
+		Sleep(ctx, o.backoff)
+		o.backoff = min(2*o.backoff, o.db.Timing.MaxProbeBackoff)
 	}
 
 	if ctx.Err() == nil {
 		return o.recovered, nil
 	}
 
-	return recovered, o.explainEnd(ctx)
+	return time.Time{}, o.explainEnd(ctx)
 }
 
 // explainEnd returns the error of work whose context has ended before a probe succeeded.
@@ -113,7 +118,12 @@ func (o *Outages) checkHealth(ctx context.Context) health {
 	waiting, cancel := context.WithTimeout(ctx, 2*o.db.Timing.ProbeTimeout)
 	defer cancel()
 
-	if !o.unavailable.Load() && o.probing.Acquire(waiting, 1) == nil {
+	locked := false
+	if !o.unavailable.Load() {
+		locked = o.probing.Acquire(waiting, 1) == nil
+	}
+
+	if locked {
 		defer o.probing.Release(1)
 
 		if o.recovered.After(called) {
@@ -164,9 +174,10 @@ func (o *Outages) markAvailable(probed time.Time) {
 		o.recovered = time.Now()
 		o.lastLogged = time.Time{}
 		o.recoveredMilli.Store(o.recovered.UnixMilli())
-		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", o.db.logFields().Add(watermill.LogFields{
-			"away": o.recovered.Sub(o.outageStart).Round(time.Millisecond).String(),
-		}))
+
+		away := o.recovered.Sub(o.outageStart).Round(time.Millisecond)
+		fields := o.db.logFields().Add(watermill.LogFields{"away": away.String()})
+		o.db.Settings.Logger.Info("Inbox is resuming, because its database is available again", fields)
 	}
 
 	o.lastSuccess = probed
@@ -186,11 +197,13 @@ func (o *Outages) markUnavailable(err error) {
 	o.needsProbe.Store(true)
 	o.unavailable.Store(true)
 
-	switch {
-	case !o.mayLog():
-	case o.db.shard != "":
+	if !o.mayLog() {
+		return
+	}
+
+	if o.db.shard != "" {
 		advice.ShardOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
-	default:
+	} else {
 		advice.DatabaseOutage.Log(o.db.Settings.Logger, err, o.db.logFields())
 	}
 }
@@ -276,11 +289,12 @@ func (o *Outages) CheckWritable(ctx context.Context) error {
 		kind = spaceProbe
 	}
 
-	if err := o.tryWriting(ctx, kind); o.db.Engine.ClassifyError(err) != Locked {
-		return err
+	err := o.tryWriting(ctx, kind)
+	if o.db.Engine.ClassifyError(err) == Locked {
+		return nil
 	}
 
-	return nil
+	return err
 }
 
 // errProbed ends a successful probe with a rollback.
@@ -294,8 +308,12 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 			return err
 		}
 
-		if err := o.writeProbeEvent(ctx, tx, kind); err != nil || !tx.Replicated {
-			return cmp.Or(err, errProbed)
+		if err := o.writeProbeEvent(ctx, tx, kind); err != nil {
+			return err
+		}
+
+		if !tx.Replicated {
+			return errProbed
 		}
 
 		return tx.Run(ctx, "ROLLBACK TO SAVEPOINT inbox_probe")
@@ -328,7 +346,8 @@ func (o *Outages) writeProbeEvent(ctx context.Context, tx *Tx, kind probeKind) e
 		}
 	}
 
-	if _, err := o.db.Ledger.StoreEvents(ctx, tx, []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}); err != nil {
+	events := []Event{{Event: event, Key: key, ShardKey: o.db.HomeKey()}}
+	if _, err := o.db.Ledger.StoreEvents(ctx, tx, events); err != nil {
 		return err
 	}
 

@@ -131,7 +131,9 @@ func (c *cluster) update(names []string, home string, readAt time.Time) *topolog
 			settings.Unprepared = true // only routed transactions use prepared statements
 
 			shard = New(c.root.Pool.DB, c.engine, c.root.Tables, settings)
-			shard.cluster, shard.shard, shard.server = c, name, c.root.server
+			shard.cluster = c
+			shard.shard = name
+			shard.server = c.root.server
 		}
 
 		t.shards = append(t.shards, shard)

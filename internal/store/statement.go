@@ -37,8 +37,14 @@ func (tx *Tx) exec(ctx context.Context, statement string, args []any) (affected 
 	tx.NoteStatement()
 
 	if stmt := tx.prepared(statement); stmt != nil {
-		result, err = tx.SQL.StmtContext(ctx, stmt).ExecContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		stmt = tx.SQL.StmtContext(ctx, stmt) //nolint:sqlclosecheck // closed with the transaction
+		result, err = stmt.ExecContext(tx.statementContext(ctx), args...)
+	} else {
+		statement, args, err = tx.unprepared(statement, args)
+		if err != nil {
+			return 0, tx.db.explain(err)
+		}
+
 		result, err = tx.execText(ctx, statement, args)
 	}
 
@@ -92,8 +98,14 @@ func (tx *Tx) each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 	defer tx.openResults.Add(-1)
 
 	if stmt := tx.prepared(statement); stmt != nil {
-		rows, err = tx.SQL.StmtContext(ctx, stmt).QueryContext(tx.statementContext(ctx), args...) //nolint:sqlclosecheck // closed with the transaction
-	} else if statement, args, err = tx.unprepared(statement, args); err == nil {
+		stmt = tx.SQL.StmtContext(ctx, stmt) //nolint:sqlclosecheck // closed with the transaction
+		rows, err = stmt.QueryContext(tx.statementContext(ctx), args...)
+	} else {
+		statement, args, err = tx.unprepared(statement, args)
+		if err != nil {
+			return tx.db.explain(err)
+		}
+
 		rows, err = tx.queryText(ctx, statement, args)
 	}
 
@@ -138,7 +150,7 @@ func ByKey[T any](
 ) (map[identity.Key]T, error) {
 	found := make(map[identity.Key]T)
 
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
 		var (
 			key identity.Key
 			row T
@@ -149,6 +161,8 @@ func ByKey[T any](
 
 		return err
 	}, statement, args...)
+
+	return found, err
 }
 
 // ScanValue is the scan function of [Rows] for a single column.
@@ -158,7 +172,7 @@ func ScanValue[T any](rows *sql.Rows, value *T) error { return rows.Scan(value) 
 func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, error) {
 	found := make(Keys)
 
-	return found, tx.Each(ctx, func(rows *sql.Rows) error {
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
 		var row []byte
 		if err := rows.Scan(&row); err != nil {
 			return err
@@ -166,6 +180,8 @@ func (tx *Tx) Keys(ctx context.Context, statement string, args ...any) (Keys, er
 
 		return found.Add(row)
 	}, statement, args...)
+
+	return found, err
 }
 
 // Record runs a statement that returns an event's record: whether the event is processed, its fingerprint and its
@@ -249,11 +265,16 @@ func onConn(conn *sqlx.Conn, fn func(driverConn any) error) (err error) {
 
 // prepared returns nil if the statement has to be sent as text.
 func (tx *Tx) prepared(statement string) *sql.Stmt {
-	if stmts := tx.db.prepared.Load(); stmts != nil && tx.SQL != nil && (tx.Inline == nil || tx.ShardKey != nil) {
-		return (*stmts)[statement]
+	stmts := tx.db.prepared.Load()
+	if stmts == nil || tx.SQL == nil {
+		return nil
 	}
 
-	return nil
+	if tx.Inline != nil && tx.ShardKey == nil {
+		return nil
+	}
+
+	return (*stmts)[statement]
 }
 
 // unprepared returns the SQL and the arguments to send for a statement that is not prepared.
@@ -331,7 +352,9 @@ func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, sta
 	added := make(map[string]*sql.Stmt)
 
 	for _, statement := range statements {
-		stmt, err := db.Pool.PrepareContext(ctx, db.sqlOf(statement)) //nolint:sqlclosecheck // closed by closeStatements
+		query := db.sqlOf(statement)
+
+		stmt, err := db.Pool.PrepareContext(ctx, query) //nolint:sqlclosecheck // closed by closeStatements
 		if err != nil {
 			closeStatements(added)
 

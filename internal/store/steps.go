@@ -31,7 +31,8 @@ func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 			"use Inbox.Subscriber without Inbox.Middleware, and call Once outside transactions", db.Engine.Name())
 	}
 
-	tooFew := errors.New("the pool has no second connection to save the result: allow two connections per running handler (SetMaxOpenConns)")
+	tooFew := errors.New("the pool has no second connection to save the result: " +
+		"allow two connections per running handler (SetMaxOpenConns)")
 	if db.Pool.Stats().MaxOpenConnections == 1 {
 		return nil, tooFew
 	}
@@ -93,7 +94,8 @@ func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, un
 
 // ErrStepTimeout means that work beside a handler's open transaction has exceeded Timing.Step or a timeout of the
 // server.
-var ErrStepTimeout = errors.New("the second connection did not finish in time, and may be waiting for a lock of the handler's transaction")
+var ErrStepTimeout = errors.New("the second connection did not finish in time, " +
+	"and may be waiting for a lock of the handler's transaction")
 
 // limitStep runs work for a caller that is in a transaction. If the work waits for that transaction, directly or behind
 // a third session, no server sees the deadlock.

@@ -132,8 +132,9 @@ func IsStandard(level sql.IsolationLevel) bool {
 // Errors that the root package exports.
 var (
 	ErrInFlight    = errors.New("event is in flight elsewhere")
-	ErrNotMigrated = errors.New("inbox tables are missing or outdated: call Inbox.Migrate, or apply the SQL that inbox.Schema returns")
-	ErrLeaseLost   = errors.New("lease on the stored message was lost")
+	ErrNotMigrated = errors.New("inbox tables are missing or outdated: " +
+		"call Inbox.Migrate, or apply the SQL that inbox.Schema returns")
+	ErrLeaseLost = errors.New("lease on the stored message was lost")
 )
 
 // Time is a time on the database's clock, in microseconds since 1970.

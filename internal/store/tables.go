@@ -67,8 +67,9 @@ var (
 func ParseTables(name string) (Tables, error) {
 	parts := tableName.FindStringSubmatch(name)
 	if parts == nil {
-		return Tables{}, fmt.Errorf("WithTable(%q): want \"name\" or \"schema.name\" of letters, digits and underscores, "+
-			"not starting with a digit, at most 50 bytes each", identity.Printable(name))
+		return Tables{}, fmt.Errorf("WithTable(%q): want \"name\" or \"schema.name\" "+
+			"of letters, digits and underscores, not starting with a digit, at most 50 bytes each",
+			identity.Printable(name))
 	}
 
 	schema := parts[1]
@@ -76,7 +77,8 @@ func ParseTables(name string) (Tables, error) {
 
 	for _, suffix := range suffixes {
 		if strings.HasSuffix(strings.ToLower(base), "_"+suffix) {
-			return Tables{}, fmt.Errorf("WithTable(%q): names that end in _%s are reserved for side tables and indexes", name, suffix)
+			return Tables{}, fmt.Errorf(
+				"WithTable(%q): names that end in _%s are reserved for side tables and indexes", name, suffix)
 		}
 	}
 
@@ -140,7 +142,9 @@ func (t Tables) Partition(name string) Table { return Table{t.Ledger.Schema, nam
 
 // RangeOf returns the range between two times.
 func (t Tables) RangeOf(from, to time.Time) Range {
-	return Range{t.Ledger.Name + partitionMark + from.UTC().Format(partitionHour), identity.FirstKeyAt(from), identity.FirstKeyAt(to)}
+	name := t.Ledger.Name + partitionMark + from.UTC().Format(partitionHour)
+
+	return Range{Name: name, From: identity.FirstKeyAt(from), To: identity.FirstKeyAt(to)}
 }
 
 // Overlaps reports whether the ranges have a key in common.
@@ -159,8 +163,9 @@ const (
 // the present one, and those ahead.
 func (t Tables) RangesAround(now time.Time, period time.Duration) (ranges []Range) {
 	from := StartOfPeriod(now, period).Add(-period)
+	ahead := max(periodsAhead, int((timeAhead+period-1)/period))
 
-	for range 2 + max(periodsAhead, int((timeAhead+period-1)/period)) {
+	for range 2 + ahead {
 		ranges = append(ranges, t.RangeOf(from, from.Add(period)))
 		from = from.Add(period)
 	}

@@ -174,7 +174,10 @@ func (tx *Tx) end(err error) (lost bool) {
 
 	tx.committing.Lock()
 	committed := tx.committed
-	ended := committed || tx.SQL.Rollback() == nil
+	ended := committed
+	if !committed {
+		ended = tx.SQL.Rollback() == nil
+	}
 	tx.committing.Unlock()
 
 	if db.Engine.OneWriter() { // let the connection's next user commit; OnConn waits for a running statement of the handler
@@ -188,16 +191,25 @@ func (tx *Tx) end(err error) (lost bool) {
 	}
 
 	// Some drivers close the connection when a statement's context ends. That does not count as a broken connection.
-	lost = err != nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) &&
-		(db.isBroken(tx.Conn) || db.isBackendLost(err))
+	contextEnded := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+	if err != nil && !contextEnded {
+		lost = db.isBroken(tx.Conn) || db.isBackendLost(err)
+	}
 
-	switch {
-	case tx.Leftovers.Remain(committed) && !db.Engine.OneWriter(), // closing can lose SQLite's in-memory database
-		err != nil && db.Engine.ClassifyError(err) == Outage, // after a failover, a new connection may reach the new server
-		!tx.restoreSession(ended):
-		db.discard(tx.Conn)
-	default:
+	// SQLite's connection is kept despite leftovers, because closing it can lose an in-memory database.
+	hasLeftovers := tx.Leftovers.Remain(committed) && !db.Engine.OneWriter()
+	// After a failover, a new connection may reach the new server.
+	serverFailed := err != nil && db.Engine.ClassifyError(err) == Outage
+
+	reusable := !hasLeftovers && !serverFailed
+	if reusable {
+		reusable = tx.restoreSession(ended)
+	}
+
+	if reusable {
 		_ = tx.Conn.Close() // returns it to the pool
+	} else {
+		db.discard(tx.Conn)
 	}
 
 	tx.stopInterrupter() // only now, because lib/pq also waits for the server while it closes a connection's statements
@@ -244,8 +256,12 @@ const restoreTimeout = 2 * time.Second
 // sent yet.
 func (tx *Tx) restoreSession(ended bool) bool {
 	r := tx.restore.Load()
-	if r == nil || !ended {
-		return r == nil
+	if r == nil {
+		return true
+	}
+
+	if !ended {
+		return false
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
@@ -289,7 +305,7 @@ func (tx *Tx) Statements() int64 { return tx.sent.Load() }
 
 // KeepSpare records that the innermost savepoint is a spare. empty says that a rollback to it would undo nothing.
 func (tx *Tx) KeepSpare(empty bool) {
-	tx.spare = (spare{exists: true})
+	tx.spare = spare{exists: true}
 	if empty {
 		tx.spare.emptyAt = tx.sent.Load()
 	}
@@ -315,10 +331,11 @@ func (tx *Tx) SendOnConn(statement string, send func(driverConn any, sql string)
 // PrecedeNextExec makes the next Exec send a statement first. Without another Exec, the statement is never sent.
 func (tx *Tx) PrecedeNextExec(statement string) { tx.beforeExec.Store(&statement) }
 
-func (tx *Tx) sendPreceding(ctx context.Context) (err error) {
-	if statement := tx.beforeExec.Swap(nil); statement != nil {
-		_, err = tx.Exec(ctx, *statement)
+func (tx *Tx) sendPreceding(ctx context.Context) error {
+	statement := tx.beforeExec.Swap(nil)
+	if statement == nil {
+		return nil
 	}
 
-	return err
+	return tx.Run(ctx, *statement)
 }

@@ -60,10 +60,11 @@ func InBackground(ctx context.Context) context.Context {
 // is in the background or ends soon by itself. Any other wait may be part of a deadlock, as when a handler calls
 // Inbox.Stats.
 func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
-	deadline, ends := ctx.Deadline()
-	ends = ends && time.Until(deadline) <= db.Timing.Statement
+	deadline, hasDeadline := ctx.Deadline()
+	endsSoon := hasDeadline && time.Until(deadline) <= db.Timing.Statement
 
-	if pool := db.Pool.Stats(); isFull(pool) && (ends || ctx.Value(backgroundKey{}) != nil) {
+	pool := db.Pool.Stats()
+	if isFull(pool) && (endsSoon || ctx.Value(backgroundKey{}) != nil) {
 		db.gate.ownWaits.Add(1)
 
 		defer func() {

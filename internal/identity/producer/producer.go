@@ -105,7 +105,8 @@ func cloudEventsHeader(headers map[string]header, attribute string) string {
 var envelopeMarks = []string{`"specversion"`, `"TopicArn"`, `"detail-type"`, `"messageType"`, `"evt_`}
 
 func findInBody(body []byte) Match {
-	if len(body) > MaxBody || !slices.ContainsFunc(envelopeMarks, func(mark string) bool { return bytes.Contains(body, []byte(mark)) }) {
+	isInBody := func(mark string) bool { return bytes.Contains(body, []byte(mark)) }
+	if len(body) > MaxBody || !slices.ContainsFunc(envelopeMarks, isInBody) {
 		return Match{}
 	}
 
@@ -130,11 +131,17 @@ func matchEnvelope(o object) Match {
 		return Match{Format: "EventBridge", ID: o.text("id"), Type: o.text("detail-type")}
 	case o.has("message") && bytes.Contains(o["messageType"], []byte(`"urn:message:`)):
 		return Match{Format: "MassTransit", ID: o.text("messageId")}
-	case (o.text("object") == "event" || o.text("object") == "v2.core.event") && strings.HasPrefix(o.text("id"), "evt_"):
+	case isStripeEvent(o):
 		return Match{Format: "Stripe", ID: o.text("id"), Type: o.text("type")}
 	default:
 		return Match{}
 	}
+}
+
+func isStripeEvent(o object) bool {
+	kind := o.text("object")
+
+	return (kind == "event" || kind == "v2.core.event") && strings.HasPrefix(o.text("id"), "evt_")
 }
 
 // CloudEvent reads a CloudEvent in structured mode, without normalising it.
@@ -169,8 +176,9 @@ func Suggest(metadata map[string]string, body []byte) string {
 	headers := foldHeaders(metadata)
 	o := parseObject(body)
 	members := slices.Sorted(maps.Keys(o))
+	likelyNames := []string{"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id"}
 
-	for _, likely := range []string{"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id"} {
+	for _, likely := range likelyNames {
 		if h, ok := headers[likely]; ok {
 			return fmt.Sprintf("a candidate is WithEventID(eventid.Header(%q))", identity.Printable(h.name))
 		}

@@ -46,7 +46,8 @@ func (d Doctor) Check(ctx context.Context) ([]Finding, error) {
 		found, err := check(ctx)
 		findings = append(findings, found...)
 
-		if failure == nil && (!d.isForbidden(err) || !lacksPrivileges(findings)) {
+		alreadyReported := d.isForbidden(err) && lacksPrivileges(findings)
+		if failure == nil && !alreadyReported {
 			failure = err
 		}
 	}
@@ -105,7 +106,8 @@ func findRisks(ctx context.Context, tx *store.Tx, queries []store.RiskQuery) (ri
 		}
 
 		if len(found) > 0 {
-			risks = append(risks, Finding{Name: q.Name, Problem: fmt.Sprintf(q.Problem, identity.Printable(strings.Join(found, ", "))), Fix: q.Fix})
+			values := identity.Printable(strings.Join(found, ", "))
+			risks = append(risks, Finding{Name: q.Name, Problem: fmt.Sprintf(q.Problem, values), Fix: q.Fix})
 		}
 	}
 
@@ -182,9 +184,11 @@ func describeOverdue(first operator.Entry, paused []string) Finding {
 
 	return Finding{
 		Name: "unserved-messages",
-		Problem: fmt.Sprintf("no process handles the stored messages of consumer %q and topic %q; the next message was received at %s",
+		Problem: fmt.Sprintf("no process handles the stored messages of consumer %q and topic %q; "+
+			"the next message was received at %s",
 			consumer, topic, first.ReceivedAt.Format(time.RFC3339)),
-		Fix: "run a handler with this name and topic on the inbox's subscriber; after a rename, keep the old handler until its messages are done",
+		Fix: "run a handler with this name and topic on the inbox's subscriber; " +
+			"after a rename, keep the old handler until its messages are done",
 	}
 }
 
@@ -202,8 +206,13 @@ var errProbed = errors.New("the probe has succeeded")
 // could not run it.
 func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 	findings, err := d.checkUpkeep(ctx)
-	if err != nil || len(findings) == 0 || !d.isForbidden(d.probeLease(ctx)) {
+	if err != nil || len(findings) == 0 {
 		return findings, err
+	}
+
+	probed := d.probeLease(ctx)
+	if !d.isForbidden(probed) {
+		return findings, nil
 	}
 
 	table := d.DB.Tables.Side("upkeep")
@@ -220,9 +229,11 @@ func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 // probeLease takes a lease that nobody else uses, and rolls back.
 func (d Doctor) probeLease(ctx context.Context) error {
 	return d.DB.Within(ctx, store.Limits{Lock: time.Second}, func(tx *store.Tx) error {
-		_, err := d.DB.Upkeep.Lead(ctx, tx, "probe", identity.Key{}, 0)
+		if _, err := d.DB.Upkeep.Lead(ctx, tx, "probe", identity.Key{}, 0); err != nil {
+			return err
+		}
 
-		return cmp.Or(err, errProbed)
+		return errProbed
 	})
 }
 
@@ -265,13 +276,15 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 		findings = append(findings, Finding{
 			Name:    "retention",
 			Problem: "no process applies a retention, so the tables grow without limit",
-			Fix:     "set WithRetention to longer than any redelivery can take, and add ib.Plugin to every router, or start `go ib.Run(ctx)`",
+			Fix: "set WithRetention to longer than any redelivery can take, and add ib.Plugin to every router, " +
+				"or start `go ib.Run(ctx)`",
 		})
 	case !running:
 		findings = append(findings, Finding{
-			Name:    "upkeep",
-			Problem: fmt.Sprintf("no process has run the upkeep in the last %.0f minutes, so the retention deletes nothing", upkeepSilence.Minutes()),
-			Fix:     "add ib.Plugin to every router, or start `go ib.Run(ctx)`",
+			Name: "upkeep",
+			Problem: fmt.Sprintf("no process has run the upkeep in the last %.0f minutes, "+
+				"so the retention deletes nothing", upkeepSilence.Minutes()),
+			Fix: "add ib.Plugin to every router, or start `go ib.Run(ctx)`",
 		})
 	}
 

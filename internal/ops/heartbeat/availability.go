@@ -3,7 +3,6 @@ package heartbeat
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"time"
@@ -79,9 +78,11 @@ func (s Snapshot) Availability() map[string]Availability {
 // long run beside it is no successor: all roles of a binary, and all binaries from "go build main.go", have the same
 // Program.
 func (p Process) isCurrentAmong(processes []Process) bool {
-	return p.IsAlive() || (p.Silent && !slices.ContainsFunc(processes, func(other Process) bool {
+	isSuccessor := func(other Process) bool {
 		return other.Program == p.Program && other.Started > p.Started && between(other.Started, p.At) < steadyAfter
-	}))
+	}
+
+	return p.IsAlive() || (p.Silent && !slices.ContainsFunc(processes, isSuccessor))
 }
 
 // addUnnamed adds a placeholder for each program that has handlers, but no known consumer. Otherwise nothing would
@@ -105,7 +106,8 @@ func addUnnamed(consumers map[string]entry, processes []Process) {
 			}
 		}
 
-		consumers[e.Consumer], named[p.Program] = e, true
+		consumers[e.Consumer] = e
+		named[p.Program] = true
 	}
 }
 
@@ -152,11 +154,13 @@ func (a *Availability) noteRestartLoop(since store.Time) {
 
 	for _, r := range a.Ended {
 		if r.At >= since && !r.isSteady(r.State) {
-			restarts, longestLife = restarts+1, max(longestLife, r.age()+r.Interval)
+			restarts++
+			longestLife = max(longestLife, r.age()+r.Interval)
 		}
 	}
 
-	if restarts >= minRestarts && !slices.ContainsFunc(live, func(r Run) bool { return r.isSteady(r.State) || r.age() > 2*longestLife }) {
+	hasSurvived := func(r Run) bool { return r.isSteady(r.State) || r.age() > 2*longestLife }
+	if restarts >= minRestarts && !slices.ContainsFunc(live, hasSurvived) {
 		a.Ready = nil
 		a.Unready = live
 		a.Restarts = restarts
@@ -173,7 +177,9 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 	r.State, runs = p.Consumers[e.Consumer]
 
 	announced, isAnnounced := p.Topics[e.Topic]
-	if isAnnounced && r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == "" { // no message has shown its subscription
+
+	subscriptionUnknown := r.State.Topic == "" && !r.State.Subscribed && r.State.Unready == ""
+	if isAnnounced && subscriptionUnknown {
 		r.State.Readiness = announced
 		r.State.Topic = e.Topic
 	}
@@ -187,14 +193,30 @@ func (p Process) runOf(e entry, others []Process) (r Run, runs bool) {
 		return r, false
 	}
 
-	// A process has another role if it started with the consumer's process, and has a consumer that this process
-	// certainly lacked.
-	r.Assumed = (isAnnounced || e.Topic == "" || len(p.Topics) == 0) && !slices.ContainsFunc(others, func(o Process) bool {
-		return o.ListsAll && !o.OnDemand && p.Started < o.Consumers[e.Consumer].LastSuccess && between(o.Started, p.Started) < steadyAfter &&
-			slices.ContainsFunc(slices.Collect(maps.Keys(p.Consumers)), func(name string) bool { return !o.lists(name) })
-	})
+	maySubscribe := isAnnounced || e.Topic == "" || len(p.Topics) == 0
+	showsOtherRole := func(other Process) bool { return p.hasOtherRoleThan(other, e.Consumer) }
+	r.Assumed = maySubscribe && !slices.ContainsFunc(others, showsOtherRole)
 
 	return r, r.Assumed
+}
+
+// hasOtherRoleThan reports whether p started beside a process that ran the consumer, and has a consumer which that
+// process certainly lacked.
+func (p Process) hasOtherRoleThan(other Process, consumer string) bool {
+	listIsComplete := other.ListsAll && !other.OnDemand
+	ranBeside := p.Started < other.Consumers[consumer].LastSuccess && between(other.Started, p.Started) < steadyAfter
+
+	if !listIsComplete || !ranBeside {
+		return false
+	}
+
+	for name := range p.Consumers {
+		if !other.lists(name) {
+			return true
+		}
+	}
+
+	return false
 }
 
 // NotReady returns why the process cannot receive the consumer's messages, or "".

@@ -109,8 +109,8 @@ func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	s.LastSuccess = previous.LastSuccess
 	s.LastFailure = previous.LastFailure
 	s.FailingSince = previous.FailingSince
-
 	s.FirstFailure = previous.FirstFailure
+
 	if between(s.LastFailure, now) > maxRepeatPause {
 		s.FailingSince = 0
 	}
@@ -177,7 +177,8 @@ func (s Series) merge(other Series, now Minute) Series {
 
 	for minute, p := range other {
 		q := sum[minute]
-		sum[minute] = Point{Counts{p.Succeeded + q.Succeeded, p.Failed + q.Failed, p.Duplicates + q.Duplicates}, max(p.Backlog, q.Backlog)}
+		counts := Counts{p.Succeeded + q.Succeeded, p.Failed + q.Failed, p.Duplicates + q.Duplicates}
+		sum[minute] = Point{Counts: counts, Backlog: max(p.Backlog, q.Backlog)}
 	}
 
 	maps.DeleteFunc(sum, func(minute Minute, _ Point) bool { return minute <= now-Minutes || minute > now+1 })
@@ -328,7 +329,8 @@ func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[s
 
 	var rows []store.Note
 	for consumer, series := range added {
-		rows = append(rows, encode(rowName(historyPrefix, consumer), history{consumer, before[consumer].merge(series, now)})...)
+		merged := history{Consumer: consumer, Series: before[consumer].merge(series, now)}
+		rows = append(rows, encode(rowName(historyPrefix, consumer), merged)...)
 	}
 
 	return rows, nil
@@ -338,8 +340,10 @@ func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[s
 func writeRows(ctx context.Context, db *store.DB, tx *store.Tx, rows []store.Note) error {
 	const perStatement = 100
 
-	if err := tx.RequireAtomic(); err != nil && len(rows) > perStatement {
-		return err
+	if len(rows) > perStatement {
+		if err := tx.RequireAtomic(); err != nil {
+			return err
+		}
 	}
 
 	for chunk := range slices.Chunk(rows, perStatement) {

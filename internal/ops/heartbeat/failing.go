@@ -53,8 +53,11 @@ func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 
 	e := f.events[key]
 	if e == nil || now.Sub(e.last) > keepFailure {
-		if e == nil && !f.makeRoom(now) {
-			return
+		if e == nil {
+			fits := f.makeRoom(now)
+			if !fits {
+				return
+			}
 		}
 
 		e = &failure{source: identity.Printable(ev.Source), eventID: identity.Printable(ev.ID), first: now, last: now}
@@ -62,7 +65,10 @@ func (f *Failures) Note(key identity.Key, ev identity.Event, cause error) {
 	}
 
 	wait := min(max(3*now.Sub(e.last), maxRepeatPause), maxRedeliveryWait) // allows for a backoff that grows
-	e.count, e.cause, e.last, e.dueBy = e.count+1, text, now, now.Add(wait)
+	e.count++
+	e.cause = text
+	e.last = now
+	e.dueBy = now.Add(wait)
 
 	if e.dueBy.After(f.watchUntil) {
 		f.watchUntil = e.dueBy

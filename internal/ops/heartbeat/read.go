@@ -33,8 +33,8 @@ func readSnapshot(ctx context.Context, db *store.DB, tx *store.Tx) (s Snapshot, 
 		return s, err
 	}
 
-	s.beats, s.histories = decode[Beat](rows, beatPrefix), decode[history](rows, historyPrefix)
-
+	s.beats = decode[Beat](rows, beatPrefix)
+	s.histories = decode[history](rows, historyPrefix)
 	s.entries = make(map[string]stored[entry])
 	s.marks = make(map[string]stored[Mark])
 
@@ -127,7 +127,8 @@ func (p Process) isReplacedBy(alive []Process) bool {
 // Activity returns the last hour of each consumer, the minutes in which the backlog was measured, and the current
 // minute.
 func (s Snapshot) Activity() (consumers map[string]Series, sampled Series, now Minute) {
-	consumers, now = make(map[string]Series), minuteOf(s.now)
+	consumers = make(map[string]Series)
+	now = minuteOf(s.now)
 
 	add := func(name string, series Series) {
 		if sum := consumers[name].merge(series, now); len(sum) > 0 {

@@ -48,8 +48,9 @@ func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 		written, known := w.rostered[name]
 		known = known && c.Topic == w.last.Consumers[name].Topic
 		isStale := b.Stopped || between(written, b.At) >= rosterInterval
+		needsRenewal := isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written
 
-		if name != otherConsumers && (!known || (isStale && b.isSteady(c) && b.readyUntil(c.Readiness) >= written)) {
+		if name != otherConsumers && (!known || needsRenewal) {
 			consumers = append(consumers, name)
 		}
 	}
@@ -149,7 +150,8 @@ func (s Snapshot) retiredRows() (names []string) {
 		e.value.Consumer = name
 
 		if s.markOf(e.value).Kind == Retired && between(max(mark.value.At, e.value.Steady), s.now) > keepRetired {
-			names = append(append(names, mark.rows...), e.rows...)
+			names = append(names, mark.rows...)
+			names = append(names, e.rows...)
 		}
 	}
 

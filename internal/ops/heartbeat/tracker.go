@@ -227,7 +227,9 @@ func (c *Consumer) NoteStuck(eventID string, cause error) {
 		c.stuck.first = now
 	}
 
-	c.stuck.eventID, c.stuck.cause, c.stuck.last = identity.Printable(eventID), identity.LastError(cause), now
+	c.stuck.eventID = identity.Printable(eventID)
+	c.stuck.cause = identity.LastError(cause)
+	c.stuck.last = now
 }
 
 func (c *Consumer) totals() Counts {
@@ -245,14 +247,20 @@ func (c *Consumer) observe() (s ConsumerState) {
 	s.Unsubscribed = c.hasSubscribed && len(c.subscriptions) == 0
 	s.isOneStoredEvent = s.Subscribed && c.streak.isOneEvent(s.Counts)
 
-	if p := cmp.Or(cmp.Or(c.subscriptions...), c.probe.Load()); p != nil {
-		s.Topic = identity.Printable(p.Topic)
+	probe := cmp.Or(c.subscriptions...)
+	if probe == nil {
+		probe = c.probe.Load()
+	}
+
+	if probe != nil {
+		s.Topic = identity.Printable(probe.Topic)
 	}
 
 	s.Running = len(c.running)
 	if s.Running > 0 {
 		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int { return cmp.Compare(a.number, b.number) })
-		s.LongestAttempt, s.LongestEventID = time.Since(oldest.began), identity.Printable(oldest.eventID)
+		s.LongestAttempt = time.Since(oldest.began)
+		s.LongestEventID = identity.Printable(oldest.eventID)
 	}
 
 	if time.Since(c.stuck.last) <= maxRepeatPause {

@@ -46,18 +46,22 @@ func (w *Writer) Run(ctx context.Context) {
 		return
 	}
 
-	for tidied := false; ctx.Err() == nil; store.Sleep(ctx, w.db.Timing.Heartbeat) {
-		if w.db.Outages.IsUnavailable() {
-			continue
+	tidied := false
+
+	for ctx.Err() == nil {
+		if !w.db.Outages.IsUnavailable() {
+			w.askSubscribers(ctx)
+			written := w.beat(ctx, false)
+
+			// Every process tidies once, because in a crash loop none lives long enough to lead the upkeep.
+			if written && !tidied {
+				tidied = true
+
+				w.deleteExpired(ctx)
+			}
 		}
 
-		w.askSubscribers(ctx)
-
-		if w.beat(ctx, false) && !tidied { // also in a crash loop, where no process lives long enough to lead the upkeep
-			tidied = true
-
-			w.deleteExpired(ctx)
-		}
+		store.Sleep(ctx, w.db.Timing.Heartbeat)
 	}
 
 	if w.last.At != 0 && !w.db.Outages.IsUnavailable() {
@@ -186,7 +190,8 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 	next.Topics = make(map[string]Readiness)
 
 	handlers := w.tracker.handlers()
-	next.ListsAll = w.tracker.addQuietHandlers(handlers) && !w.tracker.awaitsFirstConsumer()
+	listsAll := w.tracker.addQuietHandlers(handlers)
+	next.ListsAll = listsAll && !w.tracker.awaitsFirstConsumer()
 	next.Handlers = w.tracker.HandlerNames()
 
 	if w.tracker.Publishing != nil {
@@ -205,8 +210,10 @@ func (w *Writer) observe(now store.Time, stopped bool) Beat {
 		}
 
 		state := counters.observe()
+		counts := state.follow(w.last.Consumers[name], now)
+
 		added := Series{}
-		if counts := state.follow(w.last.Consumers[name], now); counts != (Counts{}) {
+		if counts != (Counts{}) {
 			added[minuteOf(now)] = Point{Counts: counts}
 		}
 
@@ -254,7 +261,8 @@ func describeProcess() Beat {
 // call it. backlog returns the number of unfinished messages by printable consumer.
 func (w *Writer) Lead(ctx context.Context, backlog func(ctx context.Context) (map[string]int64, error)) {
 	for ctx.Err() == nil {
-		w.logFailure(ctx, "Inbox could not record the backlog", w.recordBacklog(ctx, backlog))
+		err := w.recordBacklog(ctx, backlog)
+		w.logFailure(ctx, "Inbox could not record the backlog", err)
 		w.deleteExpired(ctx)
 
 		// In the middle of a minute, a small difference between the clocks skips no minute of the database.

@@ -128,7 +128,9 @@ func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk
 	c := o.CopyStatements(part)
 
 	for _, end := range c.Ends {
-		n, err = tx.Exec(ctx, tx.SQL.Rebind(c.Write+strings.Repeat(c.Row+", ", r.n-1)+c.Row+end), r.values...)
+		statement := c.Write + strings.Repeat(c.Row+", ", r.n-1) + c.Row + end
+
+		n, err = tx.Exec(ctx, tx.SQL.Rebind(statement), r.values...)
 		if err != nil {
 			return 0, err
 		}
@@ -186,7 +188,8 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 
 	for _, c := range report.Consumers {
 		if c.Leased > 0 {
-			return 0, fmt.Errorf("a worker holds leases of consumer %q: stop it first; if it was killed, wait until its leases end", c.Consumer)
+			return 0, fmt.Errorf("a worker holds leases of consumer %q: stop it first; "+
+				"if it was killed, wait until its leases end", c.Consumer)
 		}
 	}
 
@@ -230,7 +233,8 @@ func (o *Operator) CopyUnfinished(ctx context.Context, to *store.DB) (events int
 
 var (
 	errSameInbox  = errors.New("the source and the destination are the same inbox")
-	errUnfinished = errors.New("the destination has unfinished events, which would be handled again: copy to empty tables")
+	errUnfinished = errors.New("the destination has unfinished events, which would be handled again: " +
+		"copy to empty tables")
 )
 
 // checkCopy returns an error if an inbox cannot be copied there.

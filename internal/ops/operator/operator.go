@@ -164,10 +164,15 @@ func forgetPlaceholders(ctx context.Context, shard *store.DB, key identity.Key) 
 
 		return found, err
 	})
-
-	for i := 0; i < len(placeholders) && err == nil; i++ {
-		_, err = queue.For(shard).Forget(ctx, placeholders[i])
+	if err != nil {
+		return err
 	}
 
-	return err
+	for _, placeholder := range placeholders {
+		if _, err := queue.For(shard).Forget(ctx, placeholder); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }

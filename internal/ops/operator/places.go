@@ -75,9 +75,17 @@ func ParseBookmark(cursor string) (b Bookmark, ok bool) {
 
 	var key string
 
-	_, err := fmt.Sscanf(cursor, "%d.%d.%d.%s", &b.Place, &b.At, &b.Seq, &key)
+	if _, err := fmt.Sscanf(cursor, "%d.%d.%d.%s", &b.Place, &b.At, &b.Seq, &key); err != nil {
+		return b, false
+	}
 
-	return b, err == nil && b.Key.Scan(key) == nil && b.Place < endOfPlaces && b.At >= 0 && b.At <= store.Never && cursor == b.Format()
+	if err := b.Key.Scan(key); err != nil {
+		return b, false
+	}
+
+	inRange := b.Place < endOfPlaces && b.At >= 0 && b.At <= store.Never
+
+	return b, inRange && cursor == b.Format()
 }
 
 // SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.

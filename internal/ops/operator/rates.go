@@ -26,8 +26,9 @@ type Rate struct {
 // right to a few per cent if they come evenly, and may be wrong by far if not.
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	rates := make(map[string]*Rate)
+	err := o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).addRates(ctx, rates) })
 
-	return rates, o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).addRates(ctx, rates) })
+	return rates, err
 }
 
 func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
@@ -52,8 +53,12 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 
 		limit = maxRated
 		counts, err = o.Counts(ctx, tx, spans, limit)
+		if err != nil {
+			return err
+		}
 
-		if busy := len(lastOfFull(counts, limit)); err == nil && busy > 0 && busy <= Minutes/2 {
+		busy := len(lastOfFull(counts, limit))
+		if busy > 0 && busy <= Minutes/2 {
 			limit = Minutes * maxRated / busy
 			counts, err = o.Counts(ctx, tx, spans, limit)
 		}

@@ -53,7 +53,10 @@ func ScanEntry(rows *sql.Rows, e *Entry) error {
 
 	err := rows.Scan(&e.Key, &e.Event.Consumer, &e.Event.Source, &e.Event.ID, &e.Event.Type, &leased, &attempted,
 		&received, &processed, &due, &dead, &e.Attempts, &e.Rejected, &e.LastError, &e.Blocking, &e.IsStored, &data)
-	e.ReceivedAt, e.ProcessedAt, e.DueAt, e.DeadAt = received.Time(), processed.V.Time(), due.Time(), dead.Time()
+	e.ReceivedAt = received.Time()
+	e.ProcessedAt = processed.V.Time()
+	e.DueAt = due.Time()
+	e.DeadAt = dead.Time()
 	e.State = e.deriveState(leased, attempted, processed.Valid)
 
 	if err != nil || data == nil {

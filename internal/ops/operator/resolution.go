@@ -66,8 +66,9 @@ func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
 	const rounding = time.Millisecond // of times that were copied to SQLite
 
 	r = new(wire.Resolution)
+	err := json.Unmarshal(encoded, r)
 
-	return r, json.Unmarshal(encoded, r) == nil && !r.At.Add(rounding).Before(e.ReceivedAt)
+	return r, err == nil && !r.At.Add(rounding).Before(e.ReceivedAt)
 }
 
 // Edits returns the records of edits among the event's steps, oldest first.
@@ -185,9 +186,12 @@ func (o *Operator) recordResolutions(ctx context.Context, tx *store.Tx, entries 
 	}
 
 	for chunk := range slices.Chunk(steps, stepsPerStatement) {
-		if err := o.KeepSteps(ctx, tx, chunk); o.db.Engine.ClassifyError(err) == store.Forbidden {
+		err := o.KeepSteps(ctx, tx, chunk)
+		if o.db.Engine.ClassifyError(err) == store.Forbidden {
 			return fmt.Errorf("%w: %w", ErrUnrecorded, err)
-		} else if err != nil {
+		}
+
+		if err != nil {
 			return err
 		}
 	}

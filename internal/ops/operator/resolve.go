@@ -37,7 +37,8 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 // ErrChanged is inbox.ErrChanged.
 var ErrChanged = errors.New("the dead letter has changed since it was read")
 
-var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, so an edit would have no effect; requeue or discard it")
+var errHandled = errors.New("its handler has succeeded and only its outputs are unpublished, " +
+	"so an edit would have no effect; requeue or discard it")
 
 // dropOutputs empties the outputs of discarded events that were processed, so that a redelivery does not publish them
 // again.
@@ -47,7 +48,8 @@ func (o *Operator) dropOutputs(ctx context.Context, tx *store.Tx, discarded []En
 			continue
 		}
 
-		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, store.Outputs{Encoded: wire.AppendOutputs(nil, wire.Outputs{})}); err != nil {
+		empty := store.Outputs{Encoded: wire.AppendOutputs(nil, wire.Outputs{})}
+		if _, err := o.db.Ledger.StoreOutputs(ctx, tx, e.Key, empty); err != nil {
 			return err
 		}
 	}
@@ -77,8 +79,13 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 
 	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, true)
-		if err != nil || !locked[key] || len(entries) == 0 || revision == "" || entries[0].Revision() != revision {
+		if err != nil {
 			return 0, err
+		}
+
+		unchanged := locked[key] && len(entries) > 0 && revision != "" && entries[0].Revision() == revision
+		if !unchanged {
+			return 0, nil
 		}
 
 		if !entries[0].ProcessedAt.IsZero() {
@@ -86,7 +93,9 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 		}
 
 		content := entries[0].Stored
-		if err := o.db.Ledger.KeepStep(ctx, c.Tx, key, OriginalStep, wire.AppendMessages(nil, content.Message)); err != nil {
+
+		original := wire.AppendMessages(nil, content.Message)
+		if err := o.db.Ledger.KeepStep(ctx, c.Tx, key, OriginalStep, original); err != nil {
 			return 0, err
 		}
 
@@ -127,7 +136,9 @@ func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []iden
 func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision) (erased int64, err error) {
 	const pause = 100 * time.Millisecond
 
-	for start := time.Now(); ; store.Sleep(ctx, pause) {
+	start := time.Now()
+
+	for {
 		var n int64
 
 		n, keys, err = o.eraseWithLinks(ctx, keys, make(store.Keys), d)
@@ -137,9 +148,12 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 		case err != nil || len(keys) == 0:
 			return erased, err
 		case time.Since(start) > o.db.Timing.Erase:
-			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; try again, or pause their consumer first",
+			return erased, fmt.Errorf("%w: handlers have %d of the events, such as %s; "+
+				"try again, or pause their consumer first",
 				store.ErrInFlight, len(keys), keys[0])
 		}
+
+		store.Sleep(ctx, pause)
 	}
 }
 
@@ -154,7 +168,7 @@ func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visi
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
 		erased, left, err := For(shard).eraseOnShard(ctx, keys, visited, d)
-		n = n + erased
+		n += erased
 		busy = append(busy, left.busy...)
 		maps.Copy(links, left.links)
 
@@ -194,11 +208,11 @@ type unerased struct {
 func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, left unerased, err error) {
 	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
-		if err == nil {
-			err = o.AddResolutions(ctx, c.Tx, entries)
+		if err != nil {
+			return 0, err
 		}
 
-		if err != nil {
+		if err := o.AddResolutions(ctx, c.Tx, entries); err != nil {
 			return 0, err
 		}
 

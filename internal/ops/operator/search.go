@@ -54,8 +54,9 @@ func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 
 // continue. That position is zero if all dead letters have been scanned.
 func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.Position) (found []Entry, next store.Position, err error) {
 	s.State = stateDead
+	left := budget{maxScanned, maxScannedBytes, maxMisses}
 
-	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &budget{maxScanned, maxScannedBytes, maxMisses})
+	matches, next, err := o.searchPlace(ctx, s, Bookmark{InDeadLetters, from}, &left)
 	for _, m := range matches {
 		found = append(found, m.Entry)
 	}
@@ -84,7 +85,8 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 
 	matches = slices.DeleteFunc(matches, func(m Match) bool { return comparePositions(m.position, next) < 0 })
 	if len(matches) > s.Limit {
-		matches, next = matches[:s.Limit], matches[s.Limit-1].position
+		next = matches[s.Limit-1].position
+		matches = matches[:s.Limit]
 	}
 
 	return matches, next, err
@@ -95,8 +97,9 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 		found = nil
 		next = from.Position
 		left = initial
+		scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place))
 
-		for scan := o.scannerOf(ctx, tx, from.Place, s.scannedText(from.Place)); left.remains(); {
+		for left.remains() {
 			page, err := scan(next)
 			if err != nil {
 				return err
@@ -107,8 +110,8 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 				return err
 			}
 
-			left.rows = left.rows - len(page)
-			left.misses = left.misses - read + len(matches)
+			left.rows -= len(page)
+			left.misses -= read - len(matches)
 
 			for _, c := range page {
 				if len(found) == s.Limit {
@@ -122,7 +125,7 @@ func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, ini
 				}
 
 				next = c.Position
-				left.bytes = left.bytes - c.BytesRead
+				left.bytes -= c.BytesRead
 			}
 
 			if len(page) < scanPage {
@@ -283,7 +286,9 @@ func (o *Operator) addHeads(ctx context.Context, tx *store.Tx, entries []Entry) 
 		keys = nil
 
 		for _, h := range heads {
-			switch stored, err := wire.DecodeHead(h.Data); {
+			stored, err := wire.DecodeHead(h.Data)
+
+			switch {
 			case err == nil:
 				byKey[h.Key].Stored = stored
 			case errors.Is(err, wire.ErrTruncated) && len(h.Data) == size && size < maxHeadSize:

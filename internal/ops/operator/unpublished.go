@@ -120,7 +120,9 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 		}
 	}
 
-	return slices.SortedFunc(maps.Values(sums), func(a, b UnpublishedStats) int { return cmp.Compare(a.Consumer, b.Consumer) }), nil
+	byConsumer := func(a, b UnpublishedStats) int { return cmp.Compare(a.Consumer, b.Consumer) }
+
+	return slices.SortedFunc(maps.Values(sums), byConsumer), nil
 }
 
 // discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored
@@ -128,11 +130,11 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 // Unless an event is processed, the role needs no access to the outputs.
 func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys []identity.Key, d Decision) (int, error) {
 	entries, locked, err := o.lockEntries(ctx, c, keys, false)
-	if err == nil {
-		err = o.addUnpublished(ctx, c.Tx, entries)
+	if err != nil {
+		return 0, err
 	}
 
-	if err != nil {
+	if err := o.addUnpublished(ctx, c.Tx, entries); err != nil {
 		return 0, err
 	}
 

@@ -84,7 +84,8 @@ func (c *ImportCheck) Add(ev identity.Event) identity.Event {
 	}
 
 	if rec.has("WithEventTime") && ev.Time.IsZero() {
-		c.report(subject{name, "time", ""}, Mismatch, "consumer %q uses WithEventTime, so its keys contain each event's time, but id %q has none: "+
+		c.report(subject{name, "time", ""}, Mismatch, "consumer %q uses WithEventTime, "+
+			"so its keys contain each event's time, but id %q has none: "+
 			"call Inbox.Import with Event.Time on an inbox with that option", name, identity.Printable(ev.ID))
 	}
 
@@ -104,12 +105,14 @@ func (c *ImportCheck) noteUnknown(name string) {
 
 	switch {
 	case len(names) == 0:
-		c.report(about, Unchecked, "no service has recorded its consumers yet, so the consumer %q, its source and the spelling of its ids "+
-			"are unchecked: let the service handle a message first", name)
+		c.report(about, Unchecked, "no service has recorded its consumers yet, "+
+			"so the consumer %q, its source and the spelling of its ids are unchecked: "+
+			"let the service handle a message first", name)
 	case similar >= 0:
 		c.report(about, Mismatch, "no consumer %q is known, and names are compared exactly: use %q", name, names[similar])
 	default:
-		c.report(about, Doubt, "no consumer %q is known, only %q: check the name, or let the consumer handle a message first",
+		c.report(about, Doubt, "no consumer %q is known, only %q: "+
+			"check the name, or let the consumer handle a message first",
 			name, names[:min(len(names), maxFindings)])
 	}
 }
@@ -122,15 +125,18 @@ func (c *ImportCheck) checkSource(name string, rec record, source string) {
 	case rec.TopicIsSource:
 		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q", name, rec.Topic, source)
 	case sample != nil && rec.Topic != "" && source == rec.Topic:
-		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: a recent event had the source %q",
+		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
+			"a recent event had the source %q",
 			name, rec.sourceOrigin(), source, sample.Source)
 	case sample != nil:
 		c.report(about, Doubt, "a recent event of consumer %q had the source %q: check that others have the source %q", name, sample.Source, source)
 	case rec.Topic != "" && source == rec.Topic:
-		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: use the source of a recorded event",
+		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
+			"use the source of a recorded event",
 			name, rec.sourceOrigin(), source)
 	default:
-		c.report(about, Unchecked, "consumer %q runs an earlier version, which records no source: compare %q with a recorded event", name, source)
+		c.report(about, Unchecked, "consumer %q runs an earlier version, which records no source: "+
+			"compare %q with a recorded event", name, source)
 	}
 }
 
@@ -167,10 +173,12 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	case given.isArtefact():
 		c.report(about, Mismatch, "id %q is %s: export the ids as plain text, exactly as messages carry them", identity.Printable(id), descriptions[given])
 	case given.is128Bits() && expected.is128Bits():
-		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: convert the ids, because they are compared byte by byte",
+		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: "+
+			"convert the ids, because they are compared byte by byte",
 			identity.Printable(id), descriptions[given], name, descriptions[expected])
 	case given.is128Bits() && given != lowerUUID && given != upperULID && known && rec.Sample == nil:
-		c.report(about, Unchecked, "id %q is %s, and consumer %q runs an earlier version, which records no spelling: compare it with a recorded event",
+		c.report(about, Unchecked, "id %q is %s, and consumer %q runs an earlier version, "+
+			"which records no spelling: compare it with a recorded event",
 			identity.Printable(id), descriptions[given], name)
 	}
 }
@@ -191,8 +199,12 @@ func (c *ImportCheck) report(about subject, certainty Certainty, format string, 
 // Findings returns the findings about all events so far.
 func (c *ImportCheck) Findings() []Finding {
 	for _, name := range slices.Sorted(maps.Keys(c.imported)) {
-		if ids, sample := c.imported[name], c.stored[name].Sample; !ids.hasExpected && sample != nil && sample.Notation.is128Bits() {
-			c.report(subject{name, "column", ""}, Doubt, "a recent id of consumer %q was %s, unlike %q and all other ids: check that they are from the right column",
+		ids := c.imported[name]
+		sample := c.stored[name].Sample
+
+		if !ids.hasExpected && sample != nil && sample.Notation.is128Bits() {
+			c.report(subject{name, "column", ""}, Doubt, "a recent id of consumer %q was %s, "+
+				"unlike %q and all other ids: check that they are from the right column",
 				name, descriptions[sample.Notation], ids.first)
 		}
 	}
@@ -273,8 +285,9 @@ func isTextInHex(id string) bool {
 	}
 
 	text, err := hex.DecodeString(digits)
+	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
 
-	return err == nil && len(text) >= shortest && !strings.ContainsFunc(string(text), func(r rune) bool { return r < ' ' || r > '~' })
+	return err == nil && len(text) >= shortest && !strings.ContainsFunc(string(text), isUnprintable)
 }
 
 // isArtefact reports whether the notation comes from an export, and hardly ever from a producer.

@@ -76,10 +76,12 @@ func (r *Registry) Note(ctx context.Context, ev identity.Event) {
 
 	if message.HandlerNameFromCtx(ctx) == ev.Consumer { // a name from WithConsumer may span topics
 		topic := message.SubscribeTopicFromCtx(ctx)
-		s.topic, s.topicIsSource = identity.Printable(topic), topic == ev.Source
+		s.topic = identity.Printable(topic)
+		s.topicIsSource = topic == ev.Source
 	}
 
-	if r.pending.Add(1) > maxPending { // a later message tries again
+	pending := r.pending.Add(1)
+	if pending > maxPending { // a later message tries again
 		r.pending.Add(-1)
 		r.seen.Delete(name)
 
@@ -193,7 +195,8 @@ func (r *Registry) Conflicts(ctx context.Context) (risks []store.SchemaRisk, err
 
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		if c := stored[name].Conflict; c.Problem != "" && now.Time().Sub(c.Noticed.Time()) < reportedFor {
-			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: fmt.Sprintf("consumer %q %s", name, c.Problem), Fix: c.remedy()})
+			problem := fmt.Sprintf("consumer %q %s", name, c.Problem)
+			risks = append(risks, store.SchemaRisk{Name: "identity", Problem: problem, Fix: c.remedy()})
 		}
 	}
 
@@ -288,8 +291,11 @@ func (r *Registry) findConflict(name string, current record, stored map[string]r
 			continue
 		}
 
-		switch same := current.isSameService(other); {
-		case same && !known && !current.HasFormerIdentity && current.Topic != "" && current.Topic == other.Topic:
+		same := current.isSameService(other)
+		sameTopic := current.Topic != "" && current.Topic == other.Topic
+
+		switch {
+		case same && sameTopic && !known && !current.HasFormerIdentity:
 			return conflictOf(advice.RenamedConsumer.With(otherName))
 		case !same && current.Retention != other.Retention:
 			return conflictOf(advice.DifferentRetention.With(otherName))

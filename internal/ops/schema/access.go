@@ -123,10 +123,15 @@ func (s *Schema) planRowSecurity(ctx context.Context, tx *store.Tx, found Catalo
 	}
 
 	on, off, err := control.CountRowSecurity(ctx, tx)
+	if err != nil {
+		return nil, err
+	}
 
 	wanted = wanted || (on > 0 && off == 0)
-	if err != nil || !wanted || (off == 0 && found.IsComplete()) {
-		return nil, err
+
+	alreadyEnabled := off == 0 && found.IsComplete()
+	if !wanted || alreadyEnabled {
+		return nil, nil
 	}
 
 	return []string{control.EnableRowSecurity(s.db.Tables)}, nil

@@ -18,7 +18,8 @@ type Shape struct {
 var shapes = []Shape{
 	{"ledger", "key", "received_at, processed_at, consumer, source, event_id, event_type"},
 	{"outputs", "key", "messages"},
-	{"payloads", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, requeued, not_before, rejected, message"},
+	{"payloads", "key", "queue, ordering_key, due_at, owner, lease, attempts, dead_at, last_error, " +
+		"requeued, not_before, rejected, message"},
 	{"steps", "key, step", "result, made_at"},
 	{"upkeep", "duty", "owner, ends_at, succeeded_at, failed_at, last_error"},
 	{"migrations", "version", "applied_at"},
@@ -110,7 +111,8 @@ func (c *Catalog) readAdditions(ctx context.Context, tx *store.Tx, e Migrator) (
 			}
 		}
 
-		if slices.ContainsFunc(strings.Split(a.Others, ", "), func(column string) bool { return c.HasColumn(a.Name, column) }) {
+		exists := func(column string) bool { return c.HasColumn(a.Name, column) }
+		if slices.ContainsFunc(strings.Split(a.Others, ", "), exists) {
 			c.additions = append(c.additions, a.Shape)
 		} else {
 			c.Version = a.Version - 1
@@ -144,20 +146,27 @@ func (c Catalog) validate(t store.Tables) error {
 		return c.unknownSchemaError(fmt.Sprintf("%s still has the legacy column lane", payloads),
 			fmt.Sprintf("delete the versions above %d from %s", store.LastLegacyVersion, t.Side("migrations")))
 	case legacy && c.Version > 0 && !store.IsLegacyVersion(c.Version):
-		return c.unknownSchemaError(fmt.Sprintf("%s has the column lane, which belongs to versions 3 to %d", payloads, store.LastLegacyVersion), undoChanges)
+		found := fmt.Sprintf("%s has the column lane, which belongs to versions 3 to %d",
+			payloads, store.LastLegacyVersion)
+
+		return c.unknownSchemaError(found, undoChanges)
 	case !legacy && store.IsLegacyVersion(c.Version):
 		return c.unknownSchemaError(fmt.Sprintf("%s lacks the column lane of that version", payloads), undoChanges)
 	case legacy:
 		for _, column := range []string{"ordering_key", "not_before", "rejected"} {
 			if c.HasColumn("payloads", column) {
-				return c.unknownSchemaError(fmt.Sprintf("%s has both the legacy column lane and the newer column %s", payloads, column), undoChanges)
+				found := fmt.Sprintf("%s has both the legacy column lane and the newer column %s", payloads, column)
+
+				return c.unknownSchemaError(found, undoChanges)
 			}
 		}
 	}
 
 	for _, shape := range slices.Concat(shapes, c.additions) {
 		missing := slices.DeleteFunc(shape.Columns(), func(column string) bool {
-			return c.HasColumn(shape.Name, column) || (c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column))
+			addedByConversion := c.isLegacy() && slices.Contains(addedSinceLegacy[shape.Name], column)
+
+			return c.HasColumn(shape.Name, column) || addedByConversion
 		})
 		if len(missing) == 0 || !c.HasTable(shape.Name) {
 			continue
@@ -177,12 +186,13 @@ func (c Catalog) validate(t store.Tables) error {
 const undoChanges = "undo the changes that Migrate did not make or restore a backup"
 
 func (c Catalog) unknownSchemaError(found, fix string) error {
-	return store.SchemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; nothing was changed: "+
-		"%s, then run inbox migrate or Inbox.Migrate (see docs/upgrading.md)", c.Version, found, fix))
+	return store.SchemaError(fmt.Sprintf("unknown or half-converted schema: the recorded version is %d, but %s; "+
+		"nothing was changed: %s, then run inbox migrate or Inbox.Migrate (see docs/upgrading.md)",
+		c.Version, found, fix))
 }
 
 func foreignTableError(table store.Table, reason string) error {
-	return store.SchemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); nothing was changed: "+
-		"give the inbox another name with WithTable, or with --table on the command line; "+
+	return store.SchemaError(fmt.Sprintf("the table %s already exists and is not an inbox's (%s); "+
+		"nothing was changed: give the inbox another name with WithTable, or with --table on the command line; "+
 		"inbox import can then take over the ids of a hand-written inbox", table, reason))
 }

@@ -122,7 +122,8 @@ func (s *Schema) planMigration(ctx context.Context, tx *store.Tx, layout Layout)
 	switch converter, ok := s.Migrator.(Converter); {
 	case ok && p.found.isLegacy():
 		before, after := converter.Conversion(s.db.Tables, p.found)
-		p.converter, p.statements = converter, slices.Concat(before, statementsAfter(0, all), after)
+		p.converter = converter
+		p.statements = slices.Concat(before, statementsAfter(0, all), after)
 
 		for i, statement := range p.statements {
 			p.statements[i] = s.db.Tables.Fill(statement)
@@ -154,8 +155,12 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 		return found, err
 	}
 
-	if err := found.validate(s.db.Tables); err != nil || found.Version > 0 || !found.HasTable("ledger") {
+	if err := found.validate(s.db.Tables); err != nil {
 		return found, err
+	}
+
+	if found.Version > 0 || !found.HasTable("ledger") {
+		return found, nil
 	}
 
 	// Another program's table may have the same columns.
@@ -173,7 +178,8 @@ func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int
 
 	pending = Script(p.statements)
 	if p.converter != nil {
-		pending += "-- Migrate also recomputes the keys that have changed since the legacy format, see docs/upgrading.md.\n"
+		pending += "-- Migrate also recomputes the keys that have changed since the legacy format, " +
+			"see docs/upgrading.md.\n"
 	}
 
 	return p.found.Version, p.known, pending, err

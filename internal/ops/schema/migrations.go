@@ -46,7 +46,9 @@ func ReadMigrations(files fs.FS, fill func(string) string) ([]Migration, error) 
 			return nil, err
 		}
 
-		migrations[i].Statements = strings.Split(strings.TrimSuffix(strings.TrimSpace(fill(string(text))), ";"), ";\n\n")
+		script := strings.TrimSpace(fill(string(text)))
+		script = strings.TrimSuffix(script, ";")
+		migrations[i].Statements = strings.Split(script, ";\n\n")
 	}
 
 	return migrations, nil
@@ -58,7 +60,8 @@ func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, e
 	migrations, err := e.Migrations(t, layout)
 
 	if converter, ok := e.(Converter); ok {
-		guard := converter.RefuseLegacy(t, "the inbox tables have the legacy format: convert them with inbox migrate or Inbox.Migrate first")
+		guard := converter.RefuseLegacy(t, "the inbox tables have the legacy format: "+
+			"convert them with inbox migrate or Inbox.Migrate first")
 		for i, m := range migrations {
 			migrations[i].Statements = slices.Insert(m.Statements, 0, guard)
 		}

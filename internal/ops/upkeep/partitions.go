@@ -45,8 +45,11 @@ func (u *Upkeep) makeMissing(ctx context.Context) error {
 
 	now := at.Time()
 	ranges := slices.DeleteFunc(u.DB.Tables.RangesAround(now, u.DB.Settings.Period), func(r store.Range) bool {
-		return r.From.Time().Before(now.Add(makingTime)) ||
-			slices.ContainsFunc(made, func(p store.Partition) bool { return p.Range != r && p.Bounded && r.Overlaps(p.Range) }) // of another length
+		beginsSoon := r.From.Time().Before(now.Add(makingTime))
+		// Partitions from an earlier setting have another length.
+		collides := func(p store.Partition) bool { return p.Range != r && p.Bounded && r.Overlaps(p.Range) }
+
+		return beginsSoon || slices.ContainsFunc(made, collides)
 	})
 
 	ctx, cancel := context.WithTimeout(ctx, makingTime-time.Minute)
@@ -179,14 +182,18 @@ func (u *Upkeep) ListPartitions(ctx context.Context) ([]store.Partition, error) 
 
 	return store.Query(ctx, u.DB, func(tx *store.Tx) ([]store.Partition, error) {
 		partitions, err := engine.Partitions(ctx, tx)
+		if err != nil {
+			return partitions, err
+		}
 
 		for i, p := range partitions {
-			if err == nil {
-				partitions[i].Unprocessed, partitions[i].Newest, err = engine.Describe(ctx, tx, p, partitions)
+			partitions[i].Unprocessed, partitions[i].Newest, err = engine.Describe(ctx, tx, p, partitions)
+			if err != nil {
+				return partitions, err
 			}
 		}
 
-		return partitions, err
+		return partitions, nil
 	})
 }
 
@@ -202,8 +209,8 @@ const (
 func (u *Upkeep) patiently(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
 	for attempt := 1; ; attempt++ {
 		if limits.Statement > 0 && attempt%lockDoubles == 0 {
-			limits.Lock = 2 * limits.Lock
-			limits.Statement = 2 * limits.Statement
+			limits.Lock *= 2
+			limits.Statement *= 2
 		}
 
 		err := u.inTx(ctx, limits, fn)

@@ -136,7 +136,11 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 	future := identity.FirstKeyAt(p.began.Add(clockSkew))
 
 	for _, table := range tables {
-		failed := errors.Join(p.purgeTimed(ctx, table, identity.Key{}), p.purgeTimed(ctx, table, future), p.purgeUntimed(ctx, table))
+		pastErr := p.purgeTimed(ctx, table, identity.Key{})
+		futureErr := p.purgeTimed(ctx, table, future)
+		untimedErr := p.purgeUntimed(ctx, table)
+		failed := errors.Join(pastErr, futureErr, untimedErr)
+
 		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) { // a partition may have been dropped meanwhile
 			err = errors.Join(err, failed)
 		}
@@ -338,7 +342,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			dead   []store.Position
 		)
 
-		_, err := u.archiveAndDelete(ctx, shard, func(tx *store.Tx) ([]identity.Key, error) {
+		findExpired := func(tx *store.Tx) ([]identity.Key, error) {
 			now, err := u.DB.Upkeep.Clock(ctx, tx)
 			if err != nil {
 				return nil, err
@@ -353,14 +357,19 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 			}
 
 			entries, err := operator.For(u.DB).Entries(ctx, tx, operator.KeysOf(dead), false)
+			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })
 
-			return operator.KeysOfEntries(slices.DeleteFunc(entries, func(e operator.Entry) bool { return e.Blocking })), err
-		}, func(tx *store.Tx, keys []identity.Key) (int64, error) {
+			return operator.KeysOfEntries(entries), err
+		}
+
+		discard := func(tx *store.Tx, keys []identity.Key) (int64, error) {
 			why := operator.Decision{Reason: fmt.Sprintf("WithDeadLetterRetention(%s)", u.DeadLetterRetention)}
 			n, err := operator.For(u.DB).DiscardOlder(ctx, tx, keys, before, wire.Expired, why)
 
 			return int64(n), err
-		})
+		}
+
+		_, err := u.archiveAndDelete(ctx, shard, findExpired, discard)
 		if err != nil || len(dead) < maxDead {
 			return err
 		}
@@ -387,7 +396,8 @@ func (u *Upkeep) findStale(ctx context.Context) error {
 			return false // and all others are younger
 		}
 
-		if delayed := e.Attempts == 0 && e.LastError == "" && time.Until(e.DueAt) > 0; !delayed {
+		delayed := e.Attempts == 0 && e.LastError == "" && time.Until(e.DueAt) > 0
+		if !delayed {
 			entries = append(entries, e)
 		}
 
@@ -397,9 +407,8 @@ func (u *Upkeep) findStale(ctx context.Context) error {
 		return err
 	}
 
-	u.Logger.Info("Inbox has stale events that are still not processed; run `inbox stale` to see why", u.fields().Add(watermill.LogFields{
-		"events": len(entries), "oldest": entries[0].ReceivedAt,
-	}))
+	fields := u.fields().Add(watermill.LogFields{"events": len(entries), "oldest": entries[0].ReceivedAt})
+	u.Logger.Info("Inbox has stale events that are still not processed; run `inbox stale` to see why", fields)
 	u.Stale(context.WithoutCancel(ctx), entries)
 
 	return nil

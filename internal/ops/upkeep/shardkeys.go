@@ -20,7 +20,8 @@ func (u *Upkeep) shardKeysDuty() duty {
 			return err
 		}
 
-		if i := slices.IndexFunc(doubled, func(key identity.Key) bool { return !slices.Contains(reported, key) }); i >= 0 {
+		isNew := func(key identity.Key) bool { return !slices.Contains(reported, key) }
+		if i := slices.IndexFunc(doubled, isNew); i >= 0 {
 			u.DB.Settings.Advice.WarnAlways(advice.UnstableShardKey,
 				fmt.Errorf("%d of the latest events, such as %s", len(doubled), doubled[i]), u.fields())
 		}

@@ -84,7 +84,8 @@ func (u *Upkeep) duties() []duty {
 // Run does the upkeep while it has the lease, and stands by otherwise, until ctx ends. If the tables are missing, it
 // returns ErrNotMigrated at once. It logs that too, since callers that run it in a goroutine rarely look at the error.
 func (u *Upkeep) Run(ctx context.Context) error {
-	if err := u.DB.Outages.AwaitMigration(ctx, schema.For(u.DB).CheckMigrated); store.LacksTables(err) && ctx.Err() == nil {
+	err := u.DB.Outages.AwaitMigration(ctx, schema.For(u.DB).CheckMigrated)
+	if store.LacksTables(err) && ctx.Err() == nil {
 		advice.UnmigratedUpkeep.Log(u.Logger, err, u.fields())
 
 		return err
@@ -136,8 +137,11 @@ func (u *Upkeep) takeOnceAvailable(ctx context.Context, owner identity.Key) erro
 
 		return err
 	})
+	if err != nil {
+		return err
+	}
 
-	return cmp.Or(err, denial)
+	return denial
 }
 
 func (u *Upkeep) isForbidden(err error) bool {
@@ -240,7 +244,9 @@ func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 		return jitter(every)
 	}
 
-	return jitter(min(u.DB.Timing.UpkeepRetry<<min(failures-1, 20), maxPause, every))
+	backoff := u.DB.Timing.UpkeepRetry << min(failures-1, 20)
+
+	return jitter(min(backoff, maxPause, every))
 }
 
 // jitter returns a random duration with mean d, so that processes that started together do not work in step.
@@ -292,12 +298,15 @@ func (u *Upkeep) take(ctx context.Context, owner identity.Key, d time.Duration) 
 
 // renewUntilLost renews the lease until it is lost or ctx ends, and returns why.
 func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
-	for renewed := time.Now(); ; {
+	renewed := time.Now()
+
+	for {
 		store.Sleep(ctx, u.takeInterval())
 
 		start := time.Now()
+		err := u.take(ctx, owner, u.DB.Timing.UpkeepLease)
 
-		switch err := u.take(ctx, owner, u.DB.Timing.UpkeepLease); {
+		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err == nil:

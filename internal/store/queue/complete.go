@@ -265,7 +265,8 @@ func (q *Queue) recordAction(ctx context.Context, tx *store.Tx, keys store.Keys,
 // FailureRecord returns a record of an error.
 func FailureRecord(kind wire.Kind, err error) wire.Record {
 	r := wire.NewRecord(kind)
-	r.Error, r.Stack = identity.LastError(err), call.StackOf(err)
+	r.Error = identity.LastError(err)
+	r.Stack = call.StackOf(err)
 
 	return r
 }

@@ -114,18 +114,24 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 
-			switch leasable := a.Lease && (fresh[a.Key] || (a.Unclaimed && known[a.Key].Matches)); {
+			isNew := fresh[a.Key]
+			isUnfinished := known[a.Key].Matches
+			leasable := a.Lease && (isNew || (a.Unclaimed && isUnfinished))
+
+			switch {
 			case leased[a.Key]:
 				stored[i] = StoredLeased
 
 				continue
 			case leasable && !held[a.OrderingKey]:
-				stored[i], m.Leased = StoredLeased, true
-			case (leasable || fresh[a.Key]) && a.Refused != nil && a.DiesInTurn:
+				stored[i] = StoredLeased
+				m.Leased = true
+			case (leasable || isNew) && a.Refused != nil && a.DiesInTurn:
 				stored[i] = StoredDue
 				content.History = []wire.Record{FailureRecord(wire.Refused, a.Refused)}
-			case fresh[a.Key] && a.Refused != nil:
-				stored[i], m.Refused = StoredDead, identity.LastError(a.Refused)
+			case isNew && a.Refused != nil:
+				stored[i] = StoredDead
+				m.Refused = identity.LastError(a.Refused)
 				content.History = []wire.Record{FailureRecord(wire.Dead, a.Refused)}
 
 				if err := q.savePoisonCopy(ctx, tx, a.Key, a.PoisonCopy); err != nil {
@@ -133,9 +139,11 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 				}
 			case leasable:
 				stored[i] = StoredBehind
-			case known[a.Key].Matches && held[a.OrderingKey]: // it has had its turn, so its outputs wait for no later message
-				stored[i], m.OrderingKey = StoredDue, 0
-			case fresh[a.Key], known[a.Key].Matches:
+			case isUnfinished && held[a.OrderingKey]:
+				// The event has had its turn, so its outputs need not wait for later messages.
+				stored[i] = StoredDue
+				m.OrderingKey = 0
+			case isNew, isUnfinished:
 				stored[i] = StoredDue
 			default:
 				continue
@@ -282,7 +290,8 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrival
 				continue // a duplicate of that arrival
 			}
 
-			a.Event, a.Lease = *a.Former, false // the caller would hold the lease under the current key
+			a.Event = *a.Former
+			a.Lease = false // the caller would hold the lease under the current key
 		}
 
 		events = append(events, a.Event)
