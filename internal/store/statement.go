@@ -40,7 +40,7 @@ func (tx *Tx) exec(ctx context.Context, statement string, args []any) (affected 
 		stmt = tx.SQL.StmtContext(ctx, stmt) //nolint:sqlclosecheck // closed with the transaction
 		result, err = stmt.ExecContext(tx.statementContext(ctx), args...)
 	} else {
-		statement, args, err = tx.unprepared(statement, args)
+		statement, args, err = tx.asText(statement, args)
 		if err != nil {
 			return 0, tx.db.explain(err)
 		}
@@ -101,7 +101,7 @@ func (tx *Tx) each(ctx context.Context, row func(rows *sql.Rows) error, statemen
 		stmt = tx.SQL.StmtContext(ctx, stmt) //nolint:sqlclosecheck // closed with the transaction
 		rows, err = stmt.QueryContext(tx.statementContext(ctx), args...)
 	} else {
-		statement, args, err = tx.unprepared(statement, args)
+		statement, args, err = tx.asText(statement, args)
 		if err != nil {
 			return tx.db.explain(err)
 		}
@@ -277,8 +277,8 @@ func (tx *Tx) prepared(statement string) *sql.Stmt {
 	return (*stmts)[statement]
 }
 
-// unprepared returns the SQL and the arguments to send for a statement that is not prepared.
-func (tx *Tx) unprepared(statement string, args []any) (string, []any, error) {
+// asText returns the SQL and the arguments to send for a statement that is not prepared.
+func (tx *Tx) asText(statement string, args []any) (string, []any, error) {
 	if tx.Inline == nil {
 		return tx.db.sqlOf(statement), args, nil
 	}

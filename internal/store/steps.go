@@ -136,7 +136,7 @@ func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) er
 		return err
 	}
 
-	return tx.do(ctx, fn)
+	return tx.runAndEnd(ctx, fn)
 }
 
 // Close returns the connection if it was not needed.

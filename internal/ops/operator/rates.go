@@ -57,7 +57,7 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 			return err
 		}
 
-		busy := len(lastOfFull(counts, limit))
+		busy := len(truncatedParts(counts, limit))
 		if busy > 0 && busy <= Minutes/2 {
 			limit = Minutes * maxRated / busy
 			counts, err = o.Counts(ctx, tx, spans, limit)
@@ -69,7 +69,7 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 		return err
 	}
 
-	full := lastOfFull(counts, limit)
+	full := truncatedParts(counts, limit)
 
 	for _, c := range counts {
 		r := rates[c.Consumer]
@@ -97,8 +97,8 @@ type spanPart struct {
 	timed bool
 }
 
-// lastOfFull returns the parts of which as many events were read as the limit allows, with the time of the last.
-func lastOfFull(counts []Count, limit int) map[spanPart]store.Time {
+// truncatedParts returns the parts of which as many events were read as the limit allows, with the time of the last.
+func truncatedParts(counts []Count, limit int) map[spanPart]store.Time {
 	read := make(map[spanPart]int)
 	last := make(map[spanPart]store.Time)
 

@@ -19,25 +19,25 @@ var errFlat = errors.New("WithPartitioning: the inbox's table is not partitioned
 
 // MakePartitions attaches a flat ledger, and creates missing partitions.
 func (u *Upkeep) MakePartitions(ctx context.Context) error {
-	if err := u.DB.Engine.(store.Partitioner).Attach(ctx, u.patiently); err != nil {
+	if err := u.DB.Engine.(store.Partitioner).Attach(ctx, u.inTxWithLockRetries); err != nil {
 		return err
 	}
 
-	return u.makeMissing(ctx)
+	return u.createMissingPartitions(ctx)
 }
 
 // KeepPartitions creates and drops the partitions that are due.
 func (u *Upkeep) KeepPartitions(ctx context.Context) error {
-	return errors.Join(u.makeMissing(ctx), u.dropOld(ctx))
+	return errors.Join(u.createMissingPartitions(ctx), u.dropOldPartitions(ctx))
 }
 
 // makingTime limits the making of partitions. PostgreSQL reads the default partition for it, which takes minutes for a
 // large one, and meanwhile takes no events of their periods. So it must be over when the first one begins.
 const makingTime = 2 * time.Hour
 
-// makeMissing creates the partitions of periods that do not begin soon. Events of a period without one go to the
+// createMissingPartitions creates the partitions of periods that do not begin soon. Events of a period without one go to the
 // default partition, and are purged from there. So no row ever moves.
-func (u *Upkeep) makeMissing(ctx context.Context) error {
+func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 	at, made, err := u.partitions(ctx)
 	if err != nil {
 		return err
@@ -55,16 +55,16 @@ func (u *Upkeep) makeMissing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, makingTime-time.Minute)
 	defer cancel()
 
-	if err := u.DB.Engine.(store.Partitioner).MakePartitions(ctx, u.patiently, ranges); err != nil {
+	if err := u.DB.Engine.(store.Partitioner).MakePartitions(ctx, u.inTxWithLockRetries, ranges); err != nil {
 		return fmt.Errorf("making partitions: %w", err)
 	}
 
 	return nil
 }
 
-// dropOld drops partitions that are older than the retention. With an archive, purging empties them: it reads all rows
+// dropOldPartitions drops partitions that are older than the retention. With an archive, purging empties them: it reads all rows
 // anyway, and goes on where it was interrupted.
-func (u *Upkeep) dropOld(ctx context.Context) error {
+func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 	if u.Retention == 0 {
 		return nil
 	}
@@ -89,7 +89,7 @@ func (u *Upkeep) dropOld(ctx context.Context) error {
 		)
 
 		if u.Archive == nil {
-			emptied, failed = engine.EmptyPartition(ctx, u.patiently, p, before)
+			emptied, failed = engine.EmptyPartition(ctx, u.inTxWithLockRetries, p, before)
 		}
 
 		if emptied && p.Rows > 0 {
@@ -97,7 +97,7 @@ func (u *Upkeep) dropOld(ctx context.Context) error {
 		}
 
 		if failed == nil && !busy {
-			failed = engine.DropPartition(ctx, u.patiently, p)
+			failed = engine.DropPartition(ctx, u.inTxWithLockRetries, p)
 			busy = u.DB.Engine.ClassifyError(failed) == store.Locked
 			if busy {
 				failed = nil
@@ -142,10 +142,10 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 	return now, partitions, err
 }
 
-// tables returns the tables with the ledger's rows. With dropping, it leaves out partitions that are too young, or that
+// tablesToPurge returns the tables with the ledger's rows. With dropping, it leaves out partitions that are too young, or that
 // will be emptied as a whole. If an unprocessed event keeps one for another length of the retention, its rows are
 // purged after all.
-func (u *Upkeep) tables(ctx context.Context, tx *store.Tx, now time.Time, dropping bool) (tables []store.Table, err error) {
+func (u *Upkeep) tablesToPurge(ctx context.Context, tx *store.Tx, now time.Time, dropping bool) (tables []store.Table, err error) {
 	due := now.Add(-2 * u.Retention)
 	if u.Archive != nil {
 		due = now.Add(-u.Retention)
@@ -205,8 +205,8 @@ const (
 	lockDoubles  = 7 // after as many attempts
 )
 
-// patiently is inTx, and repeats a transaction that did not get its locks in time.
-func (u *Upkeep) patiently(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
+// inTxWithLockRetries is inTx, and repeats a transaction that did not get its locks in time.
+func (u *Upkeep) inTxWithLockRetries(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
 	for attempt := 1; ; attempt++ {
 		if limits.Statement > 0 && attempt%lockDoubles == 0 {
 			limits.Lock *= 2

@@ -35,13 +35,13 @@ var purgeNeeds = schema.Needs{"ledger": schema.Change | schema.Remove, "outputs"
 // retention.
 func purgeInterval(retention time.Duration) time.Duration { return max(retention/20, time.Minute) }
 
-// byHand is the interval that the pace of an operator's purge is based on, see defaultShare.
-const byHand = 20 * time.Minute
+// manualPurgeInterval is the interval that the pace of an operator's purge is based on, see defaultShare.
+const manualPurgeInterval = 20 * time.Minute
 
 // Purge deletes rows of events that were processed longer than age ago.
 func (u *Upkeep) Purge(ctx context.Context, age time.Duration) (rows int64, err error) {
-	err = guard(func() (err error) {
-		rows, err = u.purgeTables(ctx, age, byHand, false)
+	err = catchPanic(func() (err error) {
+		rows, err = u.purgeTables(ctx, age, manualPurgeInterval, false)
 
 		return err
 	})
@@ -95,7 +95,7 @@ func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, d
 		p := &purging{upkeep: u, shard: shard, began: time.Now(), interval: interval, rows: &deleted}
 		p.until = identity.FirstKeyAt(p.began.Add(clockSkew - age))
 
-		group.Go(func() error { return guard(func() error { return p.run(ctx, age, dropping) }) })
+		group.Go(func() error { return catchPanic(func() error { return p.run(ctx, age, dropping) }) })
 	}
 
 	err = group.Wait()
@@ -125,7 +125,7 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		}
 
 		p.cutoff = cutoff(now, age)
-		tables, err = u.tables(ctx, tx, now.Time(), dropping)
+		tables, err = u.tablesToPurge(ctx, tx, now.Time(), dropping)
 
 		return err
 	})
@@ -167,7 +167,7 @@ func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identi
 			expired int
 		)
 
-		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+		err := p.deleteBatch(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
 			page, err = p.upkeep.DB.Upkeep.ScanExpiredByKey(ctx, tx, table, p.cutoff, from, maxPurged)
 			for _, e := range page {
 				if e.Expired {
@@ -203,10 +203,10 @@ func (p *purging) reportProgress(last identity.Key) {
 		share = min(float64(last.Time().Sub(p.oldest))/float64(all), 1)
 	}
 
-	p.tell(max(share, 0))
+	p.callPurging(max(share, 0))
 }
 
-func (p *purging) tell(read float64) {
+func (p *purging) callPurging(read float64) {
 	p.upkeep.reporting.Lock()
 	defer p.upkeep.reporting.Unlock()
 
@@ -220,7 +220,7 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 	for {
 		var found []store.Position
 
-		err := p.delete(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
+		err := p.deleteBatch(ctx, func(tx *store.Tx) (keys []identity.Key, err error) {
 			found, err = p.upkeep.DB.Upkeep.ScanExpiredByTime(ctx, tx, table, p.cutoff, from, maxPurged)
 
 			return operator.KeysOf(found), err
@@ -229,7 +229,7 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 			return err
 		}
 
-		p.tell(0)
+		p.callPurging(0)
 
 		if len(found) < maxPurged {
 			return nil
@@ -239,8 +239,8 @@ func (p *purging) purgeUntimed(ctx context.Context, table store.Table) error {
 	}
 }
 
-// delete deletes the rows that find returns, and then pauses in proportion to the time that this took.
-func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error)) error {
+// deleteBatch deletes the rows that find returns, and then pauses in proportion to the time that this took.
+func (p *purging) deleteBatch(ctx context.Context, find func(tx *store.Tx) ([]identity.Key, error)) error {
 	start := time.Now()
 
 	rows, err := p.upkeep.archiveAndDelete(ctx, p.shard, find, func(tx *store.Tx, keys []identity.Key) (int64, error) {
@@ -249,7 +249,7 @@ func (p *purging) delete(ctx context.Context, find func(tx *store.Tx) ([]identit
 	p.rows.Add(rows)
 
 	share := cmp.Or(p.upkeep.PurgingShare, defaultShare(time.Since(p.began), p.interval))
-	store.Sleep(ctx, rest(time.Since(start), share))
+	store.Sleep(ctx, restAfter(time.Since(start), share))
 
 	return err
 }
@@ -308,7 +308,7 @@ const archiveTimeout = 5 * time.Minute
 func (u *Upkeep) callArchive(ctx context.Context, entries []operator.Entry) error {
 	slices.SortFunc(entries, func(a, b operator.Entry) int { return a.Key.Compare(b.Key) })
 
-	err := guard(func() error {
+	err := catchPanic(func() error {
 		u.archiving.Lock()
 		defer u.archiving.Unlock()
 
@@ -376,7 +376,7 @@ func (u *Upkeep) discardDeadOn(ctx context.Context, shard *store.DB) error {
 
 		from = dead[len(dead)-1]
 
-		store.Sleep(ctx, rest(time.Since(start), minPurgingShare))
+		store.Sleep(ctx, restAfter(time.Since(start), minPurgingShare))
 	}
 }
 

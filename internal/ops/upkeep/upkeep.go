@@ -100,7 +100,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	failing := false                  // to reach the database, which is logged once
 
 	for ctx.Err() == nil {
-		err := u.takeOnceAvailable(ctx, owner)
+		err := u.takeLeaseWhenUp(ctx, owner)
 
 		switch {
 		case err == nil:
@@ -123,13 +123,13 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	return nil
 }
 
-// takeOnceAvailable takes the lease, and waits during an outage. It does not wait for a missing privilege, because that
+// takeLeaseWhenUp takes the lease, and waits during an outage. It does not wait for a missing privilege, because that
 // wait would be logged as if messages were held.
-func (u *Upkeep) takeOnceAvailable(ctx context.Context, owner identity.Key) error {
+func (u *Upkeep) takeLeaseWhenUp(ctx context.Context, owner identity.Key) error {
 	var denial error
 
 	err := u.DB.Outages.Hold(ctx, func() error {
-		err := u.take(ctx, owner, u.DB.Timing.UpkeepLease)
+		err := u.takeLease(ctx, owner, u.DB.Timing.UpkeepLease)
 		if u.isForbidden(err) {
 			denial = err
 			err = nil
@@ -156,7 +156,7 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 
 	var duties sync.WaitGroup
 	for _, d := range u.duties() {
-		duties.Go(func() { u.do(leading, d) })
+		duties.Go(func() { u.repeatDuty(leading, d) })
 	}
 
 	duties.Go(func() { u.Leading(leading) })
@@ -172,12 +172,12 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 	u.resign(ctx, owner)
 }
 
-// do does a duty whenever it is due, until ctx ends.
-func (u *Upkeep) do(ctx context.Context, d duty) {
+// repeatDuty does a duty whenever it is due, until ctx ends.
+func (u *Upkeep) repeatDuty(ctx context.Context, d duty) {
 	failures := 0 // in a row
 
 	for {
-		err := guard(func() error { return d.pass(ctx) })
+		err := catchPanic(func() error { return d.pass(ctx) })
 		if ctx.Err() != nil {
 			return
 		}
@@ -252,8 +252,8 @@ func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 // jitter returns a random duration with mean d, so that processes that started together do not work in step.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
-// guard turns a panic in a function of the user into an error.
-func guard(fn func() error) (err error) {
+// catchPanic turns a panic in a function of the user into an error.
+func catchPanic(fn func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v\n%s", r, debug.Stack())
@@ -275,10 +275,10 @@ func (u *Upkeep) takeInterval() time.Duration { return u.DB.Timing.UpkeepLease /
 // errOtherLeads is returned when another process has the lease.
 var errOtherLeads = errors.New("another process runs the upkeep")
 
-// take takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all
+// takeLease takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all
 // of it at once, as when one was suspended for longer than its lease. So no other transaction of the upkeep has to
 // check it.
-func (u *Upkeep) take(ctx context.Context, owner identity.Key, d time.Duration) error {
+func (u *Upkeep) takeLease(ctx context.Context, owner identity.Key, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease) // or a silent server keeps it from noticing that the lease is lost
 	defer cancel()
 
@@ -304,7 +304,7 @@ func (u *Upkeep) renewUntilLost(ctx context.Context, owner identity.Key) error {
 		store.Sleep(ctx, u.takeInterval())
 
 		start := time.Now()
-		err := u.take(ctx, owner, u.DB.Timing.UpkeepLease)
+		err := u.takeLease(ctx, owner, u.DB.Timing.UpkeepLease)
 
 		switch {
 		case ctx.Err() != nil:
@@ -324,7 +324,7 @@ func (u *Upkeep) resign(ctx context.Context, owner identity.Key) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), u.DB.Timing.Resign)
 	defer cancel()
 
-	_ = u.take(ctx, owner, 0)
+	_ = u.takeLease(ctx, owner, 0)
 }
 
 // Long work only runs for a share of the time, to leave processors and disk to the consumers.
@@ -334,8 +334,8 @@ const (
 	longestRest     = 5 * time.Second // so that a step that had to wait does not cause an endless pause
 )
 
-// rest returns the pause after a step, for work that should run for a share of the time.
-func rest(took time.Duration, share float64) time.Duration {
+// restAfter returns the pause after a step, for work that should run for a share of the time.
+func restAfter(took time.Duration, share float64) time.Duration {
 	return min(time.Duration(float64(took)*(1/share-1)), longestRest)
 }
 

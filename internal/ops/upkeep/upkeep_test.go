@@ -33,7 +33,7 @@ func TestRestIsInProportionToWork(t *testing.T) {
 		{100 * time.Millisecond, 0.5, 100 * time.Millisecond},
 		{time.Minute, 0.1, longestRest},
 	} {
-		if got := rest(test.took, test.share); (got - test.want).Abs() > time.Microsecond {
+		if got := restAfter(test.took, test.share); (got - test.want).Abs() > time.Microsecond {
 			t.Errorf("after %s at %.1f it rests %s, want %s", test.took, test.share, got, test.want)
 		}
 	}

@@ -39,7 +39,7 @@ func ChangeMessages(ctx context.Context, db *store.DB, keys []identity.Key, chan
 func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (int64, error) {
 	var changed int
 
-	err := q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+	err := q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
 		order, err := q.statements.OrderingKeys(ctx, tx, keys)
 		if err != nil {
 			return err
@@ -126,7 +126,7 @@ func (c *Change) ReplaceMessage(ctx context.Context, key identity.Key, data []by
 // that is handling the event. That transaction needs the lock of the ordering key, so Forget takes the lock afterwards.
 // All other transactions take it first, and a deadlock makes one side begin again.
 func (q *Queue) Forget(ctx context.Context, key identity.Key) (known bool, err error) {
-	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+	err = q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
 		order, err := q.statements.OrderingKeys(ctx, tx, []identity.Key{key})
 		if err != nil {
 			return err

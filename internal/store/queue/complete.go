@@ -53,7 +53,7 @@ type Completion struct {
 
 // Complete ends leases, and returns the keys of the messages that the owner still had.
 func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned store.Keys, err error) {
-	err = q.inOrder(ctx, func(tx *store.Tx, active activeSeqs) error {
+	err = q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {
 		var (
 			order     []store.OrderingKey
 			done      []store.Token

@@ -12,8 +12,8 @@ import (
 // activeSeqs has the seq of the message that is due or leased, for ordering keys that a transaction has changed.
 type activeSeqs map[store.OrderingKey]int64
 
-// inOrder runs a transaction that may change which messages of ordering keys are due, and remembers what it has found.
-func (q *Queue) inOrder(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {
+// writeOrdered runs a transaction that may change which messages of ordering keys are due, and remembers what it has found.
+func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {
 	var active activeSeqs
 
 	err := q.db.Write(ctx, func(tx *store.Tx) error {
@@ -50,7 +50,7 @@ func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []stor
 
 	server, err := q.statements.LockOrder(ctx, tx, slices.Compact(needed))
 	if err == nil {
-		q.bounds.keepOnlyOf(server)
+		q.bounds.setServer(server)
 	}
 
 	return order, err
@@ -116,9 +116,9 @@ type bounds struct {
 // maxBounds limits the memory to a few megabytes.
 const maxBounds = 64 << 10
 
-// keepOnlyOf forgets all bounds if they were found on another server, or before this one restarted: after a failover,
+// setServer forgets all bounds if they were found on another server, or before this one restarted: after a failover,
 // the last messages may be missing, and others get their numbers.
-func (b *bounds) keepOnlyOf(server string) {
+func (b *bounds) setServer(server string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
@@ -129,7 +129,7 @@ func (b *bounds) keepOnlyOf(server string) {
 }
 
 // reset forgets all bounds.
-func (b *bounds) reset() { b.keepOnlyOf("") }
+func (b *bounds) reset() { b.setServer("") }
 
 func (b *bounds) of(order []store.OrderingKey) []int64 {
 	b.mu.Lock()

@@ -21,13 +21,13 @@ func TestBounds_only_rise_until_the_server_is_another_one(t *testing.T) {
 
 	b.raise(activeSeqs{1: 5})
 	require("of an engine that needs none", 0)
-	b.keepOnlyOf("first")
+	b.setServer("first")
 	b.raise(activeSeqs{1: 5})
 	b.raise(activeSeqs{1: 3})
 	require("after 5 and 3", 5)
-	b.keepOnlyOf("first")
+	b.setServer("first")
 	require("on the same server", 5)
-	b.keepOnlyOf("second")
+	b.setServer("second")
 	require("on another server", 0)
 }
 
@@ -36,7 +36,7 @@ func TestBounds_are_of_a_limited_number_of_ordering_keys(t *testing.T) {
 
 	var b bounds
 
-	b.keepOnlyOf("server")
+	b.setServer("server")
 
 	for k := range store.OrderingKey(maxBounds + 10) {
 		b.raise(activeSeqs{k: 1})

@@ -170,13 +170,13 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 		return q.makeStoredDue(ctx, tx, slices.Collect(maps.Keys(waiting)), last, active)
 	}
 
-	err = q.inOrder(ctx, write)
+	err = q.writeOrdered(ctx, write)
 	if errors.Is(err, errNumbering) {
 		q.bounds.reset()
 
 		err = q.db.Write(ctx, func(tx *store.Tx) error { return q.statements.RepairNumbering(ctx, tx) })
 		if err == nil {
-			err = q.inOrder(ctx, write)
+			err = q.writeOrdered(ctx, write)
 		}
 	}
 
