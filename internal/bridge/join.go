@@ -70,7 +70,9 @@ func bypassOf(route join.Route) *Bypass {
 }
 
 // Borrow is [Bypass.BorrowFrom] for modules that do not observe their pool.
-func (b *Bypass) Borrow(ctx context.Context, size int, connect func(ctx context.Context) error) (giveBack func(), err error) {
+func (b *Bypass) Borrow(
+	ctx context.Context, size int, connect func(ctx context.Context) error,
+) (giveBack func(), err error) {
 	return b.BorrowFrom(ctx, size, nil, connect)
 }
 
@@ -137,7 +139,9 @@ type Cursor interface {
 }
 
 // Query calls send, which runs query and opens result, when the connection is free.
-func (s *Scope) Query(ctx context.Context, query string, result Result, send func(context.Context) error) (Cursor, error) {
+func (s *Scope) Query(
+	ctx context.Context, query string, result Result, send func(context.Context) error,
+) (Cursor, error) {
 	cursor, err := s.scope.Query(ctx, sqltext.Cached(query), nil, result, send)
 	if err != nil {
 		return nil, err

@@ -49,9 +49,9 @@ func (db *DB) Admit(ctx context.Context, a Applicant, isNested func() bool) (Adm
 	return admission, nil
 }
 
-// termsFor makes a transaction with a timeout wait for other handlers' connections at the gate, because a wait inside
-// database/sql would use up its time. SQLite's write lock gets no such queue: handlers would pass the lock on without a
-// gap, and starve the other writers, which poll for it.
+// termsFor returns the conditions of an applicant's wait at the gate. A transaction with a timeout queues there even if
+// the pool is small, because a wait inside database/sql would use up its time. SQLite's write lock gets no such queue:
+// handlers would pass the lock on without a gap, and starve the other writers, which poll for it.
 func (db *DB) termsFor(a Applicant) terms {
 	if a.Timeout == 0 {
 		return terms{}
@@ -68,9 +68,9 @@ func (db *DB) termsFor(a Applicant) terms {
 	return t
 }
 
-// mayBeSilent probes the database if an earlier transaction has timed out. Otherwise each waiting message would spend
-// its own timeout on a silent server, and fail. The applicant keeps its place meanwhile, so that the redeliveries of a
-// slow event cannot overtake it.
+// mayBeSilent reports whether the server may have stopped answering. It probes the database if an earlier transaction
+// has timed out. Without that probe, each waiting message would spend its own timeout on a silent server, and fail. The
+// applicant keeps its place meanwhile, so that the redeliveries of a slow event cannot overtake it.
 func (db *DB) mayBeSilent(a Applicant) bool {
 	outages := db.Outages
 	if a.ShardKey != nil && slices.ContainsFunc(db.KnownShards(), needsProbe) {

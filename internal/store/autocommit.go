@@ -12,7 +12,9 @@ import (
 // and commit. After any failure it repeats fn in a transaction, and only that transaction's error counts.
 //
 // fn must use the context that it gets, and no query with arguments.
-func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error) error {
+func (db *DB) Autocommit(
+	ctx context.Context, lockWait time.Duration, fn func(ctx context.Context, tx *Tx) error,
+) error {
 	if db.mayAutocommit() {
 		err := db.withoutTx(ctx, lockWait, fn)
 		if err == nil {
@@ -27,8 +29,8 @@ func (db *DB) Autocommit(ctx context.Context, lockWait time.Duration, fn func(ct
 	return db.Within(ctx, Limits{Lock: lockWait}, func(tx *Tx) error { return fn(ctx, tx) })
 }
 
-// mayAutocommit is false without prepared statements, where only a transaction keeps a pooler from changing the
-// server's connection.
+// mayAutocommit reports whether work may run without a transaction. That needs prepared statements: without them, only
+// a transaction keeps a pooler from switching to another server connection.
 func (db *DB) mayAutocommit() bool {
 	driver := db.driver.Load()
 	failed := time.Unix(0, db.autocommitFailed.Load())

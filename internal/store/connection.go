@@ -52,6 +52,7 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 		connect = db.connectForInbox
 	}
 
+	// Note the pool's waits so far, so that Tx.BlocksPool can tell whether anybody waits behind this transaction.
 	waits := db.serviceWaits(pool)
 	if !isFull(pool) {
 		db.gate.endedWaits.Store(waits)
@@ -69,7 +70,8 @@ func (db *DB) begin(ctx context.Context, opts *sql.TxOptions, limits *Limits) (*
 			return nil, fmt.Errorf("%w: %w", errNoTransaction, err)
 		}
 
-		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 { // only this call has waited, perhaps for a heartbeat
+		// If only this call has waited, perhaps for a heartbeat's connection, that wait is over and does not count.
+		if firstInQueue && db.serviceWaits(db.Pool.Stats()) == waits+1 {
 			waits++
 			firstInQueue = false
 		}

@@ -13,7 +13,7 @@ type MemoryEngine interface {
 	IsInMemory(ctx context.Context, conn *sql.Conn) bool
 }
 
-// isInMemory asks the engine once.
+// isInMemory reports whether the database is in memory. It asks the engine only once.
 func (db *DB) isInMemory(ctx context.Context, conn *sql.Conn) bool {
 	engine, ok := db.Engine.(MemoryEngine)
 	if !ok {
@@ -25,8 +25,8 @@ func (db *DB) isInMemory(ctx context.Context, conn *sql.Conn) bool {
 	return db.inMemory
 }
 
-// beginSQL begins a transaction that is rolled back when ctx ends. In memory, it does not leave that rollback to
-// database/sql, which would also close a connection of mattn/go-sqlite3.
+// beginSQL begins a transaction that is rolled back when ctx ends. If the database is in memory, beginSQL arranges that
+// rollback itself, because database/sql would also close a connection of mattn/go-sqlite3.
 func (tx *Tx) beginSQL(ctx context.Context, opts *sql.TxOptions) (err error) {
 	if !tx.inMemory || ctx.Done() == nil {
 		tx.SQL, err = tx.Conn.BeginTxx(ctx, opts)
@@ -45,8 +45,9 @@ func (tx *Tx) beginSQL(ctx context.Context, opts *sql.TxOptions) (err error) {
 	return nil
 }
 
-// withGrace runs a statement. In the inbox's own transactions in memory, a running statement is interrupted only if it
-// outlasts ctx by lateness, because some versions of modernc.org/sqlite give up a connection after an interruption.
+// withGrace runs a statement. In the inbox's own transactions on an in-memory database, the statement may outlast ctx
+// by lateness before it is interrupted, because some versions of modernc.org/sqlite give up a connection after an
+// interruption.
 func (tx *Tx) withGrace(ctx context.Context, run func(ctx context.Context) error) error {
 	if !tx.hasGrace || ctx.Done() == nil || ctx.Err() != nil {
 		return run(ctx)

@@ -10,7 +10,8 @@ import (
 // ErrPending accompanies [ErrNotMigrated] if the tables are intact, but belong to an earlier release.
 var ErrPending = errors.New("a migration is pending")
 
-// LacksTables reports whether err is an [ErrNotMigrated] that a deployment's migration is not expected to end.
+// LacksTables reports whether err is an [ErrNotMigrated] for another reason than a pending migration, so that waiting
+// will not help.
 func LacksTables(err error) bool {
 	return errors.Is(err, ErrNotMigrated) && !errors.Is(err, ErrPending)
 }

@@ -32,7 +32,7 @@ type Outages struct {
 	unavailable    atomic.Bool  // the last probe failed
 	recoveredMilli atomic.Int64 // a copy of recovered in Unix milliseconds, readable without the lock
 
-	migrating *semaphore.Weighted // a lock that the goroutine holds which checks for a pending migration
+	migrating *semaphore.Weighted // a lock, held while a goroutine waits for a pending migration
 
 	probing     *semaphore.Weighted // a lock that the probing goroutine holds; it guards the fields below
 	lastSuccess time.Time           // when the last successful probe began
@@ -48,7 +48,12 @@ const (
 )
 
 func newOutages(db *DB) *Outages {
-	return &Outages{db: db, migrating: semaphore.NewWeighted(1), probing: semaphore.NewWeighted(1), backoff: firstProbeBackoff}
+	return &Outages{
+		db:        db,
+		migrating: semaphore.NewWeighted(1),
+		probing:   semaphore.NewWeighted(1),
+		backoff:   firstProbeBackoff,
+	}
 }
 
 // IsUnavailable reports whether the last probe of the database, or of any shard, has failed.
@@ -320,9 +325,11 @@ func (o *Outages) tryWriting(ctx context.Context, kind probeKind) error {
 	})
 
 	switch {
-	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict: // a conflict proves that another transaction writes
+	case errors.Is(err, errProbed), o.db.Engine.ClassifyError(err) == Conflict:
+		// A conflict proves that another transaction can write.
 		return nil
-	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden): // package schema reports these; an operator's role needs no INSERT
+	case errors.Is(err, ErrNotMigrated), errors.Is(err, errForbidden):
+		// Package schema reports these errors, and an operator's role needs no INSERT privilege.
 		return nil
 	default:
 		return err

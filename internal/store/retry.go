@@ -70,7 +70,8 @@ func Sleep(ctx context.Context, d time.Duration) {
 // all messages of the channel.
 const LongestHold = 25 * time.Minute
 
-var errHeldTooLong = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s", LongestHold)
+var errHeldTooLong = fmt.Errorf("the database has been unavailable, or has rejected statements, for up to %s",
+	LongestHold)
 
 // Hold runs work that needs the database. If the work fails because of an outage, Hold waits for the database and
 // repeats the work, until ctx ends or LongestHold has passed. Work that runs user code must wrap its error in a

@@ -16,11 +16,11 @@ import (
 
 // A sharded inbox has two kinds of transactions:
 //
-//   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds the shard.
-//     Handlers run in routed transactions.
-//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. [DB.Shards] returns a DB
-//     for each shard, with its own outages. The inbox's DB pins its transactions to the home shard, which has the rows that
-//     belong to no event.
+//   - A routed transaction belongs to one event. Its statements name the event's shard key, and the database finds
+//     the shard. Handlers run in routed transactions.
+//   - A pinned transaction sends all statements to one shard, so they are the same as without sharding. [DB.Shards]
+//     returns a DB for each shard, with its own outages. The inbox's DB pins its transactions to the home shard,
+//     which has the rows that belong to no event.
 //
 // An inbox without shard keys is its own only shard.
 

@@ -131,7 +131,9 @@ func Get[T any](ctx context.Context, tx *Tx, statement string, args ...any) (val
 }
 
 // Rows returns the rows of a statement, each scanned into a T.
-func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) error, statement string, args ...any) (found []T, err error) {
+func Rows[T any](
+	ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) error, statement string, args ...any,
+) (found []T, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		var row T
 
@@ -146,7 +148,8 @@ func Rows[T any](ctx context.Context, tx *Tx, scan func(rows *sql.Rows, row *T) 
 
 // ByKey is like [Rows], for rows that each belong to one event.
 func ByKey[T any](
-	ctx context.Context, tx *Tx, scan func(rows *sql.Rows, key *identity.Key, row *T) error, statement string, args ...any,
+	ctx context.Context, tx *Tx, scan func(rows *sql.Rows, key *identity.Key, row *T) error,
+	statement string, args ...any,
 ) (map[identity.Key]T, error) {
 	found := make(map[identity.Key]T)
 
@@ -342,8 +345,8 @@ func (db *DB) prepareAlso(ctx context.Context, statement string) {
 	_ = db.addPrepared(ctx, before, statement)
 }
 
-// addPrepared prepares statements, and adds them to before, which may be nil. It does nothing if another call has
-// replaced before.
+// addPrepared prepares statements, and adds them to db.prepared. before is the value that the caller has seen there,
+// and may be nil. addPrepared does nothing if another call has changed that value since.
 func (db *DB) addPrepared(ctx context.Context, before *map[string]*sql.Stmt, statements ...string) error {
 	if db.prepared.Load() != before {
 		return nil

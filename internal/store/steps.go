@@ -13,14 +13,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// StepKeeper keeps the result of a step. Without a connection of its own, it takes one when there is something to keep.
+// StepKeeper saves the result of a step. Unless it has reserved a connection, Keep takes a connection from the pool.
 type StepKeeper struct {
 	db   *DB
 	conn *sqlx.Conn
 }
 
-// StepKeeper returns a StepKeeper. If the caller is in a transaction, it has a connection of its own from now on, so
-// that it need not wait when there is something to keep.
+// StepKeeper returns a StepKeeper. If the caller is in a transaction, it reserves a second connection now, so that Keep
+// need not wait for the pool.
 func (db *DB) StepKeeper(ctx context.Context, inTx bool) (*StepKeeper, error) {
 	if !inTx {
 		return &StepKeeper{db: db}, nil
@@ -97,8 +97,8 @@ func (tx *Tx) keepUnlessFinished(ctx context.Context, event Event, step Step, un
 var ErrStepTimeout = errors.New("the second connection did not finish in time, " +
 	"and may be waiting for a lock of the handler's transaction")
 
-// limitStep runs work for a caller that is in a transaction. If the work waits for that transaction, directly or behind
-// a third session, no server sees the deadlock.
+// limitStep limits work to Timing.Step, for a caller that is in a transaction. If the work waits for that transaction,
+// directly or behind a third session, no server sees the deadlock.
 func (db *DB) limitStep(ctx context.Context, work func(ctx context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, db.Timing.Step)
 	defer cancel()
@@ -126,7 +126,7 @@ func (tx *Tx) isFinished(ctx context.Context, event Event, lockMessage bool) (bo
 	return record.Processed, err
 }
 
-// runOnConn runs a transaction on the connection, and then returns that to the pool.
+// runOnConn runs a transaction on the reserved connection, and then returns the connection to the pool.
 func (k *StepKeeper) runOnConn(ctx context.Context, l Limits, fn func(tx *Tx) error) error {
 	conn := k.conn
 	k.conn = nil
@@ -247,8 +247,8 @@ func (db *DB) LinkEvents(ctx context.Context, a, b Event) error {
 // The record under a former identity has one of two meanings:
 //
 //   - An old process has written it. It has handled or stored the event, so the event is a duplicate.
-//   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old processes skip the
-//     event, and means nothing to new processes: several events may have the same former identity.
+//   - A new process has written it, with a link of the relation [CurrentIdentity]. Such a placeholder makes old
+//     processes skip the event, and means nothing to new processes: several events may have the same former identity.
 
 // MarkFormer makes the record of an event's former identity, which the transaction has claimed, a placeholder.
 func (tx *Tx) MarkFormer(ctx context.Context, e Event) error {

@@ -122,7 +122,8 @@ const (
 // IsStandard reports whether an isolation level is in the SQL standard, or is the database's default.
 func IsStandard(level sql.IsolationLevel) bool {
 	switch level {
-	case sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
+	case sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted,
+		sql.LevelRepeatableRead, sql.LevelSerializable:
 		return true
 	default:
 		return false

@@ -27,7 +27,7 @@ func (t Table) String() string {
 // Quote quotes a validated name.
 func Quote(identifier string) string { return `"` + identifier + `"` }
 
-// Tables are the tables of one inbox. Their names, and those of their indexes, begin with that of the ledger.
+// Tables are the tables of one inbox. The names of the tables and their indexes begin with the ledger's name.
 type Tables struct {
 	Ledger Table
 }
@@ -101,7 +101,9 @@ func (t Tables) In(schema string) Tables {
 // Fill replaces placeholders in a statement: {ledger} and {outputs} are quoted tables, {:ledger} and {:due} quoted
 // names of tables and indexes without the schema, and {schema} is the quoted schema.
 func (t Tables) Fill(statement string) string {
-	names := []string{"{ledger}", t.Ledger.String(), "{:ledger}", Quote(t.Ledger.Name), "{schema}", Quote(t.Ledger.Schema)}
+	names := []string{
+		"{ledger}", t.Ledger.String(), "{:ledger}", Quote(t.Ledger.Name), "{schema}", Quote(t.Ledger.Schema),
+	}
 	for _, suffix := range slices.Concat(suffixes, laterSuffixes) {
 		side := t.Side(suffix)
 		names = append(names, "{"+suffix+"}", side.String(), "{:"+suffix+"}", Quote(side.Name))
@@ -110,7 +112,7 @@ func (t Tables) Fill(statement string) string {
 	return strings.NewReplacer(names...).Replace(statement)
 }
 
-// Range is a partition's range of keys, From included and To not. For events with a time, it is a range of time.
+// Range is a partition's range of keys, including From and excluding To. For events with a time, it is a range of time.
 type Range struct {
 	Name     string // of the partition's table
 	From, To identity.Key
@@ -134,7 +136,7 @@ const (
 	partitionHour = "2006010215"
 )
 
-// Default returns the partition for events that belong to no other one.
+// Default returns the partition for events that belong to no other partition.
 func (t Tables) Default() Table { return t.Partition(t.Ledger.Name + partitionMark + "default") }
 
 // Partition returns the table of a partition.
@@ -159,8 +161,8 @@ const (
 	periodsAhead = 3
 )
 
-// RangesAround returns the ranges of the periods that a ledger needs now: the previous one, for events on their way,
-// the present one, and those ahead.
+// RangesAround returns the ranges that a ledger needs now: the previous period, for events that are still on their way,
+// the present period, and the periods ahead.
 func (t Tables) RangesAround(now time.Time, period time.Duration) (ranges []Range) {
 	from := StartOfPeriod(now, period).Add(-period)
 	ahead := max(periodsAhead, int((timeAhead+period-1)/period))

@@ -56,7 +56,7 @@ type Tx struct {
 
 	db              *DB
 	admission       Admission // zero for the inbox's own transactions
-	poolWaits       int64     // the serviceWaits that are no demand for the transaction's connection
+	poolWaits       int64     // BlocksPool ignores the serviceWaits up to this count
 	stopInterrupter func()    // see interruptIfLate and beginSQL
 	inMemory        bool      // see MemoryEngine
 	hasGrace        bool      // see withGrace
@@ -180,7 +180,8 @@ func (tx *Tx) end(err error) (lost bool) {
 	}
 	tx.committing.Unlock()
 
-	if db.Engine.OneWriter() { // let the connection's next user commit; OnConn waits for a running statement of the handler
+	// Let the connection's next user commit. OnConn waits for a running statement of the handler.
+	if db.Engine.OneWriter() {
 		_ = tx.OnConn(func(any) error {
 			if tx.MayCommit != nil {
 				tx.MayCommit.Store(true)

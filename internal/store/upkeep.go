@@ -8,29 +8,33 @@ import (
 	"github.com/watermill-inbox/inbox/internal/identity"
 )
 
-// Upkeep has what the maintenance of the tables needs.
+// Upkeep has the statements that maintain the tables.
 type Upkeep interface {
 	NoteStatements
 
-	// Clock returns the time.
+	// Clock returns the database's current time.
 	Clock(ctx context.Context, tx *Tx) (Time, error)
 	// CurrentSchema returns the schema in which the connection finds unqualified tables.
 	CurrentSchema(ctx context.Context, tx *Tx) (string, error)
 	// Lead takes or extends a named lease, for a duration from now on, and locks it until the transaction ends.
 	// It returns false if another owner has it.
 	Lead(ctx context.Context, tx *Tx, lease string, owner identity.Key, d time.Duration) (bool, error)
-	// RecordPass records that a duty was done or, with the text of an error, has failed. Duties tells when each duty
-	// last did either.
+	// RecordPass records that a duty has succeeded, or has failed if failure is not empty.
 	RecordPass(ctx context.Context, tx *Tx, duty, failure string) error
+	// Duties returns when each duty last succeeded and last failed.
 	Duties(ctx context.Context, tx *Tx) ([]Duty, error)
 
-	// ScanExpiredByKey returns events with a time, in the order of their keys, from a table that has rows of the
-	// ledger.
-	ScanExpiredByKey(ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int) ([]Expiry, error)
-	// ScanExpiredByTime returns events without a time that were processed before the cutoff, in the order in which they
-	// were.
-	ScanExpiredByTime(ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int) ([]Position, error)
-	// Purge deletes those of the events that may be deleted, with all that belongs to them, and returns their number.
+	// ScanExpiredByKey returns the next events whose keys contain a time, ordered by key, and says whether each has
+	// expired. table is the ledger or one of its partitions.
+	ScanExpiredByKey(
+		ctx context.Context, tx *Tx, table Table, before Time, after identity.Key, limit int,
+	) ([]Expiry, error)
+	// ScanExpiredByTime returns the next events whose keys contain no time and that were processed before the cutoff,
+	// in the order of processing.
+	ScanExpiredByTime(
+		ctx context.Context, tx *Tx, table Table, before Time, after Position, limit int,
+	) ([]Position, error)
+	// Purge deletes the expired events among keys with all their data, and returns their number.
 	Purge(ctx context.Context, tx *Tx, keys []identity.Key, before Time) (int64, error)
 	// PurgeSteps deletes up to limit steps that were kept before the cutoff, and whose events are not on record: they
 	// never succeeded.
@@ -38,22 +42,22 @@ type Upkeep interface {
 }
 
 // Partitioner is an engine that can keep the ledger in partitions. Work is done in several transactions, each of which
-// leaves a consistent state, so that another process can continue. run runs one, and again when it did not get its
-// locks.
+// leaves a consistent state, so that another process can continue. The argument run executes one such transaction, and
+// repeats it after a lock timeout.
 type Partitioner interface {
-	// Partitions returns the partitions of the ledger ordered by key, the default one last, and none if it is not
-	// partitioned.
+	// Partitions returns the ledger's partitions ordered by key, with the default partition last. The result is empty
+	// if the ledger is not partitioned.
 	Partitions(ctx context.Context, tx *Tx) ([]Partition, error)
-	// Describe tells whether a partition, one of all, has unprocessed events, and when one was last processed.
+	// Describe reports whether p has unprocessed events, and when an event in p was last processed. all is the result
+	// of Partitions.
 	Describe(ctx context.Context, tx *Tx, p Partition, all []Partition) (unprocessed bool, newest Time, err error)
-	// Attach makes a ledger that is one table the default partition of a partitioned one.
+	// Attach converts an unpartitioned ledger: its table becomes the default partition.
 	Attach(ctx context.Context, run Run) error
-	// MakePartitions makes the partitions of these ranges, which are in order, except for those that exist, and for
-	// those of which the default one has events. Until it is done, events of a range that has no partition may be
-	// refused.
+	// MakePartitions creates a partition for each of the sorted ranges. It skips a range that already has a partition,
+	// or has events in the default partition. Until it is done, events of a range without a partition may be refused.
 	MakePartitions(ctx context.Context, run Run, ranges []Range) error
-	// EmptyPartition deletes all events of a partition at once, and then their outputs, if all of them were processed
-	// before the cutoff. It reports whether it has. From then on, a redelivered event is a new one.
+	// EmptyPartition deletes all events of a partition at once, and then their outputs, if all events were processed
+	// before the cutoff. From then on, a redelivered event counts as new.
 	EmptyPartition(ctx context.Context, run Run, p Partition, before Time) (emptied bool, err error)
 	// DropPartition drops a partition if it is empty.
 	DropPartition(ctx context.Context, run Run, p Partition) error
@@ -93,8 +97,8 @@ type Position struct {
 // ScanPosition reads the columns time, seq and key.
 func ScanPosition(rows *sql.Rows, p *Position) error { return rows.Scan(&p.At, &p.Seq, &p.Key) }
 
-// NoteStatements keep named texts in the upkeep table. A note's name is the row's duty, and its text is last_error. As
-// with a pause, its owner hides it from the list of duties.
+// NoteStatements keep named texts in the upkeep table. A note's name is in the column duty, and its text in last_error.
+// As with a pause, the value of the column owner hides the row from the list of duties.
 type NoteStatements interface {
 	// WriteNotes creates or replaces notes with distinct names, in one statement.
 	WriteNotes(ctx context.Context, tx *Tx, notes []Note) error

@@ -56,9 +56,9 @@ func InBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
-// connectForInbox is connect for the inbox's own statements. Their wait is no demand for a handler's connection if it
-// is in the background or ends soon by itself. Any other wait may be part of a deadlock, as when a handler calls
-// Inbox.Stats.
+// connectForInbox is connect for the inbox's own statements. If they run in the background or have a near deadline, it
+// excludes their wait from serviceWaits, so that [Tx.BlocksPool] ignores it. Any other wait may be part of a deadlock,
+// as when a handler calls Inbox.Stats.
 func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
 	deadline, hasDeadline := ctx.Deadline()
 	endsSoon := hasDeadline && time.Until(deadline) <= db.Timing.Statement
@@ -77,7 +77,8 @@ func (db *DB) connectForInbox(ctx context.Context) (*sqlx.Conn, error) {
 	return db.connect(ctx)
 }
 
-// serviceWaits returns how often others than the inbox itself have had to wait for a connection.
+// serviceWaits returns how often the pool's users have had to wait for a connection, without the waits that
+// connectForInbox has excluded.
 func (db *DB) serviceWaits(pool sql.DBStats) int64 { return pool.WaitCount - db.gate.ownWaits.Load() }
 
 func isFull(pool sql.DBStats) bool {

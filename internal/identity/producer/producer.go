@@ -176,7 +176,9 @@ func Suggest(metadata map[string]string, body []byte) string {
 	headers := foldHeaders(metadata)
 	o := parseObject(body)
 	members := slices.Sorted(maps.Keys(o))
-	likelyNames := []string{"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id"}
+	likelyNames := []string{
+		"eventid", "xeventid", "messageid", "xmessageid", "webhookid", "idempotencykey", "uuid", "id",
+	}
 
 	for _, likely := range likelyNames {
 		if h, ok := headers[likely]; ok {

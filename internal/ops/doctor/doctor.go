@@ -87,7 +87,9 @@ func (d Doctor) checkAccess(ctx context.Context) ([]Finding, error) {
 }
 
 func (d Doctor) checkDurability(ctx context.Context) (findings []Finding, err error) {
-	all, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) { return findRisks(ctx, tx, d.Diagnostics.DurabilityQueries()) })
+	all, err := store.Gather(ctx, d.DB, func(tx *store.Tx) ([]Finding, error) {
+		return findRisks(ctx, tx, d.Diagnostics.DurabilityQueries())
+	})
 	for _, finding := range all {
 		if !slices.Contains(findings, finding) { // shards tend to have the same settings
 			findings = append(findings, finding)
@@ -127,7 +129,7 @@ func (d Doctor) checkDriver(ctx context.Context) ([]Finding, error) {
 	}}, nil
 }
 
-// overdueAfter leaves time for a restart.
+// overdueAfter is how long a message may be due before it is reported. It leaves time for a restart.
 const overdueAfter = 30 * time.Second
 
 // checkQueues reports stored messages that no process serves. A worker with a backlog holds no lease between two
@@ -165,7 +167,9 @@ func (d Doctor) findOverdue(ctx context.Context) (overdue []identity.Key, paused
 		return nil, nil, err
 	}
 
-	paused, err = store.Query(ctx, d.DB, func(tx *store.Tx) ([]string, error) { return operator.For(d.DB).Paused(ctx, tx) })
+	paused, err = store.Query(ctx, d.DB, func(tx *store.Tx) ([]string, error) {
+		return operator.For(d.DB).Paused(ctx, tx)
+	})
 
 	return overdue, paused, err
 }
@@ -202,8 +206,8 @@ const (
 
 var errProbed = errors.New("the probe has succeeded")
 
-// checkUpkeepAsService names the missing grant if the upkeep has a problem, and this role, which can handle events,
-// could not run it.
+// checkUpkeepAsService is checkUpkeep for a role that can handle events. If the role may not take the upkeep's lease,
+// it adds the missing grant to each finding's fix.
 func (d Doctor) checkUpkeepAsService(ctx context.Context) ([]Finding, error) {
 	findings, err := d.checkUpkeep(ctx)
 	if err != nil || len(findings) == 0 {
@@ -262,7 +266,8 @@ func judgeUpkeep(duties []store.Duty, now time.Time, hasRetention bool) (finding
 		running = running || silence < upkeepSilence
 		hasRetention = hasRetention || (duty.Name == "purge" && silence < purgeSilence)
 
-		if duty.Failed > duty.Succeeded && silence < upkeepSilence { // a failing duty is retried sooner, unless it was switched off
+		// A failing duty is retried within upkeepSilence, so an older failure means that it was switched off.
+		if duty.Failed > duty.Succeeded && silence < upkeepSilence {
 			findings = append(findings, Finding{
 				Name:    "upkeep",
 				Problem: fmt.Sprintf("the upkeep's duty %q fails: %s", duty.Name, duty.Err),
@@ -308,8 +313,9 @@ func (d Doctor) checkShardKeys(ctx context.Context) ([]Finding, error) {
 	}
 
 	return []Finding{{
-		Name:    "shard-key",
-		Problem: fmt.Sprintf("several shards have handled %d of the latest events, such as %s", len(doubled), doubled[0]),
-		Fix:     "check the effects of these events, and make WithShardKey return the same key for every delivery",
+		Name: "shard-key",
+		Problem: fmt.Sprintf("several shards have handled %d of the latest events, such as %s",
+			len(doubled), doubled[0]),
+		Fix: "check the effects of these events, and make WithShardKey return the same key for every delivery",
 	}}, nil
 }

@@ -44,7 +44,7 @@ const (
 	minRestarts = 3
 )
 
-// Availability covers the consumers on the roster, and those that current processes report.
+// Availability returns the evidence for each consumer that is on the roster, or that a current process reports.
 func (s Snapshot) Availability() map[string]Availability {
 	processes := s.Processes()
 	consumers := make(map[string]entry)
@@ -98,7 +98,14 @@ func addUnnamed(consumers map[string]entry, processes []Process) {
 			continue
 		}
 
-		e := entry{Consumer: "(" + path.Base(p.Program) + ")", Program: p.Program, Middleware: true, Started: p.Started, Steady: p.Started, unnamed: true}
+		e := entry{
+			Consumer:   "(" + path.Base(p.Program) + ")",
+			Program:    p.Program,
+			Middleware: true,
+			Started:    p.Started,
+			Steady:     p.Started,
+			unnamed:    true,
+		}
 
 		for _, earlier := range processes {
 			if earlier.Program == p.Program {
@@ -139,8 +146,9 @@ func availabilityOf(e entry, mark Mark, processes []Process) Availability {
 	return a
 }
 
-// noteRestartLoop counts the processes that have fallen silent since a process was last steady. They are no loop if
-// they are few, or if a live process has long outlived them. During a loop, no process counts as ready.
+// noteRestartLoop counts the processes that have fallen silent since a process was last steady. minRestarts such
+// processes are a restart loop, unless a live process is steady or has long outlived them. During a loop, no process
+// counts as ready.
 func (a *Availability) noteRestartLoop(since store.Time) {
 	live := slices.Concat(a.Ready, a.Unready)
 	for _, r := range slices.Concat(live, a.Ended) {

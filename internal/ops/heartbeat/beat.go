@@ -34,7 +34,7 @@ type Beat struct {
 	Stopped  bool          `json:"stopped,omitempty"`
 
 	Consumers map[string]ConsumerState `json:"consumers,omitempty"` // by printable name
-	Recent    map[string]Series        `json:"recent,omitempty"`    // counts that the consumers' documents do not have yet
+	Recent    map[string]Series        `json:"recent,omitempty"`    // counts not yet in the consumers' documents
 	Failing   []FailingEvent           `json:"failing,omitempty"`
 
 	OnDemand bool `json:"on_demand,omitempty"` // see [Tracker]
@@ -102,8 +102,8 @@ type ConsumerState struct {
 	isOneStoredEvent bool // only its latest failure then counts as FirstFailure
 }
 
-// follow derives the times of a state from the counts of the previous heartbeat, so that handlers need not record them.
-// It returns the counts since then.
+// follow sets the state's times by comparing its counts with the previous heartbeat, so that handlers need not record
+// times. It returns the increase of the counts.
 func (s *ConsumerState) follow(previous ConsumerState, now store.Time) Counts {
 	added := Counts{s.Succeeded - previous.Succeeded, s.Failed - previous.Failed, s.Duplicates - previous.Duplicates}
 	s.LastSuccess = previous.LastSuccess
@@ -169,8 +169,7 @@ type Point struct {
 // Series has the minutes in which a consumer did something or had a backlog.
 type Series map[Minute]Point
 
-// merge returns the sum of two series, without the minutes that have left the hour before now. It changes neither
-// series.
+// merge returns the sum of two series, limited to the last hour. It changes neither series.
 func (s Series) merge(other Series, now Minute) Series {
 	sum := make(Series, len(s)+1)
 	maps.Copy(sum, s)
@@ -313,7 +312,9 @@ func readLocked[T document](ctx context.Context, db *store.DB, tx *store.Tx, pre
 }
 
 // addToHistories locks the consumers' documents, and returns the rows that add the series to them.
-func addToHistories(ctx context.Context, db *store.DB, tx *store.Tx, added map[string]Series, now Minute) ([]store.Note, error) {
+func addToHistories(
+	ctx context.Context, db *store.DB, tx *store.Tx, added map[string]Series, now Minute,
+) ([]store.Note, error) {
 	found, err := readLocked[history](ctx, db, tx, historyPrefix)
 	if err != nil {
 		return nil, err

@@ -65,7 +65,7 @@ type Process struct {
 func (p Process) IsAlive() bool { return !p.Silent && !p.Stopped }
 
 const (
-	// missedBeats makes a process silent.
+	// A process that has missed this many heartbeats counts as silent.
 	missedBeats = 4
 
 	// Ended processes are listed for a limited time, and in a limited number.

@@ -33,7 +33,8 @@ func (b Beat) entryOf(consumer string) entry {
 	c := b.Consumers[consumer]
 
 	return entry{
-		Consumer: consumer, Program: b.Program, Middleware: !c.Subscribed && !c.Unsubscribed, OnDemand: b.OnDemand, Topic: c.Topic,
+		Consumer: consumer, Program: b.Program, Middleware: !c.Subscribed && !c.Unsubscribed,
+		OnDemand: b.OnDemand, Topic: c.Topic,
 		Started: b.Started, Steady: b.Started,
 	}
 }
@@ -42,7 +43,7 @@ func (b Beat) entryOf(consumer string) entry {
 // instead.
 const rosterInterval = time.Minute
 
-// dueForRoster returns the consumers that are new to this process, and those whose entries should be renewed.
+// dueForRoster returns the consumers whose entries this process has not written yet, or should renew.
 func (w *Writer) dueForRoster(b Beat) (consumers []string) {
 	for name, c := range b.Consumers {
 		written, known := w.rostered[name]

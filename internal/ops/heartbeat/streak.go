@@ -6,7 +6,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// streak tells the retries of one event from the failures of a whole consumer.
+// streak is a consumer's series of failures without a success. It distinguishes the retries of one event from the
+// failures of the whole consumer.
 type streak struct {
 	eventID  string // of the last attempt that began before the first failure
 	attempts int64  // at that event
@@ -33,8 +34,9 @@ func (s ConsumerState) IsRetryingOneEvent() bool {
 	return s.Subscribed && s.FirstFailure != 0 && s.FirstFailure == s.LastFailure
 }
 
-// endInterruptedStreaks forgets the failures that another process's success has followed. Readers cannot do that: a
-// heartbeat has only the first and the last failure. It reads the database only if failures resume after a pause.
+// endInterruptedStreaks restarts a consumer's streak if another process has had a success since this process's last
+// failure. Readers cannot do that: a heartbeat has only the first and the last failure. It reads the database only if
+// failures resume after a pause.
 func (w *Writer) endInterruptedStreaks(ctx context.Context, tx *store.Tx, next Beat) error {
 	var resumed []string
 

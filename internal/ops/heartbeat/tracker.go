@@ -258,7 +258,9 @@ func (c *Consumer) observe() (s ConsumerState) {
 
 	s.Running = len(c.running)
 	if s.Running > 0 {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int { return cmp.Compare(a.number, b.number) })
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(c.running)), func(a, b Attempt) int {
+			return cmp.Compare(a.number, b.number)
+		})
 		s.LongestAttempt = time.Since(oldest.began)
 		s.LongestEventID = identity.Printable(oldest.eventID)
 	}

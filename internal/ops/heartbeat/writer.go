@@ -31,7 +31,13 @@ type Writer struct {
 
 // NewWriter returns a writer without connecting.
 func NewWriter(db *store.DB, t *Tracker) *Writer {
-	return &Writer{db: db, tracker: t, created: time.Now(), turn: make(chan struct{}, 1), rostered: make(map[string]store.Time)}
+	return &Writer{
+		db:       db,
+		tracker:  t,
+		created:  time.Now(),
+		turn:     make(chan struct{}, 1),
+		rostered: make(map[string]store.Time),
+	}
 }
 
 // limits keep a frozen process from holding up the others.
@@ -72,8 +78,8 @@ func (w *Writer) Run(ctx context.Context) {
 	}
 }
 
-// askSubscribers renews the answers that later heartbeats report. A question may reach the broker, so most heartbeats
-// ask none.
+// askSubscribers refreshes the subscriptions' readiness, which later heartbeats report. A check may reach the broker,
+// so most heartbeats reuse the previous answer.
 func (w *Writer) askSubscribers(ctx context.Context) {
 	const beatsPerQuestion = 3
 
@@ -96,7 +102,7 @@ func (w *Writer) announced() []*readiness.Probe {
 	return readiness.Announced()
 }
 
-// beat writes one heartbeat, and reports whether it has. Counts that it fails to write go into the next heartbeat.
+// beat writes one heartbeat, and reports success. After a failure, the counts go into the next heartbeat.
 func (w *Writer) beat(ctx context.Context, stopped bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, w.db.Timing.ProbeTimeout)
 	defer cancel()
@@ -118,6 +124,8 @@ func (w *Writer) logFailure(ctx context.Context, text string, err error) {
 	}
 }
 
+// write stores the next heartbeat. If mayLock is set, it also updates the histories and the roster when they are due,
+// which needs the lock that all processes share.
 func (w *Writer) write(ctx context.Context, stopped, mayLock bool) error {
 	var (
 		next     Beat

@@ -26,14 +26,18 @@ const (
 	StoredMessages // in an order in which they may be stored again
 )
 
-// columns has the kinds of the columns of each part, in the form in which they are read and written: b is bytes, as
-// keys are, n a number, as times are (microseconds) and booleans, and t a text.
+// columns has one letter for each column of a part, which says how the column is read and written: b for bytes and
+// keys, n for numbers, booleans and times in microseconds, and t for text.
 var columns = map[Part]string{
-	ProcessedEvents:  "bnntttt",    // key, received, processed, consumer, source, event id, event type
-	UnfinishedEvents: "bnntttt",    // the same
-	Outputs:          "bbnnt",      // key, messages, stamp, waits since, last error
-	Steps:            "btbn",       // key, step, result, made
-	StoredMessages:   "bbnnnntnnb", // key, queue, ordering key, due, attempts, dead, last error, not before, rejected, message
+	// key, received, processed, consumer, source, event id, event type
+	ProcessedEvents:  "bnntttt",
+	UnfinishedEvents: "bnntttt",
+	// key, messages, stamp, waits since, last error
+	Outputs: "bbnnt",
+	// key, step, result, made
+	Steps: "btbn",
+	// key, queue, ordering key, due, attempts, dead, last error, not before, rejected, message
+	StoredMessages: "bbnnnntnnb",
 }
 
 // CopyStatements is how an engine reads and writes a part.
@@ -41,7 +45,7 @@ type CopyStatements struct {
 	Read  string   // all rows
 	Write string   // an INSERT up to VALUES
 	Row   string   // the values of one row, with a ? for each column
-	Ends  []string // the end of the INSERT, which leaves out rows that are there, for each table that has columns of the part
+	Ends  []string // the end of the INSERT, which skips existing rows, for each table with columns of the part
 }
 
 // Limits of one INSERT: SQLite takes 32,766 arguments, and an old MySQL statements of 1 MB.
@@ -79,7 +83,8 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 		switch v := value.(type) {
 		case *[]byte:
 			r.bytes += len(*v)
-			r.values = append(r.values, append([]byte{}, *v...)) // some drivers read an empty value as nil, which would be written as NULL
+			// Some drivers read an empty value as nil, which would be written as NULL.
+			r.values = append(r.values, append([]byte{}, *v...))
 		case *sql.NullInt64:
 			r.values = append(r.values, *v)
 		case *sql.NullString:
@@ -92,8 +97,8 @@ func (r *chunk) add(found *sql.Rows, kinds string) error {
 	return nil
 }
 
-// eachChunk calls write for all rows of a part, some at a time. It reads in a transaction as handlers have: in the
-// inbox's own, PostgreSQL would use an index.
+// eachChunk reads all rows of a part, and calls write for each chunk. It uses the same kind of transaction as a
+// handler, because the settings of the inbox's own transactions would make PostgreSQL use an index.
 func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk) error) error {
 	tx, err := o.db.Begin(ctx, nil)
 	if err != nil {
@@ -123,7 +128,7 @@ func (o *Operator) eachChunk(ctx context.Context, part Part, write func(r *chunk
 	return err
 }
 
-// insert inserts rows that are not there, and returns their number.
+// insert inserts the rows that do not exist yet, and returns their number.
 func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk) (n int64, err error) {
 	c := o.CopyStatements(part)
 
@@ -139,9 +144,9 @@ func (o *Operator) insert(ctx context.Context, tx *store.Tx, part Part, r *chunk
 	return n, nil
 }
 
-// CopyProcessed copies processed events to another database, with all outputs and results of steps, unless they are
-// there. It calls progress with the number of events that are copied. The outputs are read after the events, so that no
-// event is copied without its outputs.
+// CopyProcessed copies processed events to another database, with all outputs and results of steps, and skips rows that
+// already exist there. It calls progress with the number of events copied so far. The outputs are read after the
+// events, so that no event is copied without its outputs.
 func (o *Operator) CopyProcessed(ctx context.Context, to *store.DB, progress func(events int64)) error {
 	if err := o.checkCopy(ctx, to); err != nil {
 		return err
@@ -237,7 +242,7 @@ var (
 		"copy to empty tables")
 )
 
-// checkCopy returns an error if an inbox cannot be copied there.
+// checkCopy fails unless both inboxes are migrated and distinct, and the destination has no unfinished events.
 func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 	for _, side := range []*store.DB{o.db, to} {
 		if err := schema.For(side).CheckMigrated(ctx); err != nil {
@@ -256,7 +261,7 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 		return err
 	}
 
-	// Two connection strings may lead to one database. What is written to one of them is then found in the other.
+	// Two connection strings may lead to one database. Write a mark to the destination, and look for it in the source.
 	mark := identity.Key(uuid.New())
 
 	err = to.Write(ctx, func(tx *store.Tx) error { return to.Ledger.KeepStep(ctx, tx, mark, "copy", []byte{}) })
@@ -282,9 +287,9 @@ func (o *Operator) checkCopy(ctx context.Context, to *store.DB) error {
 	return nil
 }
 
-// Import records events as processed in one transaction, unless they are on record, and returns how many were new.
-// While a handler has claimed one of them, it rolls back and tries again, so that it does not hold up the handlers of
-// the others.
+// Import records events as processed in one transaction, unless they are on record, and returns how many were new. If a
+// handler has claimed one of the events, Import rolls back and tries again, so that its own locks do not hold up other
+// handlers.
 func (o *Operator) Import(ctx context.Context, events []store.Event) (int64, error) {
 	for {
 		var fresh store.Keys

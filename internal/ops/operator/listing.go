@@ -138,7 +138,9 @@ func (o *Operator) listUnfinished(ctx context.Context, f Filter, each func(Entry
 
 // Each reads a page of a listing at a time, from a position on, and calls yield for each event until it returns false.
 // If brief, it leaves out their messages. It merges the listings of all shards.
-func (o *Operator) Each(ctx context.Context, l Listing, after store.Position, brief bool, yield func(Entry) bool) error {
+func (o *Operator) Each(
+	ctx context.Context, l Listing, after store.Position, brief bool, yield func(Entry) bool,
+) error {
 	shards, err := o.db.Shards(ctx)
 	if err != nil {
 		return err

@@ -32,9 +32,10 @@ type Statements interface {
 	KeepSteps(ctx context.Context, tx *store.Tx, steps []EventStep) error
 	// StepsWithPrefix returns the events' steps whose names begin with a text that has no wildcards of LIKE.
 	StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]EventStep, error)
-	// Pause has workers take no more messages of a consumer, until its note is deleted. A pause is a note in the table
-	// of the upkeep, with the text record. Paused returns the paused consumers, ordered by name.
+	// Pause keeps workers from leasing a consumer's messages. A pause is a note in the upkeep table, with record as its
+	// text, and ends when that note is deleted.
 	Pause(ctx context.Context, tx *store.Tx, consumer, record string) error
+	// Paused returns the paused consumers, ordered by name.
 	Paused(ctx context.Context, tx *store.Tx) ([]string, error)
 
 	// CopyStatements returns how to read a part of an inbox, and how to write it in another database.
@@ -44,7 +45,9 @@ type Statements interface {
 	Page(ctx context.Context, tx *store.Tx, l Listing, after store.Position, limit int) ([]store.Position, error)
 	// ScanDeadLetters reads a page of [NewestDeadLetters], and tests whether the encoded messages contain a text,
 	// unless it is empty.
-	ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]Candidate, error)
+	ScanDeadLetters(
+		ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+	) ([]Candidate, error)
 	// NewestUnfinished returns the seqs and keys of messages that are not dead, before a seq, the highest first. It
 	// reads no dead letter.
 	NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error)
@@ -53,7 +56,9 @@ type Statements interface {
 	ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]Candidate, error)
 	// ScanResults tests whether the rows of [InSteps] or [InOutputs] before a key contain a text, the highest key
 	// first.
-	ScanResults(ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte) ([]Candidate, error)
+	ScanResults(
+		ctx context.Context, tx *store.Tx, place Place, before identity.Key, limit int, text []byte,
+	) ([]Candidate, error)
 	// Search returns the keys of events with one of three printable ids, from one key to another. It reads all events
 	// between them.
 	Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) ([]identity.Key, error)
@@ -63,19 +68,19 @@ type Statements interface {
 	Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]Head, error)
 	// CountBehind counts the messages with an ordering key that are not dead, up to a limit.
 	CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]Blockage, error)
-	// Counts counts the events of spans of time by consumer. It reads up to limit events of each span that have a time,
-	// in the order of these times, and as many that have none, in the order in which they were processed.
+	// Counts counts events by span and consumer. In each span, it reads up to limit events whose keys contain a time,
+	// ordered by that time, and up to limit other events, in the order of processing.
 	Counts(ctx context.Context, tx *store.Tx, spans []Span, limit int) ([]Count, error)
-	// Stats counts unfinished messages and dead letters by consumer. Of each kind it counts up to limit, divided among
-	// the queues, but up to leastOfQueue of each in any case.
+	// Stats counts unfinished messages and dead letters by consumer. For each kind, limit is divided among the queues,
+	// but no queue gets less than leastOfQueue.
 	Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) ([]ConsumerStats, error)
 	// Size returns the size of all tables on disk.
 	Size(ctx context.Context, tx *store.Tx) (Size, error)
 }
 
-// RequeueAll makes dead letters due again, with their full number of attempts, and messages that wait for their next
-// attempt. It returns how many of the keys were one or the other. A message with an ordering key goes before those that
-// wait, but not before one that is leased.
+// RequeueAll makes dead letters due again, with their full number of attempts. It also makes messages due that wait for
+// their next attempt, and returns the total number. A requeued message goes before the waiting messages of its ordering
+// key, but not before a leased message.
 func (o *Operator) RequeueAll(ctx context.Context, keys []identity.Key) (int64, error) {
 	return o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
 		return c.Requeue(ctx, wire.NewRecord(wire.Requeued))
@@ -101,9 +106,19 @@ func (o *Operator) DiscardAll(ctx context.Context, keys []identity.Key, d Decisi
 var (
 	requeueing = schema.Needs{"payloads": schema.Change}
 	abandoning = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change}
-	erasing    = schema.Needs{"payloads": schema.Change | schema.Remove, "ledger": schema.Change, "outputs": schema.Remove, "steps": schema.Remove}
-	forgetting = schema.Needs{"payloads": schema.Remove, "ledger": schema.Remove, "outputs": schema.Remove, "steps": schema.Remove}
-	pausing    = schema.Needs{"upkeep": schema.Remove}
+	erasing    = schema.Needs{
+		"payloads": schema.Change | schema.Remove,
+		"ledger":   schema.Change,
+		"outputs":  schema.Remove,
+		"steps":    schema.Remove,
+	}
+	forgetting = schema.Needs{
+		"payloads": schema.Remove,
+		"ledger":   schema.Remove,
+		"outputs":  schema.Remove,
+		"steps":    schema.Remove,
+	}
+	pausing = schema.Needs{"upkeep": schema.Remove}
 
 	droppingOutputs = schema.Needs{"outputs": schema.Remove}
 )

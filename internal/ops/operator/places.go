@@ -89,7 +89,9 @@ func ParseBookmark(cursor string) (b Bookmark, ok bool) {
 }
 
 // SearchPlaces returns the matches from a bookmark on, each event once, and the bookmark from which to continue.
-func (o *Operator) SearchPlaces(ctx context.Context, s Search, from Bookmark) (found []Match, next Bookmark, err error) {
+func (o *Operator) SearchPlaces(
+	ctx context.Context, s Search, from Bookmark,
+) (found []Match, next Bookmark, err error) {
 	wanted := s.Limit
 	left := budget{maxScanned, maxScannedBytes, maxMisses}
 
@@ -156,7 +158,8 @@ func (o *Operator) scannerOf(ctx context.Context, tx *store.Tx, place Place, tex
 	default:
 		return func(after store.Position) ([]Candidate, error) {
 			page, err := o.ScanResults(ctx, tx, place, after.Key, scanPage, text)
-			if place == InSteps && len(page) == scanPage { // the last event may have further steps, which the next page skips
+			// The last event may have further steps, which the next page skips.
+			if place == InSteps && len(page) == scanPage {
 				page[scanPage-1].HasText = true
 			}
 

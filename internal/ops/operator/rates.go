@@ -11,7 +11,7 @@ import (
 // Minutes is how many minutes Rates looks back.
 const Minutes = 60
 
-// maxRated limits the events that are read of a minute, which keeps an hour below 100 ms at any rate.
+// maxRated limits the events that are read per minute, so that reading an hour takes less than 100 ms under any load.
 const maxRated = 250
 
 // Rate has the fields of inbox.Rate, which documents them.
@@ -20,10 +20,12 @@ type Rate struct {
 	Estimated bool
 }
 
-// Rates returns the number of events of each consumer in each of the last minutes, the oldest first. If only some
-// minutes have more than maxRated, it reads again, and they share what the others leave: a burst among quiet minutes is
-// counted. If most have more, the others of each are estimated from how long it took until there were so many, which is
-// right to a few per cent if they come evenly, and may be wrong by far if not.
+// Rates returns the number of events of each consumer in each of the last minutes, the oldest first.
+//
+// It reads up to maxRated events per minute. If only some minutes reach that limit, it reads again, and divides the
+// whole hour's limit among these minutes, so that a burst among quiet minutes is counted. A minute that still reaches
+// its limit is extrapolated from the time of the last event read. That estimate is right to a few per cent if events
+// arrive evenly, and may be far off otherwise.
 func (o *Operator) Rates(ctx context.Context) (map[string]*Rate, error) {
 	rates := make(map[string]*Rate)
 	err := o.db.EachShard(ctx, func(shard *store.DB) error { return For(shard).addRates(ctx, rates) })
@@ -91,13 +93,13 @@ func (o *Operator) addRates(ctx context.Context, rates map[string]*Rate) error {
 	return nil
 }
 
-// spanPart is the part of a span that has a limit of its own.
+// spanPart stands for a span's events with a time in their keys, or without. Each part has its own limit.
 type spanPart struct {
 	span  int
 	timed bool
 }
 
-// truncatedParts returns the parts of which as many events were read as the limit allows, with the time of the last.
+// truncatedParts returns the parts that have reached the limit, each with the time of the last event read.
 func truncatedParts(counts []Count, limit int) map[spanPart]store.Time {
 	read := make(map[spanPart]int)
 	last := make(map[spanPart]store.Time)
@@ -116,7 +118,7 @@ func truncatedParts(counts []Count, limit int) map[spanPart]store.Time {
 // Span is a span of time; To is not part of it.
 type Span struct{ From, To store.Time }
 
-// Count is the number of a consumer's events that were read of a span.
+// Count is the number of a consumer's events that were read in a span.
 type Count struct {
 	Span     int // its position in the list
 	Timed    bool

@@ -104,8 +104,8 @@ func KeysOf(positions []store.Position) []identity.Key {
 	return keys
 }
 
-// Find returns the events with the given keys, in the same order. Keys that are not on record are left out, and so are
-// messages if brief.
+// Find returns the events with the given keys, in the same order, and skips keys that are not on record. If brief, it
+// leaves out the messages.
 func (o *Operator) Find(ctx context.Context, keys []identity.Key, brief bool) (entries []Entry, err error) {
 	return o.find(ctx, keys, func(tx *store.Tx) ([]Entry, error) { return o.entriesOf(ctx, tx, keys, !brief) })
 }
@@ -132,7 +132,9 @@ func (o *Operator) FindID(ctx context.Context, id string, brief bool) (entries [
 		}
 	}
 
-	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.Event.ID != id && exact[[2]string{e.Event.Consumer, e.Event.Source}] })
+	entries = slices.DeleteFunc(entries, func(e Entry) bool {
+		return e.Event.ID != id && exact[[2]string{e.Event.Consumer, e.Event.Source}]
+	})
 	slices.SortStableFunc(entries, func(a, b Entry) int { return a.ReceivedAt.Compare(b.ReceivedAt) })
 
 	return entries, err
@@ -162,7 +164,9 @@ func (o *Operator) entriesOf(ctx context.Context, tx *store.Tx, keys []identity.
 }
 
 // plainEntriesOf returns entries in the order of keys, without their resolutions and unpublished outputs.
-func (o *Operator) plainEntriesOf(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) ([]Entry, error) {
+func (o *Operator) plainEntriesOf(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
+) ([]Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}
@@ -255,7 +259,9 @@ func (r *Report) add(part Report) {
 	}
 
 	for _, c := range part.Consumers {
-		i, found := slices.BinarySearchFunc(r.Consumers, c, func(a, b ConsumerStats) int { return cmp.Compare(a.Consumer, b.Consumer) })
+		i, found := slices.BinarySearchFunc(r.Consumers, c, func(a, b ConsumerStats) int {
+			return cmp.Compare(a.Consumer, b.Consumer)
+		})
 		if !found {
 			r.Consumers = slices.Insert(r.Consumers, i, ConsumerStats{Consumer: c.Consumer})
 		}
@@ -357,13 +363,13 @@ type Listing uint8
 
 // The listings.
 const (
-	All                 Listing = iota // by key, and so by time if their ids have one
+	All                 Listing = iota // by key, and so by time if the ids contain a time
 	Unprocessed                        // without dead letters, the oldest first
-	Unpublished                        // processed, with a stored message that waits until its outputs are published; by key
+	Unpublished                        // processed, with a stored message for unpublished outputs; by key
 	DeadLetters                        // the oldest first
 	NewestDeadLetters                  // the newest first
 	BlockingDeadLetters                // by ordering key, which is the Seq of a position
-	WaitingOutputs                     // with a row of outputs that waits, the oldest first; not a listing of [Statements.Page]
+	WaitingOutputs                     // with waiting outputs, the oldest first; not for [Statements.Page]
 )
 
 // Backlog returns the number of unfinished messages of each consumer, without dead letters, and within the limits of a

@@ -60,8 +60,8 @@ func (o *Operator) AddResolutions(ctx context.Context, tx *store.Tx, entries []E
 	return err
 }
 
-// decodeResolution refuses the resolution of an earlier record of the event: steps outlive a dropped partition for a
-// while.
+// decodeResolution reports false for a damaged resolution, and for a resolution that is older than the event's record:
+// steps outlive a dropped partition for a while.
 func (e Entry) decodeResolution(encoded []byte) (r *wire.Resolution, ok bool) {
 	const rounding = time.Millisecond // of times that were copied to SQLite
 
@@ -145,7 +145,10 @@ func stepOf(r wire.Resolution) store.Step {
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(r) // cannot fail before the year 10000
 
-	return store.Step{Name: fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)), Result: encoded.Bytes()}
+	return store.Step{
+		Name:   fmt.Sprintf("%s%s at %s", resolutionPrefix, r.Kind, r.At.Format(time.RFC3339Nano)),
+		Result: encoded.Bytes(),
+	}
 }
 
 // recordEdit records an edit of an event's payload, and returns its time.
@@ -167,7 +170,9 @@ func (o *Operator) recordEdit(ctx context.Context, tx *store.Tx, e Entry, d Deci
 const stepsPerStatement = 50
 
 // recordResolutions records an action on events, given their entries from before the action.
-func (o *Operator) recordResolutions(ctx context.Context, tx *store.Tx, entries []Entry, kind wire.ResolutionKind, d Decision) error {
+func (o *Operator) recordResolutions(
+	ctx context.Context, tx *store.Tx, entries []Entry, kind wire.ResolutionKind, d Decision,
+) error {
 	if len(entries) == 0 || d.Unrecorded {
 		return nil
 	}

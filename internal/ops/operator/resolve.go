@@ -25,7 +25,9 @@ func (o *Operator) CancelAll(ctx context.Context, keys []identity.Key, d Decisio
 			return 0, err
 		}
 
-		waiting := slices.DeleteFunc(entries, func(e Entry) bool { return !locked[e.Key] || !e.DeadAt.IsZero() || !e.ProcessedAt.IsZero() })
+		waiting := slices.DeleteFunc(entries, func(e Entry) bool {
+			return !locked[e.Key] || !e.DeadAt.IsZero() || !e.ProcessedAt.IsZero()
+		})
 		if err := c.Abandon(ctx, KeysOfEntries(waiting)); err != nil {
 			return 0, err
 		}
@@ -74,7 +76,9 @@ func (e Entry) Revision() string {
 }
 
 // RequeueEdited replaces the payload of a dead letter that still has this revision, records the edit, and requeues it.
-func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision string, payload []byte, d Decision) error {
+func (o *Operator) RequeueEdited(
+	ctx context.Context, key identity.Key, revision string, payload []byte, d Decision,
+) error {
 	keys := []identity.Key{key}
 
 	n, err := o.changeMessages(ctx, keys, requeueing, func(c *queue.Change) (int, error) {
@@ -119,7 +123,9 @@ func (o *Operator) RequeueEdited(ctx context.Context, key identity.Key, revision
 }
 
 // lockEntries locks the messages that no worker has, and then reads the entries of all keys.
-func (o *Operator) lockEntries(ctx context.Context, c *queue.Change, keys []identity.Key, messages bool) ([]Entry, store.Keys, error) {
+func (o *Operator) lockEntries(
+	ctx context.Context, c *queue.Change, keys []identity.Key, messages bool,
+) ([]Entry, store.Keys, error) {
 	locked, err := c.LockUnleased(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -159,7 +165,9 @@ func (o *Operator) EraseAll(ctx context.Context, keys []identity.Key, d Decision
 
 // eraseWithLinks erases a key after the keys that it links to, so that an interrupted erasure finds them again. It
 // returns the keys that it has left alone because their messages are in use.
-func (o *Operator) eraseWithLinks(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, busy []identity.Key, err error) {
+func (o *Operator) eraseWithLinks(
+	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
+) (n int64, busy []identity.Key, err error) {
 	for _, key := range keys {
 		visited[key] = true
 	}
@@ -205,7 +213,9 @@ type unerased struct {
 	links map[identity.Key][]identity.Key // to keys that were not visited yet
 }
 
-func (o *Operator) eraseOnShard(ctx context.Context, keys []identity.Key, visited store.Keys, d Decision) (n int64, left unerased, err error) {
+func (o *Operator) eraseOnShard(
+	ctx context.Context, keys []identity.Key, visited store.Keys, d Decision,
+) (n int64, left unerased, err error) {
 	n, err = o.changeMessages(ctx, keys, erasing, func(c *queue.Change) (int, error) {
 		entries, locked, err := o.lockEntries(ctx, c, keys, false)
 		if err != nil {
@@ -272,7 +282,9 @@ func unvisited(links []store.Link, visited store.Keys) (keys []identity.Key) {
 
 // restorePlaceholders keeps the link that marks a placeholder. Without it, the record would count as an old process's,
 // and make the other events with that former identity duplicates.
-func restorePlaceholders(ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link) error {
+func restorePlaceholders(
+	ctx context.Context, tx *store.Tx, erased []identity.Key, links map[identity.Key][]store.Link,
+) error {
 	for _, key := range erased {
 		for _, l := range links[key] {
 			if l.Relation != store.CurrentIdentity {

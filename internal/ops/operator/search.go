@@ -52,7 +52,9 @@ func (b budget) remains() bool { return b.rows > 0 && b.bytes > 0 && b.misses > 
 
 // SearchDeadLetters returns matching dead letters without their messages, newest first, and the position from which to
 // continue. That position is zero if all dead letters have been scanned.
-func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.Position) (found []Entry, next store.Position, err error) {
+func (o *Operator) SearchDeadLetters(
+	ctx context.Context, s Search, from store.Position,
+) (found []Entry, next store.Position, err error) {
 	s.State = stateDead
 	left := budget{maxScanned, maxScannedBytes, maxMisses}
 
@@ -66,7 +68,9 @@ func (o *Operator) SearchDeadLetters(ctx context.Context, s Search, from store.P
 
 // searchPlace returns the matches in one place, and the position from which to continue there, or zero. It lowers the
 // budget by the work of the busiest shard.
-func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, left *budget) (matches []Match, next store.Position, err error) {
+func (o *Operator) searchPlace(
+	ctx context.Context, s Search, from Bookmark, left *budget,
+) (matches []Match, next store.Position, err error) {
 	initial := *left
 
 	err = o.db.EachShard(ctx, func(shard *store.DB) error {
@@ -92,7 +96,9 @@ func (o *Operator) searchPlace(ctx context.Context, s Search, from Bookmark, lef
 	return matches, next, err
 }
 
-func (o *Operator) searchShard(ctx context.Context, s Search, from Bookmark, initial budget) (found []Match, next store.Position, left budget, err error) {
+func (o *Operator) searchShard(
+	ctx context.Context, s Search, from Bookmark, initial budget,
+) (found []Match, next store.Position, left budget, err error) {
 	err = o.db.Read(ctx, func(tx *store.Tx) error {
 		found = nil
 		next = from.Position
@@ -246,7 +252,9 @@ func (o *Operator) Summarize(ctx context.Context, keys []identity.Key) ([]Entry,
 }
 
 // find reads the entries of keys on all shards, and describes the keys that they block.
-func (o *Operator) find(ctx context.Context, keys []identity.Key, read func(tx *store.Tx) ([]Entry, error)) ([]Entry, error) {
+func (o *Operator) find(
+	ctx context.Context, keys []identity.Key, read func(tx *store.Tx) ([]Entry, error),
+) ([]Entry, error) {
 	entries, err := store.Gather(ctx, o.db, func(tx *store.Tx) ([]Entry, error) {
 		entries, err := read(tx)
 		if err != nil {

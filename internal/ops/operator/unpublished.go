@@ -21,9 +21,11 @@ type unpublished struct {
 	age time.Duration // on the database's clock
 }
 
-// selectUnpublished leaves out the rows that are on their normal way, since every row waits for a moment after its
-// commit.
-func (o *Operator) selectUnpublished(ctx context.Context, tx *store.Tx, rows []store.Waiting) (found []unpublished, err error) {
+// selectUnpublished returns the rows whose publishing has failed or is overdue. Waiting alone means nothing, since
+// every row waits for a moment after its commit.
+func (o *Operator) selectUnpublished(
+	ctx context.Context, tx *store.Tx, rows []store.Waiting,
+) (found []unpublished, err error) {
 	if len(rows) == 0 {
 		return nil, nil
 	}
@@ -67,7 +69,9 @@ func (o *Operator) addUnpublished(ctx context.Context, tx *store.Tx, entries []E
 }
 
 // pageOfWaiting is [Statements.Page] for [WaitingOutputs].
-func (o *Operator) pageOfWaiting(ctx context.Context, tx *store.Tx, after store.Position, limit int) ([]store.Position, error) {
+func (o *Operator) pageOfWaiting(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int,
+) ([]store.Position, error) {
 	rows, err := o.db.Ledger.WaitingOutputs(ctx, tx, after, limit)
 
 	page := make([]store.Position, len(rows))
@@ -128,7 +132,9 @@ func (o *Operator) CountUnpublished(ctx context.Context) ([]UnpublishedStats, er
 // discardUnpublished gives up the unpublished outputs of events, and returns the number of these events. A stored
 // message that only waits to publish the outputs is deleted too. If a worker has that message, the event is skipped.
 // Unless an event is processed, the role needs no access to the outputs.
-func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys []identity.Key, d Decision) (int, error) {
+func (o *Operator) discardUnpublished(
+	ctx context.Context, c *queue.Change, keys []identity.Key, d Decision,
+) (int, error) {
 	entries, locked, err := o.lockEntries(ctx, c, keys, false)
 	if err != nil {
 		return 0, err
@@ -138,7 +144,9 @@ func (o *Operator) discardUnpublished(ctx context.Context, c *queue.Change, keys
 		return 0, err
 	}
 
-	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.UnpublishedSince.IsZero() || (e.IsStored && !locked[e.Key]) })
+	entries = slices.DeleteFunc(entries, func(e Entry) bool {
+		return e.UnpublishedSince.IsZero() || (e.IsStored && !locked[e.Key])
+	})
 	if len(entries) == 0 {
 		return 0, nil
 	}
@@ -180,7 +188,8 @@ func (o *Operator) deleteOutputs(ctx context.Context, tx *store.Tx, entries []En
 		}
 	}
 
-	slices.SortFunc(rows, func(a, b store.OutputsID) int { return a.Key.Compare(b.Key) }) // as the relay does, against deadlocks
+	// Lock the rows in the same order as the relay, to prevent deadlocks.
+	slices.SortFunc(rows, func(a, b store.OutputsID) int { return a.Key.Compare(b.Key) })
 
 	return o.db.Ledger.DeleteOutputs(ctx, tx, rows)
 }

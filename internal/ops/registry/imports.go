@@ -31,7 +31,7 @@ type Finding struct {
 
 const (
 	maxFindings  = 10
-	maxConsumers = 1000 // of which an ImportCheck follows the ids
+	maxConsumers = 1000 // whose ids an ImportCheck summarises
 )
 
 // ImportCheck compares the events of an import with what their consumers have recorded. It is not safe for concurrent
@@ -57,7 +57,12 @@ type importedIDs struct {
 func (r *Registry) CheckImport(ctx context.Context) (*ImportCheck, error) {
 	stored, _, err := r.read(ctx)
 
-	return &ImportCheck{own: r.settings, stored: stored, imported: make(map[string]*importedIDs), found: make(map[subject]bool)}, err
+	return &ImportCheck{
+		own:      r.settings,
+		stored:   stored,
+		imported: make(map[string]*importedIDs),
+		found:    make(map[subject]bool),
+	}, err
 }
 
 func (s Settings) has(option string) bool {
@@ -101,7 +106,9 @@ func (c *ImportCheck) noteUnknown(name string) {
 	}
 
 	names := slices.Sorted(maps.Keys(c.stored))
-	similar := slices.IndexFunc(names, func(other string) bool { return producer.FoldName(other) == producer.FoldName(name) })
+	similar := slices.IndexFunc(names, func(other string) bool {
+		return producer.FoldName(other) == producer.FoldName(name)
+	})
 
 	switch {
 	case len(names) == 0:
@@ -109,7 +116,8 @@ func (c *ImportCheck) noteUnknown(name string) {
 			"so the consumer %q, its source and the spelling of its ids are unchecked: "+
 			"let the service handle a message first", name)
 	case similar >= 0:
-		c.report(about, Mismatch, "no consumer %q is known, and names are compared exactly: use %q", name, names[similar])
+		c.report(about, Mismatch, "no consumer %q is known, and names are compared exactly: use %q",
+			name, names[similar])
 	default:
 		c.report(about, Doubt, "no consumer %q is known, only %q: "+
 			"check the name, or let the consumer handle a message first",
@@ -123,13 +131,15 @@ func (c *ImportCheck) checkSource(name string, rec record, source string) {
 	switch sample := rec.Sample; {
 	case rec.TopicIsSource && source == rec.Topic, sample != nil && source == sample.Source:
 	case rec.TopicIsSource:
-		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q", name, rec.Topic, source)
+		c.report(about, Mismatch, "consumer %q takes its source from its topic %q: use that instead of %q",
+			name, rec.Topic, source)
 	case sample != nil && rec.Topic != "" && source == rec.Topic:
 		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
 			"a recent event had the source %q",
 			name, rec.sourceOrigin(), source, sample.Source)
 	case sample != nil:
-		c.report(about, Doubt, "a recent event of consumer %q had the source %q: check that others have the source %q", name, sample.Source, source)
+		c.report(about, Doubt, "a recent event of consumer %q had the source %q: check that others have the source %q",
+			name, sample.Source, source)
 	case rec.Topic != "" && source == rec.Topic:
 		c.report(about, Mismatch, "consumer %q takes its source from %s, not from its topic %q: "+
 			"use the source of a recorded event",
@@ -171,7 +181,8 @@ func (c *ImportCheck) checkNotation(name string, rec record, known bool, id stri
 	switch {
 	case given == expected, c.found[about]:
 	case given.isArtefact():
-		c.report(about, Mismatch, "id %q is %s: export the ids as plain text, exactly as messages carry them", identity.Printable(id), descriptions[given])
+		c.report(about, Mismatch, "id %q is %s: export the ids as plain text, exactly as messages carry them",
+			identity.Printable(id), descriptions[given])
 	case given.is128Bits() && expected.is128Bits():
 		c.report(about, Mismatch, "id %q is %s, but a recent id of consumer %q was %s: "+
 			"convert the ids, because they are compared byte by byte",
@@ -231,10 +242,17 @@ const (
 )
 
 var descriptions = map[notation]string{
-	lowerUUID: "a UUID in lower case", upperUUID: "a UUID in upper case", bracedUUID: "a UUID in braces or a URN",
-	lowerHex: "32 hexadecimal digits in lower case", upperHex: "32 hexadecimal digits in upper case", base64UUID: "16 bytes in Base64",
-	lowerULID: "a ULID in lower case", upperULID: "a ULID in upper case",
-	binary: "a binary value as a database client prints it", quoted: "a value in quotes", freeText: "other text",
+	lowerUUID:  "a UUID in lower case",
+	upperUUID:  "a UUID in upper case",
+	bracedUUID: "a UUID in braces or a URN",
+	lowerHex:   "32 hexadecimal digits in lower case",
+	upperHex:   "32 hexadecimal digits in upper case",
+	base64UUID: "16 bytes in Base64",
+	lowerULID:  "a ULID in lower case",
+	upperULID:  "a ULID in upper case",
+	binary:     "a binary value as a database client prints it",
+	quoted:     "a value in quotes",
+	freeText:   "other text",
 }
 
 const uuidPattern = `[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`
@@ -250,7 +268,8 @@ var patterns = []struct {
 	{regexp.MustCompile(`^[0-7](?i:[0-9A-HJKMNP-TV-Z]{25})$`), lowerULID, upperULID},
 	{regexp.MustCompile(`^[[:alnum:]+/]{21}[AQgw]==$`), base64UUID, base64UUID},
 	{regexp.MustCompile(`^(\\{1,2}x[[:xdigit:]]+|0[xX][[:xdigit:]]{32})$`), binary, binary},
-	{regexp.MustCompile("^[[:word:] (\\[]*('.*'|\".*\"|`.*`|‘.*’|“.*”)[)\\],;]*$"), quoted, quoted}, // also X'7C9E', UUID("7c9e") and ('a'),
+	// Also X'7C9E', UUID("7c9e") and ('a'),.
+	{regexp.MustCompile("^[[:word:] (\\[]*('.*'|\".*\"|`.*`|‘.*’|“.*”)[)\\],;]*$"), quoted, quoted},
 }
 
 // notationOf returns the notation of an id, or "" if the id has only digits where a letter would show the case.

@@ -35,7 +35,7 @@ const notePrefix = "consumer "
 
 // Settings are the options of an inbox that are compared.
 type Settings struct {
-	Options           string        `json:"options"` // the names of those that affect keys
+	Options           string        `json:"options"` // the names of the options that affect keys
 	Retention         time.Duration `json:"retention"`
 	HasFormerIdentity bool          `json:"-"`
 }
@@ -115,7 +115,8 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 	fields := watermill.LogFields{"consumer": s.consumer}
 
 	c, err := r.register(ctx, s)
-	for err != nil && ctx.Err() == nil && r.db.Engine.ClassifyError(err) == store.Locked { // by another replica's registration
+	// Another replica's registration may hold the lock.
+	for err != nil && ctx.Err() == nil && r.db.Engine.ClassifyError(err) == store.Locked {
 		store.Sleep(ctx, lockedPause)
 
 		c, err = r.register(ctx, s)
@@ -123,7 +124,8 @@ func (r *Registry) registerAndReport(ctx context.Context, s sighting) {
 
 	switch {
 	case err != nil: // Check and the upkeep use the same table, and report the cause
-		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings", fields.Add(watermill.LogFields{"err": err}))
+		r.db.Settings.Logger.Debug("Inbox could not record a consumer's settings",
+			fields.Add(watermill.LogFields{"err": err}))
 		time.AfterFunc(retryDelay, func() { r.seen.Delete(s.consumer) })
 	case c.Problem != "":
 		r.db.Settings.Advice.WarnOfConflict(c.warning, fields)
@@ -148,7 +150,8 @@ func (r *Registry) register(ctx context.Context, s sighting) (found conflict, er
 		}
 
 		current := record{
-			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource, Program: heartbeat.Program(), Schema: schema,
+			Settings: r.settings, Topic: s.topic, TopicIsSource: s.topicIsSource,
+			Program: heartbeat.Program(), Schema: schema,
 			Recorded: now, Conflict: stored[s.consumer].Conflict, Sample: &s.sample,
 		}
 

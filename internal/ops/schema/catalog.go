@@ -92,7 +92,8 @@ func ReadCatalog(ctx context.Context, tx *store.Tx, e Migrator) (c Catalog, err 
 	return c, err
 }
 
-// readAdditions makes the migration of a dropped addition pending again. A newer version may have moved the columns.
+// readAdditions checks that the columns of applied additions exist. If an addition was dropped, it lowers c.Version,
+// which makes that migration pending again. It skips tables of a newer version, which may have moved the columns.
 func (c *Catalog) readAdditions(ctx context.Context, tx *store.Tx, e Migrator) (err error) {
 	all := e.Additions()
 	if c.Version > all[len(all)-1].Version {

@@ -30,8 +30,8 @@ func ScanLegacyEvent(rows *sql.Rows, e *store.Event) error {
 	return rows.Scan(&e.Key, &e.Consumer, &e.Source, &e.ID)
 }
 
-// convertKeys gives legacy rows their current keys where the ledger has enough to compute them. The store finds
-// the rest when they are delivered.
+// convertKeys gives legacy rows their current keys, if the ledger's columns suffice to compute them. Package store
+// finds the other events when they are delivered again.
 func convertKeys(ctx context.Context, tx *store.Tx, converter Converter) error {
 	const batchSize = 1000
 

@@ -54,7 +54,8 @@ type StatementAdapter interface {
 
 // Migrate applies the migrations that the tables lack, and reports whether there were no tables.
 func (s *Schema) Migrate(ctx context.Context, layout Layout) (first bool, err error) {
-	err = s.db.Read(ctx, func(tx *store.Tx) error { // several processes do this at once: the engine's lock is what counts
+	// Read suffices, although this writes: several processes migrate at once, so only LockMigrations can order them.
+	err = s.db.Read(ctx, func(tx *store.Tx) error {
 		if err := s.db.Engine.Unlimit(ctx, tx); err != nil { // converting a large table takes long
 			return err
 		}
@@ -172,9 +173,11 @@ func (s *Schema) inspectTables(ctx context.Context, tx *store.Tx) (Catalog, erro
 	return found, err
 }
 
-// Pending returns the version of the tables, the newest known one, and the SQL that leads there.
+// Pending returns the version of the tables, the newest known version, and the SQL that leads there.
 func (s *Schema) Pending(ctx context.Context, layout Layout) (applied, known int, pending string, err error) {
-	p, err := store.Query(ctx, s.db, func(tx *store.Tx) (migrationPlan, error) { return s.planMigration(ctx, tx, layout) })
+	p, err := store.Query(ctx, s.db, func(tx *store.Tx) (migrationPlan, error) {
+		return s.planMigration(ctx, tx, layout)
+	})
 
 	pending = Script(p.statements)
 	if p.converter != nil {

@@ -70,7 +70,7 @@ func ExportMigrations(e Migrator, t store.Tables, layout Layout) ([]Migration, e
 	return migrations, err
 }
 
-// statementsAfter returns the statements that lead on from a version, which may be newer than this library.
+// statementsAfter returns the statements of all migrations after a version, which may be newer than this library.
 func statementsAfter(version int, migrations []Migration) (statements []string) {
 	for _, m := range migrations {
 		if m.Version > version {

@@ -11,13 +11,14 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// partitionInterval is short, because without a partition for the present period all new events go to the default one.
+// partitionInterval is short, because without a partition for the present period all new events go to the default
+// partition.
 const partitionInterval = 5 * time.Minute
 
-// errFlat is returned when the ledger has no partitions but should have.
+// errFlat means that the ledger should be partitioned, but is a single ("flat") table.
 var errFlat = errors.New("WithPartitioning: the inbox's table is not partitioned: call Inbox.Migrate to convert it")
 
-// MakePartitions attaches a flat ledger, and creates missing partitions.
+// MakePartitions converts an unpartitioned ledger, and creates missing partitions.
 func (u *Upkeep) MakePartitions(ctx context.Context) error {
 	if err := u.DB.Engine.(store.Partitioner).Attach(ctx, u.inTxWithLockRetries); err != nil {
 		return err
@@ -31,12 +32,13 @@ func (u *Upkeep) KeepPartitions(ctx context.Context) error {
 	return errors.Join(u.createMissingPartitions(ctx), u.dropOldPartitions(ctx))
 }
 
-// makingTime limits the making of partitions. PostgreSQL reads the default partition for it, which takes minutes for a
-// large one, and meanwhile takes no events of their periods. So it must be over when the first one begins.
+// makingTime limits the creation of partitions. PostgreSQL scans the default partition for that, which can take
+// minutes, and meanwhile refuses events of the new periods. So the work must end before the first of these periods
+// begins.
 const makingTime = 2 * time.Hour
 
-// createMissingPartitions creates the partitions of periods that do not begin soon. Events of a period without one go to the
-// default partition, and are purged from there. So no row ever moves.
+// createMissingPartitions skips the periods that begin within makingTime. Events of a period without a partition go to
+// the default partition, and are purged from there, so no row ever moves.
 func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 	at, made, err := u.partitions(ctx)
 	if err != nil {
@@ -62,8 +64,8 @@ func (u *Upkeep) createMissingPartitions(ctx context.Context) error {
 	return nil
 }
 
-// dropOldPartitions drops partitions that are older than the retention. With an archive, purging empties them: it reads all rows
-// anyway, and goes on where it was interrupted.
+// dropOldPartitions drops partitions that are older than the retention. With an archive, it leaves emptying them to the
+// purge, which reads all rows anyway, and can continue after an interruption.
 func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 	if u.Retention == 0 {
 		return nil
@@ -76,7 +78,8 @@ func (u *Upkeep) dropOldPartitions(ctx context.Context) error {
 
 	before := cutoff(now, u.Retention)
 	engine := u.DB.Engine.(store.Partitioner)
-	busy := false // Every attempt to lock the ledger makes consumers wait, and empty partitions can wait for the next pass.
+	// Every attempt to lock the ledger makes consumers wait, and empty partitions can wait for the next pass.
+	busy := false
 
 	for _, p := range partitions {
 		if !isOlder(p, before.Time()) {
@@ -142,10 +145,12 @@ func (u *Upkeep) partitions(ctx context.Context) (now store.Time, partitions []s
 	return now, partitions, err
 }
 
-// tablesToPurge returns the tables with the ledger's rows. With dropping, it leaves out partitions that are too young, or that
-// will be emptied as a whole. If an unprocessed event keeps one for another length of the retention, its rows are
-// purged after all.
-func (u *Upkeep) tablesToPurge(ctx context.Context, tx *store.Tx, now time.Time, dropping bool) (tables []store.Table, err error) {
+// tablesToPurge returns the ledger, or its partitions. If dropping is set, it leaves out partitions that are too young,
+// or that will be emptied as a whole. If an unprocessed event keeps a partition until twice the retention has passed,
+// that partition's rows are purged after all.
+func (u *Upkeep) tablesToPurge(
+	ctx context.Context, tx *store.Tx, now time.Time, dropping bool,
+) (tables []store.Table, err error) {
 	due := now.Add(-2 * u.Retention)
 	if u.Archive != nil {
 		due = now.Add(-u.Retention)
@@ -197,15 +202,15 @@ func (u *Upkeep) ListPartitions(ctx context.Context) ([]store.Partition, error) 
 	})
 }
 
-// Waiting for an exclusive lock makes all consumers wait. These waits are therefore short, and repeated after pauses in
-// which the consumers go on. They have to last for longer than the transactions of consumers, though, so they double
+// Waiting for an exclusive lock makes all consumers wait. These waits are therefore short, and are repeated after
+// pauses in which the consumers go on. A wait has to outlast the consumers' transactions, though, so its limit doubles
 // now and then, from 50 to 200 ms. If a transaction never gets its locks, the next pass tries again.
 const (
 	lockAttempts = 20
-	lockDoubles  = 7 // after as many attempts
+	lockDoubles  = 7 // the limits double after this many attempts
 )
 
-// inTxWithLockRetries is inTx, and repeats a transaction that did not get its locks in time.
+// inTxWithLockRetries is like inTx, and repeats a transaction that did not get its locks in time.
 func (u *Upkeep) inTxWithLockRetries(ctx context.Context, limits store.Limits, fn func(tx *store.Tx) error) error {
 	for attempt := 1; ; attempt++ {
 		if limits.Statement > 0 && attempt%lockDoubles == 0 {

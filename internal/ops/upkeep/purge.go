@@ -19,9 +19,9 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Most rows in one batch. Batches are short, because a redelivered event may have to wait for one, but large enough
-// that the commit is a small part of the cost. With an archive, dead letters are read with their payloads, and one may
-// have 256 MB.
+// The largest batches of rows and of dead letters. Batches are short, because a redelivered event may have to wait for
+// a batch, but large enough that the commit is a small part of the cost. With an archive, dead letters are read with
+// their payloads, which may have 256 MB each.
 const (
 	maxPurged = 2000
 	maxDead   = 20
@@ -29,13 +29,18 @@ const (
 
 var purgeLimits = store.Limits{Lock: lockWait}
 
-var purgeNeeds = schema.Needs{"ledger": schema.Change | schema.Remove, "outputs": schema.Remove, "steps": schema.Remove, "payloads": schema.Read}
+var purgeNeeds = schema.Needs{
+	"ledger":   schema.Change | schema.Remove,
+	"outputs":  schema.Remove,
+	"steps":    schema.Remove,
+	"payloads": schema.Read,
+}
 
 // purgeInterval returns how often to purge: at the latest, rows are deleted when they are a twentieth older than the
 // retention.
 func purgeInterval(retention time.Duration) time.Duration { return max(retention/20, time.Minute) }
 
-// manualPurgeInterval is the interval that the pace of an operator's purge is based on, see defaultShare.
+// manualPurgeInterval sets the pace of an operator's purge, see defaultShare.
 const manualPurgeInterval = 20 * time.Minute
 
 // Purge deletes rows of events that were processed longer than age ago.
@@ -71,15 +76,15 @@ type purging struct {
 // others in the order of keys, and are looked for separately.
 const clockSkew = time.Hour
 
-// cutoff returns the time before which everything is older than age. The clock of a new primary may be far ahead for a
-// moment, which must not cost rows. So a time must also be past on this process's own clock; if that is behind, rows
-// stay for longer.
+// cutoff returns the time before which everything is older than age. It uses the earlier of the database's clock and
+// this process's clock, because a new primary's clock may be far ahead for a moment, which must not delete young rows.
+// If this process's clock is behind, rows only stay for longer.
 func cutoff(now store.Time, age time.Duration) store.Time {
 	return min(now, store.Time(time.Now().UnixMicro())) - store.Time(age.Microseconds())
 }
 
-// purgeTables deletes old rows in batches that each continue where the previous one ended. With dropping, it skips
-// partitions that will be dropped as a whole.
+// purgeTables deletes old rows in batches, each of which continues after the previous batch. If dropping is set, it
+// skips partitions that will be dropped as a whole.
 func (u *Upkeep) purgeTables(ctx context.Context, age, interval time.Duration, dropping bool) (rows int64, err error) {
 	shards, err := u.DB.Shards(ctx)
 	if err != nil {
@@ -141,7 +146,8 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 		untimedErr := p.purgeUntimed(ctx, table)
 		failed := errors.Join(pastErr, futureErr, untimedErr)
 
-		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) { // a partition may have been dropped meanwhile
+		// A partition may have been dropped meanwhile.
+		if table == u.DB.Tables.Ledger || !errors.Is(failed, store.ErrNotMigrated) {
 			err = errors.Join(err, failed)
 		}
 	}
@@ -157,9 +163,9 @@ func (p *purging) run(ctx context.Context, age time.Duration, dropping bool) (er
 	return err
 }
 
-// purgeTimed deletes rows of events with a time, the oldest first, from a key on. Unprocessed ones, and those that were
-// processed lately, stay and are read again by the next pass. It ends with the first batch of young events of which
-// none is deleted.
+// purgeTimed deletes events whose keys contain a time, the oldest first, from a key on. Unprocessed and recently
+// processed events stay, and the next pass reads them again. It stops at the first batch that reaches p.until and has
+// no expired event.
 func (p *purging) purgeTimed(ctx context.Context, table store.Table, from identity.Key) error {
 	for {
 		var (
@@ -254,8 +260,9 @@ func (p *purging) deleteBatch(ctx context.Context, find func(tx *store.Tx) ([]id
 	return err
 }
 
-// archiveAndDelete deletes what find returns, and returns how much that was. With an archive this takes two
-// transactions, so that none is open and no lock is held while the archive works. What has changed meanwhile stays.
+// archiveAndDelete calls remove for the keys that find returns, and returns the number of deleted events. With an
+// archive this takes two transactions, so that no transaction is open and no lock is held while the archive works.
+// Events that have changed meanwhile stay.
 func (u *Upkeep) archiveAndDelete(
 	ctx context.Context, shard *store.DB,
 	find func(tx *store.Tx) ([]identity.Key, error), remove func(tx *store.Tx, keys []identity.Key) (int64, error),
@@ -279,7 +286,9 @@ func (u *Upkeep) archiveAndDelete(
 			}
 
 			// A dead letter without its message was stored by a newer version, which has to archive it.
-			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool { return !e.DeadAt.IsZero() && e.Message == nil })
+			entries = slices.DeleteFunc(entries, func(e operator.Entry) bool {
+				return !e.DeadAt.IsZero() && e.Message == nil
+			})
 		}
 
 		return err

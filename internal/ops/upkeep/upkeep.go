@@ -47,18 +47,19 @@ type Upkeep struct {
 	Upkept   func(ctx context.Context, duty string, err error)
 	Archived func(ctx context.Context, rows int64)
 	Purged   func(ctx context.Context, rows int64)
-	Purging  func(rows int64, read float64) // rows deleted so far, and the share of the ledger that was read, or 0 if unknown
+	Purging  func(rows int64, read float64) // rows deleted so far; share of the ledger read, or 0 if unknown
 	Stale    func(ctx context.Context, entries []operator.Entry)
 }
 
-// duty is one kind of upkeep. A pass of it can be interrupted at any point: its work is committed in batches.
+// duty is one kind of upkeep, and a pass is one run of a duty. A pass can be interrupted at any point, because its work
+// is committed in batches.
 type duty struct {
 	name  string
 	every time.Duration // on average
 	pass  func(ctx context.Context) error
 }
 
-// duties returns what there is to do. Each duty has a goroutine of its own, since purging may take hours.
+// duties returns the duties that the options call for. Each gets its own goroutine, since purging may take hours.
 func (u *Upkeep) duties() []duty {
 	var duties []duty
 
@@ -97,7 +98,7 @@ func (u *Upkeep) Run(ctx context.Context) error {
 	beside.Go(func() { u.Beside(ctx) })
 
 	owner := identity.Key(uuid.New()) // of the lease
-	failing := false                  // to reach the database, which is logged once
+	failing := false                  // only the first of several failures in a row is logged
 
 	for ctx.Err() == nil {
 		err := u.takeLeaseWhenUp(ctx, owner)
@@ -106,12 +107,14 @@ func (u *Upkeep) Run(ctx context.Context) error {
 		case err == nil:
 			failing = false
 			u.lead(ctx, owner)
-		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked: // by an older attempt of another process to take the lease
+		case errors.Is(err, errOtherLeads), u.DB.Engine.ClassifyError(err) == store.Locked:
+			// The lock belongs to another process that has tried to take the lease earlier.
 			failing = false
 		case failing || ctx.Err() != nil:
 		case u.isForbidden(err):
 			failing = true
-			u.DB.Settings.Advice.WarnAlways(advice.ForbiddenUpkeep, err, watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
+			u.DB.Settings.Advice.WarnAlways(advice.ForbiddenUpkeep, err,
+				watermill.LogFields{"table": u.DB.Tables.Side("upkeep").String()})
 		default:
 			failing = true
 			advice.UpkeepLeaseFailed.Log(u.Logger, err, u.fields())
@@ -165,14 +168,15 @@ func (u *Upkeep) lead(ctx context.Context, owner identity.Key) {
 	stop()
 
 	if ctx.Err() == nil {
-		u.Logger.Info("Inbox lost the upkeep lease and is standing by", u.fields().Add(watermill.LogFields{"err": err.Error()}))
+		u.Logger.Info("Inbox lost the upkeep lease and is standing by",
+			u.fields().Add(watermill.LogFields{"err": err.Error()}))
 	}
 
 	duties.Wait()
 	u.resign(ctx, owner)
 }
 
-// repeatDuty does a duty whenever it is due, until ctx ends.
+// repeatDuty runs a pass whenever the duty is due, until ctx ends.
 func (u *Upkeep) repeatDuty(ctx context.Context, d duty) {
 	failures := 0 // in a row
 
@@ -202,9 +206,12 @@ func (u *Upkeep) recordPass(ctx context.Context, d duty, failure error) {
 		text = identity.LastError(failure)
 	}
 
-	err := u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error { return u.DB.Upkeep.RecordPass(ctx, tx, d.name, text) })
+	err := u.inTx(ctx, store.Limits{}, func(tx *store.Tx) error {
+		return u.DB.Upkeep.RecordPass(ctx, tx, d.name, text)
+	})
 	if err != nil {
-		u.Logger.Debug("Inbox could not record the result of the upkeep", u.fields().Add(watermill.LogFields{"duty": d.name, "err": err.Error()}))
+		u.Logger.Debug("Inbox could not record the result of the upkeep",
+			u.fields().Add(watermill.LogFields{"duty": d.name, "err": err.Error()}))
 	}
 
 	u.Upkept(context.WithoutCancel(ctx), d.name, failure)
@@ -222,7 +229,8 @@ func (u *Upkeep) logPass(d duty, err error, failures int) {
 	case failures == 0:
 		advice.UpkeepFailed.Log(u.Logger, err, fields)
 	default:
-		u.Logger.Debug("Inbox upkeep failed again", fields.Add(watermill.LogFields{"err": err.Error(), "failures": failures + 1}))
+		u.Logger.Debug("Inbox upkeep failed again",
+			fields.Add(watermill.LogFields{"err": err.Error(), "failures": failures + 1}))
 	}
 }
 
@@ -252,7 +260,7 @@ func (u *Upkeep) pauseAfter(failures int, every time.Duration) time.Duration {
 // jitter returns a random duration with mean d, so that processes that started together do not work in step.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }
 
-// catchPanic turns a panic in a function of the user into an error.
+// catchPanic turns a panic in a user's function into an error.
 func catchPanic(fn func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -275,11 +283,12 @@ func (u *Upkeep) takeInterval() time.Duration { return u.DB.Timing.UpkeepLease /
 // errOtherLeads is returned when another process has the lease.
 var errOtherLeads = errors.New("another process runs the upkeep")
 
-// takeLease takes or renews the lease for an owner. The lease only spares other processes the same work: several may do all
-// of it at once, as when one was suspended for longer than its lease. So no other transaction of the upkeep has to
-// check it.
+// takeLease takes or renews the lease for an owner. The lease only avoids duplicate work: it is safe for several
+// processes to do the duties at once, as happens when a process was suspended for longer than its lease. So no other
+// transaction of the upkeep has to check the lease.
 func (u *Upkeep) takeLease(ctx context.Context, owner identity.Key, d time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease) // or a silent server keeps it from noticing that the lease is lost
+	// Without a timeout, a silent server would hide that the lease is lost.
+	ctx, cancel := context.WithTimeout(ctx, u.DB.Timing.UpkeepLease)
 	defer cancel()
 
 	var leads bool
@@ -339,8 +348,8 @@ func restAfter(took time.Duration, share float64) time.Duration {
 	return min(time.Duration(float64(took)*(1/share-1)), longestRest)
 }
 
-// defaultShare is a tenth at first. When a pass has taken half of the interval between passes it grows, up to a half,
-// since purging must not fall behind the events that arrive.
+// defaultShare returns the share of its time that a purge may work. It is a tenth at first. Once a pass has taken half
+// of the interval between passes, the share grows up to a half, since purging must keep up with new events.
 func defaultShare(elapsed, interval time.Duration) float64 {
 	return min(max(minPurgingShare, minPurgingShare*2*elapsed.Seconds()/interval.Seconds()), maxPurgingShare)
 }

@@ -21,7 +21,9 @@ type Change struct {
 
 // ChangeMessages runs an operator's action on each shard, under the locks of the messages' ordering keys, and then
 // makes the next message of each key due. change returns the number of events that it has changed.
-func ChangeMessages(ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error)) (total int64, err error) {
+func ChangeMessages(
+	ctx context.Context, db *store.DB, keys []identity.Key, change func(c *Change) (int, error),
+) (total int64, err error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
@@ -36,7 +38,9 @@ func ChangeMessages(ctx context.Context, db *store.DB, keys []identity.Key, chan
 	return total, err
 }
 
-func (q *Queue) changeMessages(ctx context.Context, keys []identity.Key, change func(c *Change) (int, error)) (int64, error) {
+func (q *Queue) changeMessages(
+	ctx context.Context, keys []identity.Key, change func(c *Change) (int, error),
+) (int64, error) {
 	var changed int
 
 	err := q.writeOrdered(ctx, func(tx *store.Tx, active activeSeqs) error {

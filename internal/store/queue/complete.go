@@ -46,7 +46,7 @@ type Completion struct {
 	History     HistoryWrite // zero if there is nothing to record
 	Blocks      bool         // as a dead letter, the message blocks its ordering key
 	BlockedName string       // the printable ordering key that it blocks, or ""
-	Published   bool         // the event's outputs, so they can be deleted
+	Published   bool         // the event's outputs are published, so they can be deleted
 	Forgets     bool         // with Done: the event is not on record afterwards
 	PoisonCopy  *PoisonCopy  // saved if the message becomes a dead letter; may be nil
 }
@@ -149,9 +149,12 @@ func (q *Queue) Complete(ctx context.Context, completions []Completion) (owned s
 	return owned, err
 }
 
-// yieldToRequeued makes ordered messages wait whose attempts have failed, because a predecessor may have been requeued
-// while they were leased. Otherwise makeNextDue makes them due again, with the rest of their delay.
-func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
+// yieldToRequeued takes the turn away from ordered messages that will be retried, because a predecessor may have been
+// requeued while they were leased. If there is no such predecessor, makeNextDue makes them due again, with the rest of
+// their delay.
+func (q *Queue) yieldToRequeued(
+	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
+) error {
 	var (
 		order  []store.OrderingKey
 		bounds []int64
@@ -171,7 +174,7 @@ func (q *Queue) yieldToRequeued(ctx context.Context, tx *store.Tx, completions [
 	return q.statements.MakeNotDue(ctx, tx, order, bounds)
 }
 
-// release ends the leases of messages that stay in the table, and returns the keys of those that the owner still had.
+// release ends the leases of messages that stay in the table, and returns the keys whose tokens were still valid.
 func (q *Queue) release(ctx context.Context, tx *store.Tx, completions []Completion) (store.Keys, error) {
 	released, err := q.statements.Release(ctx, tx, completions)
 	if err != nil {

@@ -27,7 +27,11 @@ type AttemptCounter struct {
 
 // NewAttemptCounter returns the counter for a new attempt.
 func NewAttemptCounter(db *store.DB, ev identity.Event) AttemptCounter {
-	return AttemptCounter{db: db, event: store.Event{Event: ev, Key: identity.KeyOf(ev)}, step: attemptStepPrefix + uuid.NewString()}
+	return AttemptCounter{
+		db:    db,
+		event: store.Event{Event: ev, Key: identity.KeyOf(ev)},
+		step:  attemptStepPrefix + uuid.NewString(),
+	}
 }
 
 // Add counts the attempt and returns the event's total, or 0 if the event is already on record. It is idempotent.
@@ -65,7 +69,9 @@ func (c AttemptCounter) Undo(ctx context.Context) error {
 
 // StoreDeadLetter stores the event's message as a dead letter, and moves the count there. It returns false if the event
 // was already on record.
-func (c AttemptCounter) StoreDeadLetter(ctx context.Context, msg *message.Message, attempts int, cause error) (stored bool, err error) {
+func (c AttemptCounter) StoreDeadLetter(
+	ctx context.Context, msg *message.Message, attempts int, cause error,
+) (stored bool, err error) {
 	arrivals := []Arrival{{Event: c.event, Message: msg, Refused: cause}}
 
 	err = c.hold(ctx, func(ctx context.Context) error {

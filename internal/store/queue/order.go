@@ -12,7 +12,8 @@ import (
 // activeSeqs has the seq of the message that is due or leased, for ordering keys that a transaction has changed.
 type activeSeqs map[store.OrderingKey]int64
 
-// writeOrdered runs a transaction that may change which messages of ordering keys are due, and remembers what it has found.
+// writeOrdered runs a transaction that may change which messages of ordering keys are due. After the commit, the seqs
+// that fn has put into active become the keys' bounds.
 func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active activeSeqs) error) error {
 	var active activeSeqs
 
@@ -28,9 +29,11 @@ func (q *Queue) writeOrdered(ctx context.Context, fn func(tx *store.Tx, active a
 	return err
 }
 
-// lockOrderingKeys locks the distinct ordering keys among those given, so that nobody else changes which of their
-// messages is due, and returns them. The locks are taken in order, to prevent deadlocks.
-func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []store.OrderingKey) ([]store.OrderingKey, error) {
+// lockOrderingKeys keeps other transactions from changing which messages of these ordering keys are due. It returns the
+// distinct keys, sorted, and overwrites order. The locks are taken in ascending order, to prevent deadlocks.
+func (q *Queue) lockOrderingKeys(
+	ctx context.Context, tx *store.Tx, order []store.OrderingKey,
+) ([]store.OrderingKey, error) {
 	const locks = 256
 
 	order = slices.DeleteFunc(order, func(k store.OrderingKey) bool { return k == 0 })
@@ -56,9 +59,8 @@ func (q *Queue) lockOrderingKeys(ctx context.Context, tx *store.Tx, order []stor
 	return order, err
 }
 
-// makeNextDue makes the first message of each ordering key due, unless one is already. It needs the keys' locks. A
-// message in active was dispatched, so it is a bound, also if the numbering has started again and the bound that is
-// remembered is too high.
+// makeNextDue makes the first message of each ordering key due, unless the key already has a due message. It needs the
+// keys' locks. A seq in active replaces the remembered bound, which is too high if the numbering has started again.
 func (q *Queue) makeNextDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, active activeSeqs) error {
 	if len(order) == 0 {
 		return nil
@@ -78,7 +80,7 @@ func (q *Queue) makeNextDue(ctx context.Context, tx *store.Tx, order []store.Ord
 	return err
 }
 
-// findHeldOfLeased returns the held keys among those of the arrivals that are to be leased. It needs the keys' locks.
+// findHeldOfLeased returns the held ordering keys of the arrivals that ask for a lease. It needs the keys' locks.
 func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []Arrival) (store.HeldKeys, error) {
 	var order []store.OrderingKey
 
@@ -95,15 +97,17 @@ func (q *Queue) findHeldOfLeased(ctx context.Context, tx *store.Tx, arrivals []A
 	return tx.FindHeld(ctx, order)
 }
 
-// bounds remembers, for each ordering key, a seq before which it has only dead letters and requeued messages. This
+// bounds remembers, for each ordering key, a seq before which the key has only dead letters and requeued messages. This
 // keeps lookups by ordering key short: while an old transaction is open, PostgreSQL keeps the index entries of
-// completed messages, and a lookup from the beginning would read them all. Measured beside one, 2,000 messages/s with
-// 10 ordering keys fell to 120/s without bounds.
+// completed messages, and a lookup from the beginning would read them all. Beside such a transaction, 2,000 messages/s
+// with 10 ordering keys fell to 120/s without bounds.
 //
-// A bound stays valid, because messages of an ordering key are stored while its lock is held, so in the order of seq,
-// and are dispatched in that order. So any message that was ever dispatched is a bound, and so is the first one that a
-// lookup finds, once its transaction is committed. Requeued messages are out of order: they are looked up separately,
-// and are no bounds. One that was refused when it arrived may be behind others that still wait.
+// A bound stays valid, because the messages of an ordering key are stored under its lock, and so are committed and
+// dispatched in the order of seq. Therefore the seq of any dispatched message is a bound. So is the seq of the first
+// message that a lookup finds, once the lookup's transaction is committed.
+//
+// Requeued messages are out of order: a message that was refused on arrival may have a higher seq than messages that
+// still wait. They are looked up separately, and never become bounds.
 //
 // An ordering key without a bound costs one long lookup. The zero value is ready to use, and is safe for concurrent
 // use.
@@ -116,8 +120,8 @@ type bounds struct {
 // maxBounds limits the memory to a few megabytes.
 const maxBounds = 64 << 10
 
-// setServer forgets all bounds if they were found on another server, or before this one restarted: after a failover,
-// the last messages may be missing, and others get their numbers.
+// setServer forgets all bounds if they were found on another server, or before a restart. After a failover, the last
+// messages may be missing, and new messages get their seqs.
 func (b *bounds) setServer(server string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,6 +147,7 @@ func (b *bounds) of(order []store.OrderingKey) []int64 {
 	return seqs
 }
 
+// raise records higher bounds. If there are already maxBounds, a new key evicts an arbitrary key.
 func (b *bounds) raise(active activeSeqs) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

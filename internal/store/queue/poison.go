@@ -38,7 +38,9 @@ func (q *Queue) savePoisonCopy(ctx context.Context, tx *store.Tx, dead identity.
 
 // saveReleasedCopies saves the copies of the released messages, except for events that are processed. Their handlers
 // have succeeded, in a commit whose answer was lost, or before the broker refused their outputs.
-func (q *Queue) saveReleasedCopies(ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys) error {
+func (q *Queue) saveReleasedCopies(
+	ctx context.Context, tx *store.Tx, completions []Completion, released store.Keys,
+) error {
 	for _, c := range completions {
 		if c.PoisonCopy == nil || !released[c.Key] {
 			continue

@@ -91,8 +91,7 @@ type Statements interface {
 
 // LeaseStatements are the statements on stored messages that need no ordering lock. [Queue] exposes them.
 type LeaseStatements interface {
-	// MaxMessageSize returns how many bytes a message may have, and the setting of the server that says so. 0: any
-	// size.
+	// MaxMessageSize returns the largest size of a message, or 0 for no limit, and the name of the server's setting.
 	MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, setting string, err error)
 	// Fetch leases up to limit due messages of a queue, oldest first, starting at a cursor. A fetch counts as an
 	// attempt, unless it takes over a lease that expired before the last outage ended, when its owner could not renew
@@ -111,9 +110,11 @@ type OrderedStatements interface {
 	// Unfinished looks events up, and tests whether their message is not stored but has to be: the event is
 	// unprocessed, or has outputs that are not published.
 	Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error)
-	// StoreMessages stores the messages of a queue, and returns the seq of the last one. data has them all in one
-	// piece, because drivers and servers are slow with lists of long values.
-	StoreMessages(ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, data []byte, messages []Message) (last int64, err error)
+	// StoreMessages stores the messages of a queue, and returns the last message's seq. data has the concatenated
+	// encodings, because drivers and servers are slow with lists of long values.
+	StoreMessages(
+		ctx context.Context, tx *store.Tx, queue identity.Key, lease Lease, data []byte, messages []Message,
+	) (last int64, err error)
 	// RepairNumbering advances the sequence past the seq of every stored message, after the sequence was reset.
 	RepairNumbering(ctx context.Context, tx *store.Tx) error
 	// Lock is like [store.Ledger.Owned], and also locks the messages. It waits for a handler's transaction that is
@@ -141,7 +142,8 @@ type OrderedStatements interface {
 	DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error
 	// ReplaceMessage replaces the encoding of a locked message.
 	ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error
-	// Forget deletes everything about an event, its steps only if wanted, and reports whether it was on record.
+	// Forget deletes everything about an event, and reports whether it was on record. It keeps the event's steps unless
+	// steps is set.
 	Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error)
 
 	// LockOrder takes numbered locks, which keep other transactions from changing which message of an ordering key is
@@ -154,7 +156,9 @@ type OrderedStatements interface {
 	// MakeDue makes the oldest message due for each unblocked ordering key without a due message. It returns the seq of
 	// each key's due message, or 0 if that message was requeued. bounds has one seq per ordering key, before which the
 	// key has only dead letters and requeued messages.
-	MakeDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error)
+	MakeDue(
+		ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64,
+	) (map[store.OrderingKey]int64, error)
 	// MakeNotDue makes the due message of each ordering key wait again, unless the message is leased.
 	MakeNotDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, bounds []int64) error
 }

@@ -19,13 +19,13 @@ import (
 type Arrival struct {
 	store.Event
 	OrderingKey store.OrderingKey
-	Received    []*message.Message // all messages of this event in the batch, with Message as the first; only the worker uses them
+	Received    []*message.Message // the event's messages in the batch, Message first; only the worker uses them
 	Message     *message.Message
 	Lease       bool          // store it leased, if it is new and its ordering key is not held
-	Unclaimed   bool          // its attempt has left it on record as unprocessed, and Lease applies as if it were new
+	Unclaimed   bool          // an attempt has left it on record as unprocessed; Lease applies as if it were new
 	Delay       time.Duration // until it is due
 	Refused     error         // why it becomes a dead letter, if it is new
-	DiesInTurn  bool          // if Refused, it waits like any message of its ordering key, and a worker makes it a dead letter
+	DiesInTurn  bool          // if Refused, it waits for its turn in its ordering key before a worker makes it dead
 	PoisonCopy  *PoisonCopy   // saved if the message is stored as a dead letter; may be nil
 
 	// Recorded is set by Store, to the fingerprint that the event has on record afterwards.
@@ -44,7 +44,8 @@ const (
 	StoredBehind               // not leased, because its ordering key is held
 )
 
-// Message is a message as it is written: encoded as [wire.Stored], from Start on in the data of all.
+// Message is the row of a message to be stored. Start and Size locate its encoded [wire.Stored] in the data that
+// StoreMessages receives.
 type Message struct {
 	Key         identity.Key
 	OrderingKey store.OrderingKey
@@ -55,9 +56,11 @@ type Message struct {
 }
 
 // Store stores the arrivals that are new, and returns the result for each. The arrivals must have different keys and
-// the same consumer. The leases last at least lease.Duration from start on. After an error it can be repeated with the
-// same lease, which still has what an earlier try has stored.
-func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals []Arrival) (stored []Result, start time.Time, err error) {
+// the same consumer. The leases last at least lease.Duration from start on. After an error, call Store again with the
+// same lease: it then finds the messages that the earlier call has leased.
+func (q *Queue) Store(
+	ctx context.Context, topic string, lease *Lease, arrivals []Arrival,
+) (stored []Result, start time.Time, err error) {
 	tokens := make([]store.Token, len(arrivals))
 	for i, a := range arrivals {
 		tokens[i] = store.Token{Key: a.Key, Owner: lease.Owner, Number: lease.Number}
@@ -110,7 +113,12 @@ func (q *Queue) Store(ctx context.Context, topic string, lease *Lease, arrivals 
 
 		for i, a := range resolved {
 			m := Message{Key: a.Key, OrderingKey: a.OrderingKey, Delay: a.Delay, Start: len(data)}
-			content := wire.Stored{Event: a.Event.Event, Topic: topic, Message: a.Message, BrokerData: brokerdata.Encode(a.Message.Context())}
+			content := wire.Stored{
+				Event:      a.Event.Event,
+				Topic:      topic,
+				Message:    a.Message,
+				BrokerData: brokerdata.Encode(a.Message.Context()),
+			}
 
 			arrivals[i].Recorded = recordedFingerprint(a.Event, fresh, known)
 
@@ -198,7 +206,9 @@ func recordedFingerprint(e store.Event, fresh store.Keys, known store.Sightings)
 }
 
 // storeNewEvents returns the keys of the new events, and tests whether the other events are unfinished.
-func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, unfinished store.Sightings, err error) {
+func (q *Queue) storeNewEvents(
+	ctx context.Context, tx *store.Tx, events []store.Event,
+) (fresh store.Keys, unfinished store.Sightings, err error) {
 	fresh, err = q.db.Ledger.StoreEvents(ctx, tx, events)
 	if err != nil {
 		return nil, nil, err
@@ -224,13 +234,15 @@ func (q *Queue) storeNewEvents(ctx context.Context, tx *store.Tx, events []store
 	return fresh, unfinished, err
 }
 
-// errNumbering is returned when new messages have lower numbers than old ones. An upgrade by logical replication does
-// not copy the state of sequences, and TRUNCATE may reset it.
+// errNumbering means that new messages have lower seqs than older messages. An upgrade by logical replication does not
+// copy the state of sequences, and TRUNCATE may reset it.
 var errNumbering = errors.New("the sequence of stored messages was reset")
 
-// makeStoredDue is makeNextDue for ordering keys with a message that was just stored, of which the last has this seq,
-// or 0 if the engine has no use for it.
-func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs) error {
+// makeStoredDue is makeNextDue for the ordering keys of messages that were just stored, and also detects errNumbering.
+// last is the seq of the last of these messages, or 0 if the engine needs no such check.
+func (q *Queue) makeStoredDue(
+	ctx context.Context, tx *store.Tx, order []store.OrderingKey, last int64, active activeSeqs,
+) error {
 	if len(order) == 0 || last == 0 {
 		return q.makeNextDue(ctx, tx, order, active)
 	}
@@ -252,11 +264,15 @@ func (q *Queue) makeStoredDue(ctx context.Context, tx *store.Tx, order []store.O
 	return nil
 }
 
-// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use them
-// skip the events. An arrival that only an old process has recorded continues under its former identity, as a duplicate
-// whose outputs may have to be published. It returns the arrivals in their order, and their events ordered by key, in
-// which order concurrent stores never deadlock.
-func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrivals []Arrival) (resolved []Arrival, events []store.Event, err error) {
+// claimFormerIdentities records the former identities of arrivals as processed, so that processes which still use these
+// identities skip the events. An arrival that only an old process has recorded continues under its former identity, as
+// a duplicate whose outputs may have to be published.
+//
+// It returns the arrivals in their original order, and their events sorted by key, so that concurrent calls never
+// deadlock.
+func (q *Queue) claimFormerIdentities(
+	ctx context.Context, tx *store.Tx, arrivals []Arrival,
+) (resolved []Arrival, events []store.Event, err error) {
 	var formers []store.Event
 
 	for _, a := range arrivals {
@@ -302,9 +318,12 @@ func (q *Queue) claimFormerIdentities(ctx context.Context, tx *store.Tx, arrival
 	return resolved, events, nil
 }
 
-// resolveFormer marks a fresh former record, or else reports whether only an old process has recorded the event. It
-// takes the former key out of fresh, so that the placeholder names the first of several events.
-func (q *Queue) resolveFormer(ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys) (adopts bool, err error) {
+// resolveFormer reports whether an event has to adopt its former identity, because only an old process has recorded it.
+// If this transaction has just recorded the former identity, resolveFormer makes that record a placeholder. It then
+// removes the key from fresh, so that the placeholder names only the first of several events.
+func (q *Queue) resolveFormer(
+	ctx context.Context, tx *store.Tx, e store.Event, fresh store.Keys,
+) (adopts bool, err error) {
 	if e.Former == nil {
 		return false, nil
 	}
