@@ -191,5 +191,7 @@ func (w lineWriter) base64(b []byte) {
 // isText reports whether b can be a JSON string that is readable and not much longer: valid UTF-8, without control
 // characters except line breaks and tabs.
 func isText(b []byte) bool {
-	return !slices.ContainsFunc(b, func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }) && utf8.Valid(b)
+	isControl := func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }
+
+	return !slices.ContainsFunc(b, isControl) && utf8.Valid(b)
 }

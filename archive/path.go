@@ -108,7 +108,8 @@ func (f folder) sub(key string) (folder, bool) {
 		return folder{}, false
 	}
 
-	until := []time.Time{from.AddDate(1, 0, 0), from.AddDate(0, 1, 0), from.AddDate(0, 0, 1)}[f.depth]
+	ends := []time.Time{from.AddDate(1, 0, 0), from.AddDate(0, 1, 0), from.AddDate(0, 0, 1)} // by depth
+	until := ends[f.depth]
 
 	return folder{key: key, depth: f.depth + 1, from: from, until: until}, true
 }

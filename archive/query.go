@@ -91,7 +91,10 @@ func (q Query) matcher() (*matcher, error) {
 
 // mayBeIn reports whether rows between two times, both included, can match.
 func (m *matcher) mayBeIn(from, to time.Time) bool {
-	if (!m.From.IsZero() && to.Before(m.From.Truncate(time.Millisecond))) || (!m.To.IsZero() && !from.Before(m.To)) {
+	tooEarly := !m.From.IsZero() && to.Before(m.From.Truncate(time.Millisecond))
+	tooLate := !m.To.IsZero() && !from.Before(m.To)
+
+	if tooEarly || tooLate {
 		return false
 	}
 
@@ -113,7 +116,8 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 	t := key.Time()
 	isTimed := !t.IsZero()
 
-	if m.isEvent && key != m.untimed && (!isTimed || [10]byte(key[6:]) != [10]byte(m.timed[6:])) {
+	isTimedKeyOfEvent := isTimed && [10]byte(key[6:]) == [10]byte(m.timed[6:])
+	if m.isEvent && key != m.untimed && !isTimedKeyOfEvent {
 		return false
 	}
 
@@ -128,10 +132,17 @@ func (m *matcher) matchesRow(e *inbox.Entry) bool {
 
 	t := timeOf(e)
 
-	return m.mayBeIn(t, t) && (m.isEvent ||
-		((m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
-			(m.Source == "" || m.Source == e.Event.Source) &&
-			(m.ID == "" || m.ID == e.Event.ID)))
+	if !m.mayBeIn(t, t) {
+		return false
+	}
+
+	if m.isEvent { // matchesKey has compared the consumer, the source and the id
+		return true
+	}
+
+	return (m.Consumer == "" || m.Consumer == e.Event.Consumer) &&
+		(m.Source == "" || m.Source == e.Event.Source) &&
+		(m.ID == "" || m.ID == e.Event.ID)
 }
 
 // hashIn returns the bits of the event's hash that both timed and untimed keys contain, see [inbox.KeyOf].
@@ -149,7 +160,13 @@ func hashIn(key inbox.Key) [10]byte {
 // of a 26-digit number.
 func hasLegacyKey(e *inbox.Entry) bool {
 	at := e.Key.Time()
-	id := e.Event.ID
+	if at.IsZero() {
+		return false
+	}
 
-	return !at.IsZero() && (inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero() || (len(id) == 26 && strings.Trim(id, "0123456789") == ""))
+	id := e.Event.ID
+	implausibleTime := inbox.KeyOf(inbox.Event{Time: at}).Time().IsZero()
+	numericID := len(id) == 26 && strings.Trim(id, "0123456789") == ""
+
+	return implausibleTime || numericID
 }

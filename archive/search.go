@@ -65,8 +65,11 @@ func (s *search) searchFolder(ctx context.Context, f folder) bool {
 	s.seen.forget(f.from)
 
 	objects, folders, err := s.list(ctx, f)
-	if err != nil && !s.fail(ctx, fmt.Errorf("archive: listing %q: %w", f.key, err)) {
-		return false
+	if err != nil {
+		more := s.fail(ctx, fmt.Errorf("archive: listing %q: %w", f.key, err))
+		if !more {
+			return false
+		}
 	}
 
 	for _, o := range objects {
@@ -155,7 +158,12 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 			return false, fmt.Errorf("line %d: %w", lines.number, truncated(err))
 		}
 
-		if s.matchesRow(&e) && s.seen.add(&e) && !s.yield(e, nil) {
+		if !s.matchesRow(&e) {
+			continue
+		}
+
+		isNew := s.seen.add(&e)
+		if isNew && !s.yield(e, nil) {
 			return false, nil
 		}
 	}

@@ -2,7 +2,6 @@ package archive
 
 import (
 	"bufio"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/rand"
@@ -71,9 +70,12 @@ func (a *Archive) put(ctx context.Context, key string, rows []inbox.Entry) error
 
 	if err != nil {
 		cancel() // before closing, which would create an object with what was written
+		_ = w.Close()
+
+		return err
 	}
 
-	if err := cmp.Or(err, w.Close()); err != nil {
+	if err := w.Close(); err != nil {
 		return err
 	}
 

@@ -82,7 +82,9 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 	front := config
 	front.Marshaler = frontMarshaler{config.Marshaler, routes}
 	front.OnHandle = func(p cqrs.EventGroupProcessorOnHandleParams) error { return routes.forward(p.GroupName, p.Message) }
-	front.SubscriberConstructor = func(p cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+	front.SubscriberConstructor = func(
+		p cqrs.EventGroupProcessorSubscriberConstructorParams,
+	) (message.Subscriber, error) {
 		sub, err := config.SubscriberConstructor(p)
 		if err != nil {
 			return nil, err
@@ -90,7 +92,11 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 
 		back := config
 		scratch := message.NewDefaultRouter(nil)
-		back.SubscriberConstructor = func(cqrs.EventGroupProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
+		back.SubscriberConstructor = func(
+			cqrs.EventGroupProcessorSubscriberConstructorParams,
+		) (message.Subscriber, error) {
+			return sub, nil
+		}
 
 		processor, err := cqrs.NewEventGroupProcessorWithConfig(scratch, back)
 		if err != nil {

@@ -38,7 +38,8 @@ func (r *Replies) Publish(topic string, replies ...*message.Message) error {
 	for _, reply := range replies {
 		collected, ok := reply.Context().Value(collectedKey{r}).(*[]*message.Message)
 		if !ok {
-			return errors.New("cqrsinbox: cannot store the reply: add its handler to a NewRequestProcessor with these Replies")
+			return errors.New("cqrsinbox: cannot store the reply: " +
+				"add its handler to a NewRequestProcessor with these Replies")
 		}
 
 		if collected == nil { // see sendAtOnce
@@ -118,7 +119,8 @@ func (r *Replies) send(h message.HandlerFunc) message.HandlerFunc {
 		}
 
 		for _, reply := range replies {
-			reply.Metadata.Set(requestreply.OperationIDMetadataKey, msg.Metadata.Get(requestreply.OperationIDMetadataKey))
+			operationID := msg.Metadata.Get(requestreply.OperationIDMetadataKey)
+			reply.Metadata.Set(requestreply.OperationIDMetadataKey, operationID)
 
 			if err := publish.Watch(r.Publisher).Publish(reply.Metadata.Get(topicKey), reply); err != nil {
 				return nil, fmt.Errorf("cqrsinbox: publishing a reply: %w", err)

@@ -80,7 +80,8 @@ func newCounters(c config) counters {
 // as 1. Most consumers never have a collision, so that counter costs no series before the first; its alert allows for
 // this.
 func (c *counters) startAtZero(consumer string) {
-	for _, vec := range []*prometheus.CounterVec{c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost} {
+	vecs := []*prometheus.CounterVec{c.processed, c.duplicates, c.failures, c.retries, c.dead, c.leasesLost}
+	for _, vec := range vecs {
 		vec.WithLabelValues(consumer)
 	}
 }

@@ -17,8 +17,10 @@ type gauges struct {
 	label   func(consumer string) string
 	states  *states
 
-	up, events, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, bytes *prometheus.Desc
-	unpublished, oldestUnpublished                                                                              *prometheus.Desc
+	up, events, atLeast, oldest, blocked, paused *prometheus.Desc
+	succeeded, failed                            *prometheus.Desc
+	retention, partitions, partitionEnd, bytes   *prometheus.Desc
+	unpublished, oldestUnpublished               *prometheus.Desc
 
 	watched atomic.Pointer[inbox.Inbox]
 	queries singleflight.Group // concurrent scrapes share a query
@@ -26,7 +28,9 @@ type gauges struct {
 
 // desc describes a metric that a collector computes on each scrape.
 func (c config) desc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc(prometheus.BuildFQName(c.namespace, "inbox", name), help, labels, prometheus.Labels{"inbox": c.name})
+	fullName := prometheus.BuildFQName(c.namespace, "inbox", name)
+
+	return prometheus.NewDesc(fullName, help, labels, prometheus.Labels{"inbox": c.name})
 }
 
 func newGauges(c config) *gauges {
@@ -96,9 +100,10 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	for consumer, c := range g.byLabel(stats.Consumers) {
-		for state, n := range map[inbox.State]int64{
+		counts := map[inbox.State]int64{
 			inbox.StateReceived: c.Received, inbox.StateLeased: c.Leased, inbox.StateWaiting: c.Waiting, inbox.StateDead: c.Dead,
-		} {
+		}
+		for state, n := range counts {
 			gauge(g.events, float64(n), consumer, string(state))
 		}
 
@@ -172,7 +177,8 @@ func (g *gauges) unpublishedByLabel(stats []inbox.UnpublishedStats) map[string]i
 
 	for _, u := range stats {
 		label := g.label(u.Consumer)
-		sums[label] = inbox.UnpublishedStats{Events: sums[label].Events + u.Events, Oldest: max(sums[label].Oldest, u.Oldest)}
+		sum := sums[label]
+		sums[label] = inbox.UnpublishedStats{Events: sum.Events + u.Events, Oldest: max(sum.Oldest, u.Oldest)}
 	}
 
 	return sums

@@ -49,7 +49,8 @@ func New(registerer prometheus.Registerer, opts ...Option) (*Metrics, error) {
 			}
 
 			if errors.As(err, &prometheus.AlreadyRegisteredError{}) {
-				return nil, fmt.Errorf("metrics: metrics for an inbox named %q are already registered: give each inbox its own name with WithName", c.name)
+				return nil, fmt.Errorf("metrics: metrics for an inbox named %q are already registered: "+
+					"give each inbox its own name with WithName", c.name)
 			}
 
 			return nil, fmt.Errorf("metrics: registering: %w", err)

@@ -24,8 +24,10 @@ type gauges struct {
 
 	queries singleflight.Group // concurrent collections share a query
 
-	up, unfinished, atLeast, oldest, blocked, paused, succeeded, failed, retention, partitions, partitionEnd, size metric.Int64ObservableGauge
-	state, unpublished, oldestUnpublished                                                                          metric.Int64ObservableGauge
+	up, unfinished, atLeast, oldest, blocked, paused metric.Int64ObservableGauge
+	succeeded, failed                                metric.Int64ObservableGauge
+	retention, partitions, partitionEnd, size        metric.Int64ObservableGauge
+	state, unpublished, oldestUnpublished            metric.Int64ObservableGauge
 }
 
 // Watch adds metrics that are read from the database of an inbox on each collection: each consumer's state according to
@@ -112,10 +114,12 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 	g.startCounters(ctx, health)
 
 	for _, c := range stats.Consumers {
-		for state, count := range map[inbox.State]int64{
+		counts := map[inbox.State]int64{
 			inbox.StateReceived: c.Received, inbox.StateLeased: c.Leased, inbox.StateWaiting: c.Waiting, inbox.StateDead: c.Dead,
-		} {
-			o.ObserveInt64(g.unfinished, count, g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(state))))
+		}
+		for state, count := range counts {
+			attributes := g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(state)))
+			o.ObserveInt64(g.unfinished, count, attributes)
 		}
 
 		o.ObserveInt64(g.atLeast, oneIf(c.AtLeast), g.ofConsumer(c.Consumer))
@@ -157,9 +161,12 @@ func (g *gauges) startCounters(ctx context.Context, health inbox.Health) {
 		}
 	}
 
+	counters := []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost}
+
 	for _, c := range health.Consumers {
-		if len(own) == 0 || slices.ContainsFunc(own, func(o inbox.ProcessConsumer) bool { return o.Consumer == c.Consumer }) {
-			for _, counter := range []metric.Int64Counter{g.processed, g.duplicates, g.failures, g.retries, g.dead, g.leasesLost} {
+		isOwn := slices.ContainsFunc(own, func(o inbox.ProcessConsumer) bool { return o.Consumer == c.Consumer })
+		if isOwn || len(own) == 0 {
+			for _, counter := range counters {
 				counter.Add(ctx, 0, g.ofConsumer(c.Consumer))
 			}
 		}

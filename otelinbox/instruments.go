@@ -62,7 +62,9 @@ func newInstruments(c config) (*instruments, error) {
 }
 
 func (in *instruments) ofConsumer(consumer string, more ...attribute.KeyValue) metric.MeasurementOption {
-	return metric.WithAttributes(append(more, in.name, attribute.String("messaging.consumer.group.name", validUTF8(consumer)))...)
+	group := attribute.String("messaging.consumer.group.name", validUTF8(consumer))
+
+	return metric.WithAttributes(append(more, in.name, group)...)
 }
 
 // Hooks returns the hooks to pass to [inbox.WithHooks]. Repeat that option to add your own hooks.
@@ -99,7 +101,8 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 			}
 		},
 		Upkept: func(ctx context.Context, duty string, err error) {
-			in.passes.Add(ctx, 1, metric.WithAttributes(in.name, attribute.String("inbox.duty", duty), attribute.Bool("inbox.success", err == nil)))
+			success := attribute.Bool("inbox.success", err == nil)
+			in.passes.Add(ctx, 1, metric.WithAttributes(in.name, attribute.String("inbox.duty", duty), success))
 		},
 		Archived: rows(in.archived),
 		Purged:   rows(in.purged),
@@ -110,7 +113,8 @@ func (in *instruments) timed(s inbox.Step) {
 	// Without the consumer: each has up to ten of these histograms, with twenty buckets. The spans of steps tell it.
 	ctx := s.Contexts[0]
 	step := attribute.String("inbox.step", string(s.Name))
-	in.step.Record(ctx, s.Took.Seconds(), metric.WithAttributes(in.name, step, attribute.Bool("inbox.success", s.Err == nil)))
+	success := attribute.Bool("inbox.success", s.Err == nil)
+	in.step.Record(ctx, s.Took.Seconds(), metric.WithAttributes(in.name, step, success))
 
 	if s.Name != inbox.StepHandler {
 		in.batch.Record(ctx, int64(len(s.Events)), metric.WithAttributes(in.name, step))

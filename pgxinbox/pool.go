@@ -62,8 +62,10 @@ func (p *Pool) BeginTx(ctx context.Context, opts pgx.TxOptions) (pgx.Tx, error) 
 		return nil, err
 	}
 
-	if t.savepoint != nil && (!known || opts.BeginQuery != "" || opts.CommitQuery != "") {
-		err = errors.New("pgxinbox: under a handler, BeginTx sets a savepoint, which cannot have a BeginQuery, a CommitQuery or a custom IsoLevel")
+	needsRealTx := !known || opts.BeginQuery != "" || opts.CommitQuery != ""
+	if t.savepoint != nil && needsRealTx {
+		err = errors.New("pgxinbox: under a handler, BeginTx sets a savepoint, which cannot have a BeginQuery, " +
+			"a CommitQuery or a custom IsoLevel")
 
 		return nil, errors.Join(err, t.Rollback(ctx))
 	}

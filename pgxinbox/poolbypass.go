@@ -24,7 +24,9 @@ type loan struct {
 func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
 
 func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (conn *pgxpool.Conn, release func(), err error) {
-	giveBack, err := bypass.BorrowFrom(ctx, int(pool.Stat().MaxConns()), watchExhaustion(pool), func(ctx context.Context) (err error) {
+	size := int(pool.Stat().MaxConns())
+
+	giveBack, err := bypass.BorrowFrom(ctx, size, watchExhaustion(pool), func(ctx context.Context) (err error) {
 		conn, err = pool.Acquire(ctx)
 
 		return err
@@ -61,7 +63,7 @@ type watched struct {
 
 func (w watched) borrow(ctx context.Context) (loan, error) {
 	if tx, ok := w.outside.(pgx.Tx); ok {
-		return loan{tx, int64(tx.Conn().PgConn().PID()), w.bypass, func() {}}, nil
+		return loan{conn: tx, pid: int64(tx.Conn().PgConn().PID()), bypass: w.bypass, release: func() {}}, nil
 	}
 
 	conn, release, err := acquire(ctx, w.outside.(*pgxpool.Pool), w.bypass)
@@ -69,7 +71,7 @@ func (w watched) borrow(ctx context.Context) (loan, error) {
 		return loan{}, err
 	}
 
-	return loan{conn, int64(conn.Conn().PgConn().PID()), w.bypass, release}, nil
+	return loan{conn: conn, pid: int64(conn.Conn().PgConn().PID()), bypass: w.bypass, release: release}, nil
 }
 
 // runWatched calls send with a connection. The caller releases the connection, also after an error.
@@ -162,7 +164,11 @@ type borrowedResults struct {
 	err  error // of the watch for SendBatch
 }
 
-func (r *borrowedResults) watch(read func() error) error { return cmp.Or(r.err, r.loan.watch(read)) }
+func (r *borrowedResults) watch(read func() error) error {
+	err := r.loan.watch(read) // also after an error, because read may close the results
+
+	return cmp.Or(r.err, err)
+}
 
 func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
 	return resultOf(r.watch, r.BatchResults.Exec)

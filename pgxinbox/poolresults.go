@@ -33,11 +33,15 @@ type poolRows struct {
 }
 
 func (r *poolRows) open(source pgx.Rows, err error) error {
-	if err == nil {
-		r.source, r.fields, r.types = source, slices.Clone(source.FieldDescriptions()), source.TypeMap()
+	if err != nil {
+		return err
 	}
 
-	return err
+	r.source = source
+	r.fields = slices.Clone(source.FieldDescriptions())
+	r.types = source.TypeMap()
+
+	return nil
 }
 
 // fetch buffers a row, or closes the source.
@@ -70,7 +74,8 @@ func (r *poolRows) fetchAll() error { return r.fetchUpTo(math.MaxInt) }
 func (r *poolRows) closeSource() error {
 	source := r.source
 	source.Close()
-	r.source, r.tag = nil, source.CommandTag()
+	r.tag = source.CommandTag()
+	r.source = nil
 
 	return source.Err()
 }
@@ -130,9 +135,13 @@ func (r *poolRows) Next() (more bool) {
 }
 
 func (r *poolRows) Close() {
-	if !r.closed {
-		r.closed, r.err = true, cmp.Or(r.err, r.read(r.Discard))
+	if r.closed {
+		return
 	}
+
+	err := r.read(r.Discard)
+	r.closed = true
+	r.err = cmp.Or(r.err, err)
 }
 
 // closeOn closes the rows after an error, as pgx does.
@@ -147,7 +156,11 @@ func (r *poolRows) closeOn(err error) error {
 
 // decode calls fn with exclusive use of the type map.
 func (r *poolRows) decode(fn func() error) error {
-	return r.closeOn(r.scope.Locked(func() error { return r.scope.Raw(func(any) error { return fn() }) }))
+	err := r.scope.Locked(func() error {
+		return r.scope.Raw(func(any) error { return fn() })
+	})
+
+	return r.closeOn(err)
 }
 
 func (r *poolRows) Scan(dest ...any) error {
@@ -163,12 +176,14 @@ func (r *poolRows) Scan(dest ...any) error {
 func (r *poolRows) Values() ([]any, error) {
 	values := make([]any, len(r.current))
 
-	return values, r.decode(func() (err error) {
+	err := r.decode(func() (err error) {
 		for i := 0; i < len(values) && err == nil; i++ {
 			raw := r.current[i]
 			field := r.fields[i]
 
-			switch known, ok := r.types.TypeForOID(field.DataTypeOID); {
+			known, ok := r.types.TypeForOID(field.DataTypeOID)
+
+			switch {
 			case raw == nil:
 			case ok:
 				values[i], err = known.Codec.DecodeValue(r.types, field.DataTypeOID, field.Format, raw)
@@ -181,6 +196,8 @@ func (r *poolRows) Values() ([]any, error) {
 
 		return err
 	})
+
+	return values, err
 }
 
 func (r *poolRows) Err() error                                   { return r.err }
@@ -196,7 +213,8 @@ func (f firstRow) Scan(dest ...any) error {
 	_, err := pgx.CollectOneRow(f.rows, func(row pgx.CollectableRow) (struct{}, error) {
 		for _, target := range dest {
 			if _, ok := target.(*pgtype.DriverBytes); ok {
-				return struct{}{}, errors.New("pgxinbox: pgtype.DriverBytes would be invalid when QueryRow's Scan returns")
+				return struct{}{}, errors.New("pgxinbox: pgtype.DriverBytes would be invalid when " +
+					"QueryRow's Scan returns")
 			}
 		}
 
@@ -226,8 +244,15 @@ func receive(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []
 
 	for range queued {
 		result := &poolRows{scope: scope}
-		if err := cmp.Or(result.open(sent.Query()), result.fetchAll()); err != nil { // fetchAll closes them
-			return received, cmp.Or(err, sent.Close())
+
+		err := result.open(sent.Query())
+		if err == nil {
+			err = result.fetchAll() // also closes the rows
+		}
+
+		if err != nil {
+			_ = sent.Close()
+			return received, err
 		}
 
 		received = append(received, result)

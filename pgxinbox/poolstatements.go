@@ -101,7 +101,7 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 		return pgx.FailedBatchResults(b, err)
 	case scope == nil:
 		return outside.SendBatch(ctx, b)
-	case pgx.FailedBatchResults(b, nil).Tx() != nil:
+	case beginsTx(b):
 		return pgx.FailedBatchResults(b, errBegins)
 	}
 

@@ -17,8 +17,10 @@ type scope struct {
 }
 
 var (
-	errNoHandler = fmt.Errorf("pgxinbox: no inbox is handling a message with this context, or its handler has returned: %w", pgx.ErrTxClosed)
-	errEnded     = fmt.Errorf("pgxinbox: the inbox's transaction has ended because it timed out or the handler ended it: %w", pgx.ErrTxClosed)
+	errNoHandler = fmt.Errorf("pgxinbox: no inbox is handling a message with this context, "+
+		"or its handler has returned: %w", pgx.ErrTxClosed)
+	errEnded = fmt.Errorf("pgxinbox: the inbox's transaction has ended "+
+		"because it timed out or the handler ended it: %w", pgx.ErrTxClosed)
 )
 
 // idle is the status of a connection outside of a transaction.

@@ -47,8 +47,9 @@ var closedTx = func() pgx.Tx {
 }()
 
 var (
-	errInboxEnds = errors.New("pgxinbox: the inbox ends the transaction: return nil from the handler to commit, or an error to roll back")
-	errBegins    = errors.New("pgxinbox: a batch with BeginTx cannot be sent in a transaction")
+	errInboxEnds = errors.New("pgxinbox: the inbox ends the transaction: return nil from the handler to commit, " +
+		"or an error to roll back")
+	errBegins = errors.New("pgxinbox: a batch with BeginTx cannot be sent in a transaction")
 )
 
 // tx is the handler's transaction, or a savepoint in it.
@@ -66,7 +67,8 @@ var savepoints atomic.Int64
 
 func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
 	inner := *t
-	inner.scope, inner.savepoint = &scope{ctx: t.scope.ctx}, "pgxinbox_"+strconv.FormatInt(savepoints.Add(1), 10)
+	inner.scope = &scope{ctx: t.scope.ctx}
+	inner.savepoint = "pgxinbox_" + strconv.FormatInt(savepoints.Add(1), 10)
 
 	if _, err := t.Exec(ctx, "SAVEPOINT "+inner.savepoint); err != nil {
 		return nil, err
@@ -123,7 +125,7 @@ func (t *tx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []strin
 
 func (t *tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	sent, err := onConn(t.scope, func(conn *pgx.Conn) (pgx.BatchResults, error) {
-		if pgx.FailedBatchResults(b, nil).Tx() != nil {
+		if beginsTx(b) {
 			return nil, errBegins
 		}
 
@@ -135,6 +137,9 @@ func (t *tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 
 	return &results{sent, t.scope}
 }
+
+// beginsTx reports whether BeginTx was called on the batch. Only then do the batch's results have a transaction.
+func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, nil).Tx() != nil }
 
 func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
 	return onConn(t.scope, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, sql) })

@@ -136,7 +136,9 @@ func (c *connection) dial(round *dialing, next int) {
 	case conn == nil:
 		round.err = fmt.Errorf("cannot connect: %w", errors.Join(failures...))
 	default:
-		round.conn, c.current, c.nextNode = conn, conn, next
+		round.conn = conn
+		c.current = conn
+		c.nextNode = next
 	}
 }
 

@@ -22,7 +22,8 @@ var (
 	errLost    = errors.New("amqp: the channel is closed, and the server will redeliver unacked messages")
 	errClosing = errors.New("amqp: the subscriber is closing")
 	// errCancelled lists the server's reasons, since it does not tell which one it was.
-	errCancelled = errors.New("amqp: the queue was deleted or has moved, or a message was unacked for longer than consumer_timeout")
+	errCancelled = errors.New("amqp: the queue was deleted or has moved, " +
+		"or a message was unacked for longer than consumer_timeout")
 )
 
 const (
@@ -192,8 +193,15 @@ func (c *consumer) run(ctx context.Context, l link) {
 
 	context.AfterFunc(ctx, c.health.End) // without waiting for running handlers
 
-	for open := true; open; l, open = c.reopen(ctx) {
+	for {
 		c.consume(ctx, l)
+
+		next, ok := c.reopen(ctx)
+		if !ok {
+			return
+		}
+
+		l = next
 	}
 }
 
@@ -237,7 +245,8 @@ func (c *consumer) consume(ctx context.Context, l link) {
 		src.Drop(errLost)
 	})
 
-	if c.feed(ctx, src, l) {
+	subscribeEnded := c.feed(ctx, src, l)
+	if subscribeEnded {
 		c.end(src, l)
 	} else {
 		if !l.channel.IsClosed() {
@@ -288,7 +297,12 @@ func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool 
 	for ctx.Err() == nil {
 		select {
 		case delivered, ok := <-l.deliveries:
-			if !ok || !src.Add(src.Prepare(c.delivery(delivered))) {
+			if !ok {
+				return ctx.Err() != nil
+			}
+
+			entry := src.Prepare(c.delivery(delivered))
+			if !src.Add(entry) {
 				return ctx.Err() != nil
 			}
 		case <-ctx.Done():
@@ -307,7 +321,8 @@ func (c *consumer) end(src *prefetch.Source, l link) {
 		c.cancel(l)
 	}
 
-	if abandoned := src.Drain(errClosing, closeGrace, closeTimeout); abandoned > 0 {
+	abandoned := src.Drain(errClosing, closeGrace, closeTimeout)
+	if abandoned > 0 {
 		c.logger.Info("Subscription ended while handlers are running", c.fields.Add(watermill.LogFields{"running": abandoned}))
 	}
 }

@@ -21,7 +21,8 @@ const (
 )
 
 // errURL replaces the parser's error, which would show the password.
-var errURL = errors.New("the URL must have the form amqp[s]://user:password@host:port/vhost; separate the URLs of several nodes with commas")
+var errURL = errors.New("the URL must have the form amqp[s]://user:password@host:port/vhost; " +
+	"separate the URLs of several nodes with commas")
 
 // nextURL finds the separator in a list of URLs. A comma without a scheme may be part of a password or a vhost.
 var nextURL = regexp.MustCompile(`\s*,\s*(amqps?://)`)
@@ -54,8 +55,10 @@ func parseNodes(list string, hasTLS bool) ([]node, error) {
 			return nil, errors.New("the URLs of all nodes must have the same scheme and vhost")
 		}
 
-		if uri.Scheme == "amqp" && (hasTLS || uri.CertFile+uri.KeyFile+uri.CACertFile+uri.ServerName != "") {
-			return nil, errors.New("TLS is configured, but an amqp:// URL would send the password and the messages unencrypted: use amqps://")
+		urlHasTLS := uri.CertFile+uri.KeyFile+uri.CACertFile+uri.ServerName != ""
+		if uri.Scheme == "amqp" && (hasTLS || urlHasTLS) {
+			return nil, errors.New("TLS is configured, but an amqp:// URL would send the password and the messages " +
+				"unencrypted: use amqps://")
 		}
 
 		nodes[i] = node{url: url, addr: net.JoinHostPort(uri.Host, strconv.Itoa(uri.Port)), timeout: soleNodeTimeout}

@@ -27,7 +27,8 @@ const (
 
 // ErrNoQueue is returned by [Publisher.Publish] if no queue is bound to the topic, so that RabbitMQ kept no copy of the
 // message.
-var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer first, or call SubscribeInitialize for the consumer")
+var ErrNoQueue = errors.New("no queue is bound to the topic: start its consumer first, " +
+	"or call SubscribeInitialize for the consumer")
 
 // Publisher is a Watermill publisher that succeeds only when a queue has stored the message. Watermill's own publisher
 // also succeeds when RabbitMQ drops a message for lack of a queue. It is safe for concurrent use.
@@ -114,7 +115,8 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 		_ = c.channel.Close()
 	}
 
-	if !watchdog.Stop() && err != nil {
+	timedOut := !watchdog.Stop()
+	if timedOut && err != nil {
 		return fmt.Errorf("no confirmation within %s, the server may have a memory or disk alarm: %w", confirmTimeout, err)
 	}
 

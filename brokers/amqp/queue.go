@@ -1,7 +1,6 @@
 package amqp
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -69,7 +68,9 @@ func declareOrInspect(want queue, declare func(queue) error) (queue, error) {
 				return q, err
 			}
 
-			firstRefusal = cmp.Or(firstRefusal, err)
+			if firstRefusal == nil {
+				firstRefusal = err
+			}
 
 			d, ok := parseDifference(err)
 			compared = compared || d.property != ""
@@ -175,9 +176,11 @@ func (q queue) deliveryLimit() (limit int, known bool) {
 // dropsAfter returns the number of redeliveries after which the server may drop a message without a trace, or noLimit.
 func (q queue) dropsAfter(serverHasDefaultLimit bool) int {
 	limit, known := q.deliveryLimit()
+	declaredUnlimited := known && (limit < 0 || limit >= unreachableLimit)
+	unlimitedByDefault := !known && !serverHasDefaultLimit
 
 	switch {
-	case q.has(deadLetterArg), known && (limit < 0 || limit >= unreachableLimit), !known && !serverHasDefaultLimit:
+	case q.has(deadLetterArg), declaredUnlimited, unlimitedByDefault:
 		return noLimit
 	case known:
 		return limit
@@ -191,8 +194,8 @@ func (q queue) weaknesses(ordered, serverHasDefaultLimit bool) []string {
 	var found []string
 
 	if limit := q.dropsAfter(serverHasDefaultLimit); limit != noLimit {
-		found = append(found, fmt.Sprintf("its delivery limit drops a message after %d redeliveries, unless a policy sets "+
-			"dead-letter-exchange; a delivery-limit policy can raise only the server's default", limit))
+		found = append(found, fmt.Sprintf("its delivery limit drops a message after %d redeliveries, unless a policy "+
+			"sets dead-letter-exchange; a delivery-limit policy can raise only the server's default", limit))
 	}
 
 	if !q.durable {

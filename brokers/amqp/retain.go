@@ -72,7 +72,13 @@ func (d *delivery) nackMayDrop() bool {
 
 	limit := d.topology.limits.Load().dropsAfter
 
-	return limit != noLimit && (d.exhausted() || d.deliveryCount()-d.failures == limit)
+	if limit == noLimit {
+		return false
+	}
+
+	countedByServer := d.deliveryCount() - d.failures
+
+	return d.exhausted() || countedByServer == limit
 }
 
 func (d *delivery) retainTimedOut() bool {

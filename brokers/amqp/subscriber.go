@@ -68,7 +68,8 @@ func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ..
 		}
 	}
 
-	if single, _ := config.Queue.Arguments[amqp.SingleActiveConsumerArg].(bool); single && set.Prefetch == 1 && set.OrderingKey == nil {
+	singleActive, _ := config.Queue.Arguments[amqp.SingleActiveConsumerArg].(bool)
+	if singleActive && set.Prefetch == 1 && set.OrderingKey == nil {
 		set.OrderingKey = func(*message.Message) string { return "all" } // so that a failing message is retained
 	}
 
@@ -103,7 +104,8 @@ func validate(config wmamqp.Config) error {
 		return err
 	}
 
-	if own := config.Connection.AmqpConfig; own != nil && own.TLSClientConfig != nil && config.Connection.TLSConfig != nil {
+	own := config.Connection.AmqpConfig
+	if own != nil && own.TLSClientConfig != nil && config.Connection.TLSConfig != nil {
 		return errors.New("both Config.Connection.AmqpConfig.TLSClientConfig and Config.Connection.TLSConfig are set")
 	}
 
@@ -116,7 +118,8 @@ func validate(config wmamqp.Config) error {
 	}
 
 	if config.Queue.Arguments[amqp.QueueTypeArg] == amqp.QueueTypeStream {
-		return errors.New("Config.Queue.Arguments: the x-queue-type is stream, which does not redeliver nacked messages")
+		return errors.New("Config.Queue.Arguments: the x-queue-type is stream, " +
+			"which does not redeliver nacked messages")
 	}
 
 	if n := config.Consume.Qos.PrefetchCount; n < 0 || n > math.MaxUint16 {
@@ -155,7 +158,8 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 	c.subscription = s.newSubscription(c.fields)
 	c.health = s.monitor.Add(topic, s.logger, c.fields)
 
-	if !s.lifetime.Go(ctx, func(ctx context.Context) { c.run(ctx, l) }) {
+	started := s.lifetime.Go(ctx, func(ctx context.Context) { c.run(ctx, l) })
+	if !started {
 		c.health.End()
 		c.subscription.Close()
 

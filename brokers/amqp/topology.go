@@ -86,11 +86,13 @@ func (t *topology) ensure(ctx context.Context) error {
 
 	hasDefaultLimit := majorVersion(conn) >= 4
 	if found.known() {
-		t.queue, weaknesses = found, append(weaknesses, found.weaknesses(t.ordered, hasDefaultLimit)...)
+		t.queue = found
+		weaknesses = append(weaknesses, found.weaknesses(t.ordered, hasDefaultLimit)...)
 	}
 
 	t.limits.Store(&deliveryLimits{queue: found, dropsAfter: found.dropsAfter(hasDefaultLimit)})
-	t.ensured, t.weaknesses = true, strings.Join(weaknesses, "; ")
+	t.ensured = true
+	t.weaknesses = strings.Join(weaknesses, "; ")
 
 	return nil
 }
@@ -159,7 +161,8 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 	}
 
 	if !t.mayBind {
-		refusal := fmt.Sprintf("the user may not bind it to exchange %q, so it gets no messages unless an administrator has bound it",
+		refusal := fmt.Sprintf("the user may not bind it to exchange %q, "+
+			"so it gets no messages unless an administrator has bound it",
 			t.exchangeName)
 		if missing {
 			return queue{}, nil, fmt.Errorf("created queue %q, but %s", t.queueName, refusal)
@@ -244,8 +247,8 @@ func declareFanout(name string) func(*amqp.Channel) error {
 			return nil
 		}
 
-		return fmt.Errorf("exchange %q exists with other properties than a durable fanout exchange; use NewSubscriber and "+
-			"Watermill's publisher with a matching configuration: %w", name, err)
+		return fmt.Errorf("exchange %q exists with other properties than a durable fanout exchange; "+
+			"use NewSubscriber and Watermill's publisher with a matching configuration: %w", name, err)
 	}
 }
 

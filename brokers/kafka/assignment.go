@@ -220,7 +220,8 @@ func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.
 	fields := a.fields.Add(watermill.LogFields{"kafka_partition": partition, "reason": why.Error()})
 	a.logger.Debug("Releasing a partition", fields)
 
-	if abandoned := src.Drain(why, grace, a.handlerTimeout()); abandoned > 0 {
+	abandoned := src.Drain(why, grace, a.handlerTimeout())
+	if abandoned > 0 {
 		a.logger.Info("Partition released while handlers are running", fields.Add(watermill.LogFields{"running": abandoned}))
 	}
 }
@@ -257,7 +258,11 @@ func (a *assignment) feed(
 			entry := src.Prepare(a.delivery(record))
 			a.warnOfSplitKey(entry.Key(), record)
 
-			if !src.Offer(entry) && !a.waitForRoom(src, entry, ended, claim.Partition()) {
+			if src.Offer(entry) {
+				continue
+			}
+
+			if !a.waitForRoom(src, entry, ended, claim.Partition()) {
 				return
 			}
 		case <-ended:
@@ -282,7 +287,8 @@ func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.Con
 		}
 
 		if session.Context().Err() == nil { // otherwise a rebalance has interrupted the commit
-			a.logClientError(fmt.Errorf("committing the group's first offset of partition %d: %w", claim.Partition(), err))
+			err = fmt.Errorf("committing the group's first offset of partition %d: %w", claim.Partition(), err)
+			a.logClientError(err)
 		}
 
 		wait.Sleep(session.Context(), a.config.ReconnectRetrySleep)

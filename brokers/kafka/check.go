@@ -35,7 +35,8 @@ func check(client sarama.Client, topic, group string) error {
 		}
 
 		if kind := description.ProtocolType; kind != "" && kind != "consumer" {
-			return fmt.Errorf("SubscriberConfig.ConsumerGroup %q is in use as a group of type %q, not as a consumer group", group, kind)
+			return fmt.Errorf("SubscriberConfig.ConsumerGroup %q is in use as a group of type %q, "+
+				"not as a consumer group", group, kind)
 		}
 	}
 

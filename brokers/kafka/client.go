@@ -10,7 +10,9 @@ import (
 // newClient returns a client that connects through a handshakeGuard. All clients must come from here, or a frozen
 // broker makes them wait without a limit.
 func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
-	dial := (&net.Dialer{Timeout: config.Net.DialTimeout, KeepAlive: config.Net.KeepAlive, LocalAddr: config.Net.LocalAddr}).Dial
+	dialer := &net.Dialer{Timeout: config.Net.DialTimeout, KeepAlive: config.Net.KeepAlive, LocalAddr: config.Net.LocalAddr}
+
+	dial := dialer.Dial
 	if config.Net.Proxy.Enable {
 		dial = config.Net.Proxy.Dialer.Dial
 	}

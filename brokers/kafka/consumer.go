@@ -120,19 +120,23 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 	}()
 
 	for ctx.Err() == nil {
+		err := c.runSession(ctx, client, group, &background)
+
 		// sarama gives up joining if other members interrupt it a few times in a row, as in a deployment.
-		if err := c.runSession(ctx, client, group, &background); err != nil && !errors.Is(err, sarama.ErrRebalanceInProgress) {
-			if errors.Is(err, sarama.ErrInconsistentGroupProtocol) {
-				err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has no strategy that "+
-					"the other members of the group support: %w", err)
-			}
-
-			if !isAny(err, context.Canceled, errRecreated) {
-				c.logLoss("Group consume error", err)
-			}
-
-			return
+		if err == nil || errors.Is(err, sarama.ErrRebalanceInProgress) {
+			continue
 		}
+
+		if errors.Is(err, sarama.ErrInconsistentGroupProtocol) {
+			err = fmt.Errorf("SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.Rebalance.GroupStrategies has no "+
+				"strategy that the other members of the group support: %w", err)
+		}
+
+		if !isAny(err, context.Canceled, errRecreated) {
+			c.logLoss("Group consume error", err)
+		}
+
+		return
 	}
 }
 

@@ -70,7 +70,8 @@ func parseBrokers(url string) ([]string, error) {
 		broker = strings.TrimPrefix(strings.TrimSpace(broker), "kafka://")
 
 		if _, port, err := net.SplitHostPort(broker); err != nil || port == "" || strings.ContainsAny(broker, "/@") {
-			return nil, errors.New("the URL must have the form host:port,host:port; set TLS and credentials with WithClientConfig")
+			return nil, errors.New("the URL must have the form host:port,host:port; " +
+				"set TLS and credentials with WithClientConfig")
 		}
 
 		brokers = append(brokers, broker)

@@ -32,17 +32,20 @@ func (g *handshakeGuard) Dial(network, addr string) (net.Conn, error) {
 
 	conn, err := g.dial(network, addr)
 	if err != nil {
-		if failure := net.Error(nil); errors.As(err, &failure) && failure.Timeout() { // the host has vanished
+		var failure net.Error
+		if errors.As(err, &failure) && failure.Timeout() { // the host has vanished
 			g.markSilent(addr)
 		}
 
 		return nil, err
 	}
 
-	return &guardedConn{Conn: conn, deadline: time.AfterFunc(g.timeout, func() {
+	deadline := time.AfterFunc(g.timeout, func() {
 		g.markSilent(addr)
 		_ = conn.Close()
-	})}, nil
+	})
+
+	return &guardedConn{Conn: conn, deadline: deadline}, nil
 }
 
 func (g *handshakeGuard) markSilent(addr string) {

@@ -113,7 +113,8 @@ func validate(config wmkafka.SubscriberConfig) error {
 	}
 
 	if config.ConsumerGroup == "" {
-		return errors.New("SubscriberConfig.ConsumerGroup is empty: a prefetching subscriber needs a group to commit its offsets")
+		return errors.New("SubscriberConfig.ConsumerGroup is empty: " +
+			"a prefetching subscriber needs a group to commit its offsets")
 	}
 
 	if err := config.OverwriteSaramaConfig.Validate(); err != nil {
@@ -171,8 +172,10 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 
 	static := s.config.OverwriteSaramaConfig.Consumer.Group.InstanceId
 	if static != "" && !s.member.TryLock() {
-		return nil, errors.Join(fmt.Errorf("kafka: SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId is %q, which "+
-			"another Subscribe uses: give each subscription its own Subscriber and InstanceId", static), client.Close())
+		err := fmt.Errorf("kafka: SubscriberConfig.OverwriteSaramaConfig.Consumer.Group.InstanceId is %q, which "+
+			"another Subscribe uses: give each subscription its own Subscriber and InstanceId", static)
+
+		return nil, errors.Join(err, client.Close())
 	}
 
 	c := s.newConsumer(ctx, topic, fields)
@@ -191,7 +194,8 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		c.subscription.Close()
 	}
 
-	if !s.lifetime.Go(ctx, run) {
+	started := s.lifetime.Go(ctx, run)
+	if !started {
 		c.health.End()
 		c.subscription.Close()
 

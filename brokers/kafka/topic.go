@@ -17,14 +17,17 @@ const (
 	creationPause   = 100 * time.Millisecond
 )
 
-var errDeleted = errors.New("the topic was deleted: create it again, or restart the service to create it with the cluster's defaults")
+var errDeleted = errors.New("the topic was deleted: create it again, " +
+	"or restart the service to create it with the cluster's defaults")
 
 func isUnknownTopic(err error) bool { return errors.Is(err, sarama.ErrUnknownTopicOrPartition) }
 
 // ensureTopic creates the topic if it is missing. Errors of single partitions are left to the consumer, which retries
 // them.
 func ensureTopic(ctx context.Context, client sarama.Client, topic string) error {
-	switch _, err := client.Partitions(topic); {
+	_, err := client.Partitions(topic)
+
+	switch {
 	case err == nil, errors.Is(err, sarama.ErrLeaderNotAvailable):
 		return nil
 	case isUnknownTopic(err):

@@ -72,8 +72,8 @@ func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
 	}
 
 	if config.InactiveThreshold > 0 {
-		hazards = append(hazards, fmt.Errorf("InactiveThreshold is set, so the server deletes the consumer and its position when the "+
-			"service is down for %s", config.InactiveThreshold))
+		hazards = append(hazards, fmt.Errorf("InactiveThreshold is set, "+
+			"so the server deletes the consumer and its position when the service is down for %s", config.InactiveThreshold))
 	}
 
 	if filters := filtersOf(config); !slices.Equal(filters, a.filters) {
@@ -86,11 +86,15 @@ func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
 // checkRouting returns an error if messages that are published to the topic cannot reach the consumer.
 func checkRouting(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic string) error {
 	if !overlapsAny(stream.Subjects, topic) {
-		return fmt.Errorf("stream %q no longer stores the topic: add it to the stream's subjects, or restart the service if it has moved",
+		return fmt.Errorf("stream %q no longer stores the topic: add it to the stream's subjects, "+
+			"or restart the service if it has moved",
 			stream.Name)
 	}
 
-	if filters, stored := filtersOf(consumer.Config), transformedTopic(stream, topic); !overlapsAny(filters, stored) && len(stream.Sources) == 0 {
+	filters := filtersOf(consumer.Config)
+	stored := transformedTopic(stream, topic)
+
+	if !overlapsAny(filters, stored) && len(stream.Sources) == 0 {
 		return fmt.Errorf("stream %q stores the topic as %q, but consumer %q has the filter %q", stream.Name, stored, consumer.Name, filters)
 	}
 
@@ -134,7 +138,9 @@ func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *n
 
 	start := consumer.Config.OptStartSeq
 
-	if stream.Config.Retention == nats.InterestPolicy || (start > 0 && stream.State.FirstSeq > start) {
+	startRemoved := start > 0 && stream.State.FirstSeq > start
+
+	if stream.Config.Retention == nats.InterestPolicy || startRemoved {
 		bridge.LogError(a.logger, "nats-possible-gap", cause,
 			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
 	}

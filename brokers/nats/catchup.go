@@ -145,7 +145,12 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 			preset.Notice(c.logger, "Unacked messages were not redelivered in time, so later messages of their keys go first", c.fields)
 		}
 
-		if !before.isRunning() || c.tryEndCatchUp(ctx, before) {
+		if !before.isRunning() {
+			return
+		}
+
+		ended := c.tryEndCatchUp(ctx, before)
+		if ended {
 			return
 		}
 
@@ -166,7 +171,9 @@ func (c *consumer) expireCatchUp() (state catchUp, expired bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	expired = c.catchUp.isRunning() && time.Since(c.catchUp.began) > min(c.ackWait+redeliveryTimeout, maxCatchUp)
+	limit := min(c.ackWait+redeliveryTimeout, maxCatchUp)
+
+	expired = c.catchUp.isRunning() && time.Since(c.catchUp.began) > limit
 	if expired {
 		c.endCatchUp()
 	}
@@ -192,8 +199,12 @@ func (c *consumer) tryEndCatchUp(ctx context.Context, before catchUp) bool {
 	}
 
 	if !gone {
-		u.reported = cmp.Or(u.reported, info.Delivered.Consumer)
-		shared := !c.isExclusive() && u.last < u.reported && unread == 0 && time.Since(before.began) > transitTime
+		if u.reported == 0 {
+			u.reported = info.Delivered.Consumer
+		}
+
+		wentElsewhere := u.last < u.reported && unread == 0 && time.Since(before.began) > transitTime
+		shared := !c.isExclusive() && wentElsewhere
 
 		if !shared && c.countHeld(info.Delivered.Stream) < info.NumAckPending {
 			return false

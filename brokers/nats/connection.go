@@ -39,11 +39,14 @@ var errDisconnected = errors.New("not connected to a server")
 func connect(servers string, opts []nats.Option, client ...func(*nats.Options)) (*nats.Conn, error) {
 	opts = append([]nats.Option{nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}, opts...)
 	for _, configure := range client {
-		opts = append(opts, func(o *nats.Options) error { configure(o); return nil })
+		opts = append(opts, func(o *nats.Options) error {
+			configure(o)
+			return nil
+		})
 	}
 
 	conn, err := nats.Connect(servers, opts...)
-	if invalid := new(url.Error); errors.As(err, &invalid) { // its text would show the password
+	if errors.As(err, new(*url.Error)) { // its text would show the password
 		return nil, errInvalidURL
 	}
 
@@ -145,7 +148,10 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 // withRefusal adds the server's last permission error to a timeout, because the server does not answer a denied
 // request.
 func withRefusal(conn *nats.Conn, err error) error {
-	if last := conn.LastError(); isTimeout(err) && errors.Is(last, nats.ErrPermissionViolation) && !isOptional(last) && !errors.Is(err, last) {
+	last := conn.LastError()
+	denied := errors.Is(last, nats.ErrPermissionViolation) && !isOptional(last)
+
+	if isTimeout(err) && denied && !errors.Is(err, last) {
 		return fmt.Errorf("%w: %w", err, last)
 	}
 
@@ -159,7 +165,8 @@ func isOptional(denial error) bool {
 
 // denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.
 func denialOf(conn *nats.Conn, suffix string) error {
-	if last := conn.LastError(); errors.Is(last, nats.ErrPermissionViolation) && strings.Contains(last.Error(), suffix+`"`) {
+	last := conn.LastError()
+	if errors.Is(last, nats.ErrPermissionViolation) && strings.Contains(last.Error(), suffix+`"`) {
 		return last
 	}
 

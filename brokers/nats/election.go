@@ -40,15 +40,19 @@ func (s *Subscriber) outlastElection(ctx context.Context, topic string, attempt 
 
 		// The client reports every refused lookup of a stream as ErrNoMatchingStream. Another request shows the reason.
 		if errors.Is(err, nats.ErrNoMatchingStream) {
-			if _, cause := s.js.AccountInfo(); isUnavailable(withRefusal(s.conn, cause)) {
+			_, cause := s.js.AccountInfo()
+			if isUnavailable(withRefusal(s.conn, cause)) {
 				err = cause
 			} else { // the election may have ended since the attempt
 				err = attempt()
 			}
 		}
 
+		// A takeover replaces a preset's consumer, which is missing meanwhile.
+		beingReplaced := s.durable != nil && errors.Is(err, nats.ErrConsumerNotFound)
+
 		switch {
-		case !isUnavailable(err) && (s.durable == nil || !errors.Is(err, nats.ErrConsumerNotFound)): // a takeover replaces the consumer
+		case !isUnavailable(err) && !beingReplaced:
 			return err
 		case time.Now().After(deadline):
 			return fmt.Errorf("JetStream was unavailable for %s: %w", electionTimeout, err)
@@ -66,7 +70,8 @@ func (s *Subscriber) outlastElection(ctx context.Context, topic string, attempt 
 // isUnavailable reports whether a request has failed for lack of a leader or a connection. Servers leave a request
 // unanswered until they notice that the leader is gone.
 func isUnavailable(err error) bool {
-	if refusal := new(nats.APIError); errors.As(err, &refusal) {
+	var refusal *nats.APIError
+	if errors.As(err, &refusal) {
 		return slices.Contains(unavailableCodes, refusal.ErrorCode)
 	}
 

@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -98,8 +97,13 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 
 	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the
 	// stream.
-	if !updated.info.Created.Equal(current.info.Created) && ackFloorOf(&updated.info) < ackFloorOf(&current.info) {
-		return cmp.Or(s.js.DeleteConsumer(report.Stream, report.Name), errContested)
+	recreated := !updated.info.Created.Equal(current.info.Created) && ackFloorOf(&updated.info) < ackFloorOf(&current.info)
+	if recreated {
+		if err := s.js.DeleteConsumer(report.Stream, report.Name); err != nil {
+			return err
+		}
+
+		return errContested
 	}
 
 	return nil
@@ -111,7 +115,8 @@ func (s *Subscriber) updateSubject(info *nats.ConsumerInfo) string {
 
 	name := info.Stream + "." + info.Name
 
-	if _, err := fmt.Sscanf(s.conn.ConnectedServerVersion(), "%d.%d", &major, &minor); err == nil && major == 2 && minor < 9 {
+	_, err := fmt.Sscanf(s.conn.ConnectedServerVersion(), "%d.%d", &major, &minor)
+	if err == nil && major == 2 && minor < 9 {
 		return "$JS.API.CONSUMER.DURABLE.CREATE." + name
 	}
 
@@ -189,5 +194,7 @@ func parseConsumerReply(data []byte) (*consumerReply, error) {
 
 	reply := &consumerReply{config: raw.Config}
 
-	return reply, json.Unmarshal(data, &reply.info)
+	err := json.Unmarshal(data, &reply.info)
+
+	return reply, err
 }

@@ -41,7 +41,8 @@ func (p *position) observe(info *nats.ConsumerInfo) {
 		*p = position{}
 	}
 
-	p.floor, p.reported = max(p.floor, floor), floor
+	p.floor = max(p.floor, floor)
+	p.reported = floor
 
 	if next := info.Delivered.Consumer + 1; info.NumAckPending == 0 && next > p.next {
 		p.next = next
@@ -97,9 +98,12 @@ func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamI
 		config.OptStartTime = at
 	}
 
+	mayBeNewStream := stream == nil || stream.Created.After(deleted.Created) || stream.State.LastSeq < floor
+
 	switch {
-	case stream == nil || stream.Created.After(deleted.Created) || stream.State.LastSeq < floor,
-		stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
+	case mayBeNewStream:
+		start(nats.DeliverAllPolicy, 0, nil)
+	case stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
 		start(nats.DeliverAllPolicy, 0, nil)
 	case floor > 0:
 		start(nats.DeliverByStartSequencePolicy, floor+1, nil)

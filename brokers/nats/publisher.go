@@ -138,10 +138,11 @@ func (p *Publisher) send(conn *nats.Conn, js nats.JetStreamContext, topic string
 // sendFirst sends the first message of a topic, and creates the topic's stream if there is none.
 func sendFirst(conn *nats.Conn, js nats.JetStreamContext, msg *nats.Msg) (*nats.PubAck, error) {
 	ack, err := js.PublishMsg(msg, nats.RetryAttempts(0))
+	unacknowledged := isTimeout(err) || errors.Is(err, nats.ErrInvalidJSAck)
 
 	switch {
 	case errors.Is(err, nats.ErrNoStreamResponse):
-	case (isTimeout(err) || errors.Is(err, nats.ErrInvalidJSAck)) && conn.IsConnected() && denialOf(conn, `"`+msg.Subject) == nil:
+	case unacknowledged && conn.IsConnected() && denialOf(conn, `"`+msg.Subject) == nil:
 		// A core NATS subscriber of the subject keeps the server from reporting that no stream listens.
 		if _, lookupErr := js.StreamNameBySubject(msg.Subject); !errors.Is(lookupErr, nats.ErrNoMatchingStream) {
 			return nil, err // the stream may have stored the message

@@ -40,8 +40,8 @@ func (s *standby) observe(info *nats.ConsumerInfo, now time.Time) occupancy {
 	s.lastAt = now
 
 	// After a break in the reports, redeliveries may be due to an outage of the server.
-	if before.last == nil || now.Sub(before.lastAt) > requestTimeout ||
-		holderOf(before.last) != current || before.last.PushBound != info.PushBound {
+	afterBreak := before.last == nil || now.Sub(before.lastAt) > requestTimeout
+	if afterBreak || holderOf(before.last) != current || before.last.PushBound != info.PushBound {
 		s.since = now
 	}
 

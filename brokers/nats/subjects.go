@@ -18,7 +18,10 @@ func intersect(a, b string) string {
 	common := make([]string, 0, len(left))
 
 	for i := range min(len(left), len(right)) {
-		switch l, r := left[i], right[i]; {
+		l := left[i]
+		r := right[i]
+
+		switch {
 		case l == allSubjects:
 			return strings.Join(append(common, right[i:]...), ".")
 		case r == allSubjects:
@@ -94,7 +97,8 @@ func transformedTopic(config nats.StreamConfig, topic string) string {
 
 	destination := transform.Destination
 	if placeholder := strings.IndexAny(destination, "{$"); placeholder >= 0 {
-		return destination[:strings.LastIndexByte(destination[:placeholder], '.')+1] + allSubjects
+		lastDot := strings.LastIndexByte(destination[:placeholder], '.')
+		return destination[:lastDot+1] + allSubjects
 	}
 
 	return destination

@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -28,7 +27,7 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 		return own, nil
 	case former == nil:
 		return s.findWithoutDurable(stream, topic, own)
-	case isPush(former) && (former.Config.FilterSubject == topic || (stream == topic && former.Config.FilterSubject == "")):
+	case isPush(former) && readsTopic(former.Config, stream, topic):
 		if own != nil && !former.PushBound && ackFloorOf(own) > ackFloorOf(former) {
 			return own, nil
 		}
@@ -41,6 +40,11 @@ func (s *Subscriber) findConsumer(stream, topic string) (*nats.ConsumerInfo, err
 	}
 
 	return s.adopt(former, topic)
+}
+
+// readsTopic reports whether a consumer filters by the topic, or reads a whole stream that is named after the topic.
+func readsTopic(config nats.ConsumerConfig, stream, topic string) bool {
+	return config.FilterSubject == topic || (stream == topic && config.FilterSubject == "")
 }
 
 // findWithoutDurable looks for the service's position if no consumer has the service's name. own may be nil.
@@ -68,7 +72,8 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 	}
 
 	// A successor may have replaced the bookmark since the first lookup.
-	if late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name)); late != nil && overlapsAny(filtersOf(late.Config), topic) {
+	late, _ := s.lookUpOptional(stream, escapeName(s.durable.Name))
+	if late != nil && overlapsAny(filtersOf(late.Config), topic) {
 		return s.adopt(late, topic)
 	}
 
@@ -78,8 +83,9 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 // lookUpOptional returns nil for a consumer that does not exist, cannot exist, or is hidden by the user's permissions.
 func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, error) {
 	info, err := s.js.ConsumerInfo(stream, name)
-	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) ||
-		(isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil) {
+	hidden := isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil
+
+	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) || hidden {
 		return nil, nil //nolint:nilerr // these errors mean that there is no consumer to use
 	}
 
@@ -93,7 +99,12 @@ func (s *Subscriber) adopt(former *nats.ConsumerInfo, topic string) (*nats.Consu
 		return nil, fmt.Errorf("looking up the stream's subjects: %w", err)
 	}
 
-	if err := cmp.Or(checkMaxDeliver(former), checkTakeover(info.Config, former, topic)); err != nil {
+	err = checkMaxDeliver(former)
+	if err == nil {
+		err = checkTakeover(info.Config, former, topic)
+	}
+
+	if err != nil {
 		return nil, fmt.Errorf("%w; or create the push consumer %q with explicit acks, a deliver group, "+
 			"a deliver subject from NewInbox() of nats.go, the filter %q and the start sequence %d",
 			err, s.consumerName(topic), topic, ackFloorOf(former)+1)
@@ -114,7 +125,8 @@ func checkTakeover(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic 
 	wanted := selectSubjects(stored, []string{topic})
 
 	if !coversAll(wanted, delivered) || !coversAll(delivered, wanted) {
-		return fmt.Errorf("it delivers %q, but the topic is %q: change the topic or the consumer's filter so that they match",
+		return fmt.Errorf("it delivers %q, but the topic is %q: "+
+			"change the topic or the consumer's filter so that they match",
 			strings.Join(delivered, ", "), topic)
 	}
 

@@ -62,8 +62,11 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 		return w.resubscribe(info)
 	}
 
-	if before := w.accepted; (info.NumPending == 0 && info.NumAckPending == 0) ||
-		info.Delivered.Consumer != before.Delivered.Consumer || info.NumAckPending != before.NumAckPending {
+	before := w.accepted
+	idle := info.NumPending == 0 && info.NumAckPending == 0
+	progressed := info.Delivered.Consumer != before.Delivered.Consumer || info.NumAckPending != before.NumAckPending
+
+	if idle || progressed {
 		w.takeover.activeAt = time.Now()
 	}
 
@@ -88,7 +91,9 @@ func (c *consumer) takeTurn(info *nats.ConsumerInfo) error {
 		return errUpdateRefused
 	}
 
-	err := c.occupy(info, holder{subject: c.conn.NewInbox() + successorSuffix}, "", func(msg *nats.Msg, _ uint64) { c.receive(msg) })
+	own := holder{subject: c.conn.NewInbox() + successorSuffix}
+
+	err := c.occupy(info, own, "", func(msg *nats.Msg, _ uint64) { c.receive(msg) })
 	if err == nil {
 		c.accepted.Config.DeliverSubject = c.sub.Subject
 	}

@@ -63,7 +63,9 @@ func (Unmarshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
 		meta = &nats.MsgMetadata{}
 	}
 
-	return toWatermill(msg.Header, msg.Data, msg.Subject, coordinates(meta.Stream, meta.Sequence.Stream), meta.NumDelivered), nil
+	at := coordinates(meta.Stream, meta.Sequence.Stream)
+
+	return toWatermill(msg.Header, msg.Data, msg.Subject, at, meta.NumDelivered), nil
 }
 
 // Unmarshal does the same as [Unmarshaler.Unmarshal].
@@ -77,7 +79,9 @@ func (JetStreamUnmarshaler) Unmarshal(msg jetstream.Msg) (*message.Message, erro
 		meta = &jetstream.MsgMetadata{}
 	}
 
-	return toWatermill(msg.Headers(), msg.Data(), msg.Subject(), coordinates(meta.Stream, meta.Sequence.Stream), meta.NumDelivered), nil
+	at := coordinates(meta.Stream, meta.Sequence.Stream)
+
+	return toWatermill(msg.Headers(), msg.Data(), msg.Subject(), at, meta.NumDelivered), nil
 }
 
 // markRedelivery sets [MetadataRedelivered], or removes a value that the publisher copied from another message.
@@ -111,7 +115,8 @@ func toWatermill(header nats.Header, data []byte, subject, at string, numDeliver
 		uuid = header.Get(nats.MsgIdHdr)
 
 		if at != "" {
-			metadata[MetadataCoordinates], metadata[MetadataSubject] = at, subject
+			metadata[MetadataCoordinates] = at
+			metadata[MetadataSubject] = subject
 		}
 	}
 

@@ -107,7 +107,8 @@ const (
 func (e *Entry) unmarshal() (msg *message.Message, key string, err error) {
 	defer func() {
 		if reason := recover(); reason != nil {
-			msg, err = nil, fmt.Errorf("panic: %v", reason)
+			msg = nil
+			err = fmt.Errorf("panic: %v", reason)
 		}
 	}()
 

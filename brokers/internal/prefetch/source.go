@@ -97,7 +97,9 @@ func (src *Source) Offer(e *Entry) bool {
 	}
 
 	tooFar := src.opts.Mark != nil && src.progress.distance() >= s.opts.Distance
-	if (tooFar || !s.window.room(len(src.entries))) && !s.keys.isAwaited(e) {
+	full := tooFar || !s.window.room(len(src.entries))
+
+	if full && !s.keys.isAwaited(e) {
 		s.blocked[src] = struct{}{}
 
 		return false

@@ -102,8 +102,11 @@ func (s *Subscription) dispatch() {
 		if msg == nil && err == nil { // it was dispatched before, or could not be unmarshaled
 			var key string
 			msg, key, err = e.unmarshal()
-			if err == nil && !e.keyKnown && !s.setKey(e, msg, key) {
-				continue
+			if err == nil && !e.keyKnown {
+				released := s.setKey(e, msg, key)
+				if !released {
+					continue
+				}
 			}
 		}
 
@@ -154,7 +157,7 @@ func (s *Subscription) setKey(e *Entry, msg *message.Message, key string) bool {
 // next waits for an entry that is ready and marks it as running. From then on its message and error belong to the
 // dispatcher. It returns nil when the subscription is closed.
 func (s *Subscription) next() (*Entry, context.Context) {
-	for ; ; <-s.wake {
+	for {
 		s.mu.Lock()
 
 		for len(s.ready) > 0 {
@@ -182,6 +185,8 @@ func (s *Subscription) next() (*Entry, context.Context) {
 		if closed {
 			return nil, nil
 		}
+
+		<-s.wake
 	}
 }
 

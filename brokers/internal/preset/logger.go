@@ -11,8 +11,10 @@ import (
 // Logger returns the presets' default logger, slog.Default. Routine messages get the debug level, so that a healthy
 // service logs nothing.
 func Logger() watermill.LoggerAdapter {
+	infoAsDebug := map[slog.Level]slog.Level{slog.LevelInfo: slog.LevelDebug}
+
 	return quietLogger{
-		LoggerAdapter: watermill.NewSlogLoggerWithLevelMapping(nil, map[slog.Level]slog.Level{slog.LevelInfo: slog.LevelDebug}),
+		LoggerAdapter: watermill.NewSlogLoggerWithLevelMapping(nil, infoAsDebug),
 		notices:       watermill.NewSlogLogger(nil),
 	}
 }

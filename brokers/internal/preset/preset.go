@@ -18,7 +18,8 @@ import (
 const Prefetch = 16
 
 // ErrSubscriberOption is used only by released broker modules, which must still compile.
-var ErrSubscriberOption = errors.New("NewDurablePublisher accepts only WithClientConfig and WithOrderingKey; pass other options to the subscriber")
+var ErrSubscriberOption = errors.New("NewDurablePublisher accepts only WithClientConfig and WithOrderingKey; " +
+	"pass other options to the subscriber")
 
 // Consumer is the named consumer behind a preset subscriber. It is safe for concurrent use.
 type Consumer struct {
@@ -47,9 +48,9 @@ func (c *Consumer) SubscribeOnce(ctx context.Context, topic string, subscribe Su
 	defer c.mu.Unlock()
 
 	if earlier, ok := c.topics[topic]; ok && earlier.Err() == nil {
-		return nil, fmt.Errorf("consumer %q is already subscribed to %q, and two subscriptions would each get only some of the "+
-			"messages: give each handler a NewDurableSubscriber with its own consumer name (for throughput, use WithPrefetch "+
-			"instead of inbox.WithIngest)", c.Name, topic)
+		return nil, fmt.Errorf("consumer %q is already subscribed to %q, and two subscriptions would each get only "+
+			"some of the messages: give each handler a NewDurableSubscriber with its own consumer name "+
+			"(for throughput, use WithPrefetch instead of inbox.WithIngest)", c.Name, topic)
 	}
 
 	messages, err := subscribe(ctx, topic)
@@ -67,13 +68,15 @@ func (c *Consumer) SubscribeOnce(ctx context.Context, topic string, subscribe Su
 func Subscribe(
 	ctx context.Context, topic string, consumer *Consumer, ready func(context.Context) error, start SubscribeFunc,
 ) (<-chan *message.Message, error) {
-	return bridge.SubscribeWithReadiness(ctx, topic, ready, func(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	subscribe := func(ctx context.Context, topic string) (<-chan *message.Message, error) {
 		if consumer == nil {
 			return start(ctx, topic)
 		}
 
 		return consumer.SubscribeOnce(ctx, topic, start)
-	})
+	}
+
+	return bridge.SubscribeWithReadiness(ctx, topic, ready, subscribe)
 }
 
 // Wrap puts the name of a broker's package before an error. It returns nil for nil.
