@@ -110,7 +110,7 @@ func (l *lineReader) read() ([]byte, error) {
 		piece = append(long, piece...)
 	}
 
-	return piece, brokenOff(piece, err)
+	return piece, checkLineEnd(piece, err)
 }
 
 func (l *lineReader) skip() error {
@@ -119,11 +119,11 @@ func (l *lineReader) skip() error {
 		_, err = l.buf.ReadSlice('\n')
 	}
 
-	return brokenOff(piece, err)
+	return checkLineEnd(piece, err)
 }
 
-// brokenOff turns an end in the middle of a line into an error.
-func brokenOff(begun []byte, err error) error {
+// checkLineEnd turns an end in the middle of a line into an error.
+func checkLineEnd(begun []byte, err error) error {
 	if errors.Is(err, io.EOF) && len(begun) > 0 {
 		return io.ErrUnexpectedEOF
 	}

@@ -38,16 +38,16 @@ func Open(ctx context.Context, bucketURL string, opts ...Option) (*Archive, erro
 
 	u, err := url.Parse(bucketURL)
 	if err != nil {
-		return nil, fmt.Errorf("archive: bucket URL of %d bytes cannot be parsed: %s", len(bucketURL), unquoted(err))
+		return nil, fmt.Errorf("archive: bucket URL of %d bytes cannot be parsed: %s", len(bucketURL), redactParseError(err))
 	}
 
 	bucket, err := blob.OpenBucket(ctx, withDefaults(*u))
 	if err != nil {
-		return nil, fmt.Errorf("archive: opening bucket %q: %s", bare(u), scrubbed(err, u))
+		return nil, fmt.Errorf("archive: opening bucket %q: %s", redactURL(u), redactDriverError(err, u))
 	}
 
 	if err := checkExists(ctx, bucket); err != nil {
-		return nil, errors.Join(fmt.Errorf("archive: opening bucket %q: %s", bare(u), scrubbed(err, u)), bucket.Close())
+		return nil, errors.Join(fmt.Errorf("archive: opening bucket %q: %s", redactURL(u), redactDriverError(err, u)), bucket.Close())
 	}
 
 	return &Archive{config: c, bucket: bucket, owned: true}, nil
@@ -94,15 +94,15 @@ func withDefaults(u url.URL) string {
 	return u.String()
 }
 
-// bare returns the part of a URL that may be shown.
-func bare(u *url.URL) string {
+// redactURL returns the part of a URL that may be shown.
+func redactURL(u *url.URL) string {
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
 var quotation = regexp.MustCompile(`"[^"]*"`)
 
-// unquoted returns the reason why a URL cannot be parsed, without the parts of the URL in it.
-func unquoted(err error) string {
+// redactParseError returns the reason why a URL cannot be parsed, without the parts of the URL in it.
+func redactParseError(err error) string {
 	var reason *url.Error
 	if errors.As(err, &reason) {
 		err = reason.Err
@@ -111,14 +111,14 @@ func unquoted(err error) string {
 	return quotation.ReplaceAllString(err.Error(), `"..."`)
 }
 
-// scrubbed returns the text of a driver's error without secrets from the URL, which it may quote. The error itself is
+// redactDriverError returns the text of a driver's error without secrets from the URL, which it may quote. The error itself is
 // not wrapped, because printing it would show them.
-func scrubbed(err error, u *url.URL) string {
+func redactDriverError(err error, u *url.URL) string {
 	const shortest = 4 // anything shorter is probably no secret, but part of other words
 
 	text := err.Error()
 	for _, whole := range []string{withDefaults(*u), u.String()} {
-		text = strings.ReplaceAll(text, whole, bare(u))
+		text = strings.ReplaceAll(text, whole, redactURL(u))
 	}
 
 	password, _ := u.User.Password()

@@ -26,10 +26,10 @@ var (
 // timeOf returns the time under which a row is stored. It must not change while a row is archived again. If the key
 // contains the time, a search by event needs no other information to find the row.
 func timeOf(e *inbox.Entry) time.Time {
-	return bounded(cmp.Or(e.Key.Time(), e.ReceivedAt, e.ProcessedAt, e.DeadAt))
+	return clampTime(cmp.Or(e.Key.Time(), e.ReceivedAt, e.ProcessedAt, e.DeadAt))
 }
 
-func bounded(t time.Time) time.Time {
+func clampTime(t time.Time) time.Time {
 	t = t.UTC().Truncate(time.Millisecond)
 	switch {
 	case t.Before(earliest):

@@ -66,7 +66,7 @@ func (s *search) searchFolder(ctx context.Context, f folder) bool {
 
 	objects, folders, err := s.list(ctx, f)
 	if err != nil {
-		more := s.fail(ctx, fmt.Errorf("archive: listing %q: %w", f.key, err))
+		more := s.yieldError(ctx, fmt.Errorf("archive: listing %q: %w", f.key, err))
 		if !more {
 			return false
 		}
@@ -79,7 +79,7 @@ func (s *search) searchFolder(ctx context.Context, f folder) bool {
 
 		more, err := s.searchObject(ctx, o)
 		if err != nil {
-			more = s.fail(ctx, fmt.Errorf("archive: object %q: %w", o.key, err))
+			more = s.yieldError(ctx, fmt.Errorf("archive: object %q: %w", o.key, err))
 		}
 
 		if !more {
@@ -143,7 +143,7 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 
 	unpacked, err := gzip.NewReader(cancellable{ctx, r})
 	if err != nil {
-		return false, truncated(err)
+		return false, asUnexpectedEOF(err)
 	}
 
 	lines := newLineReader(unpacked)
@@ -155,7 +155,7 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 		}
 
 		if err != nil {
-			return false, fmt.Errorf("line %d: %w", lines.number, truncated(err))
+			return false, fmt.Errorf("line %d: %w", lines.number, asUnexpectedEOF(err))
 		}
 
 		if !s.matchesRow(&e) {
@@ -183,8 +183,8 @@ func (c cancellable) Read(b []byte) (int, error) {
 	return c.Reader.Read(b)
 }
 
-// truncated turns an early end into an error.
-func truncated(err error) error {
+// asUnexpectedEOF turns an early end into an error.
+func asUnexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
@@ -192,7 +192,7 @@ func truncated(err error) error {
 	return err
 }
 
-// fail returns an error to the caller, and reports whether to go on.
-func (s *search) fail(ctx context.Context, err error) bool {
+// yieldError returns an error to the caller, and reports whether to go on.
+func (s *search) yieldError(ctx context.Context, err error) bool {
 	return s.yield(inbox.Entry{}, err) && ctx.Err() == nil
 }

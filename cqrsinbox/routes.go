@@ -57,13 +57,13 @@ func newRoutes(ib *inbox.Inbox, config interface{ Validate() error }, marshaler 
 func (r *routes) add(name string, sub message.Subscriber, scratch *message.Router, types ...string) (message.Subscriber, error) {
 	back := scratch.Handlers()[name]
 
-	sub, wrapped, err := r.ib.WrapHandler(name, sub, apply(r.inside, back), r.opts...)
+	sub, wrapped, err := r.ib.WrapHandler(name, sub, applyMiddlewares(r.inside, back), r.opts...)
 	if err != nil {
 		return nil, err
 	}
 
 	if worker.IsWrapped(sub) {
-		r.set(name, route{types: types, known: apply(r.outside, wrapped), unknown: inbox.RecordErrors(skipIfIgnored(back))})
+		r.set(name, route{types: types, known: applyMiddlewares(r.outside, wrapped), unknown: inbox.RecordErrors(skipIfIgnored(back))})
 	} else {
 		r.addExcluded(name, back, types...)
 	}
@@ -83,7 +83,7 @@ func (r *routes) set(name string, to route) {
 	r.byName[name] = to
 }
 
-func apply(middlewares []message.HandlerMiddleware, h message.HandlerFunc) message.HandlerFunc {
+func applyMiddlewares(middlewares []message.HandlerMiddleware, h message.HandlerFunc) message.HandlerFunc {
 	for _, middleware := range middlewares {
 		h = middleware(h)
 	}

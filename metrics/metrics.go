@@ -92,7 +92,7 @@ func (m *Metrics) Hooks() inbox.Hooks {
 		Retried:   countErrors(c.retries),
 		Dead:      countErrors(c.dead),
 		LeaseLost: count(c.leasesLost),
-		Timed:     m.timed,
+		Timed:     m.observeStep,
 		Upkept: func(_ context.Context, duty string, err error) {
 			c.passes.WithLabelValues(duty, strconv.FormatBool(err == nil)).Inc()
 		},
@@ -101,8 +101,8 @@ func (m *Metrics) Hooks() inbox.Hooks {
 	}
 }
 
-// timed observes a step. For a batch it uses the consumer of the first event, since nearly always all have the same.
-func (m *Metrics) timed(s inbox.Step) {
+// observeStep observes a step. For a batch it uses the consumer of the first event, since nearly always all have the same.
+func (m *Metrics) observeStep(s inbox.Step) {
 	if len(s.Events) == 0 {
 		return
 	}

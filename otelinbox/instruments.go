@@ -96,7 +96,7 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 		LeaseLost: count(in.leasesLost),
 		Timed: func(s inbox.Step) {
 			if len(s.Events) > 0 {
-				in.timed(s)
+				in.recordStep(s)
 				t.traceStep(s)
 			}
 		},
@@ -109,7 +109,7 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 	}
 }
 
-func (in *instruments) timed(s inbox.Step) {
+func (in *instruments) recordStep(s inbox.Step) {
 	// Without the consumer: each has up to ten of these histograms, with twenty buckets. The spans of steps tell it.
 	ctx := s.Contexts[0]
 	step := attribute.String("inbox.step", string(s.Name))

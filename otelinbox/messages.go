@@ -31,7 +31,7 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 
 		defer func() {
 			msg.SetContext(original)
-			end(span, err)
+			endSpan(span, err)
 		}()
 
 		outputs, err = h(msg)
@@ -115,7 +115,7 @@ func (p publisher) Publish(topic string, messages ...*message.Message) (err erro
 
 	defer func() {
 		for _, span := range spans {
-			end(span, err)
+			endSpan(span, err)
 		}
 	}()
 
@@ -158,8 +158,8 @@ func (t *Telemetry) startSpan(msg *message.Message, operation, topic string, kin
 		trace.WithAttributes(more...))
 }
 
-// end ends a span, with the type of an error as attribute.
-func end(span trace.Span, err error, opts ...trace.SpanEndOption) {
+// endSpan ends a span, with the type of an error as attribute.
+func endSpan(span trace.Span, err error, opts ...trace.SpanEndOption) {
 	if err != nil {
 		span.SetStatus(codes.Error, "")
 		span.SetAttributes(semconv.ErrorTypeKey.String(fmt.Sprintf("%T", err)))

@@ -32,7 +32,7 @@ func (t *Telemetry) traceStep(s inbox.Step) {
 		err = nil
 	}
 
-	end(span, err, trace.WithTimestamp(s.Start.Add(s.Took)))
+	endSpan(span, err, trace.WithTimestamp(s.Start.Add(s.Took)))
 }
 
 func stepAttributes(s inbox.Step) []attribute.KeyValue {

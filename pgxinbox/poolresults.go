@@ -233,8 +233,8 @@ type bufferedResults struct {
 	err      error
 }
 
-// receive sends the queries as a batch without their callbacks, and buffers the results up to the first error.
-func receive(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery) (received []*poolRows, err error) {
+// sendAndBuffer sends the queries as a batch without their callbacks, and buffers the results up to the first error.
+func sendAndBuffer(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery) (received []*poolRows, err error) {
 	var withoutCallbacks pgx.Batch
 	for _, query := range queued {
 		withoutCallbacks.Queue(query.SQL, query.Arguments...)

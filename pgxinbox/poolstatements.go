@@ -92,7 +92,7 @@ func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx
 
 // SendBatch runs the statements of a batch.
 func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	query := representative(b)
+	query := representativeQuery(b)
 
 	scope, outside, err := s.route(ctx, query)
 
@@ -106,13 +106,13 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	}
 
 	queued := b.QueuedQueries
-	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) { return receive(ctx, scope, conn, queued) })
+	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) { return sendAndBuffer(ctx, scope, conn, queued) })
 
 	return &bufferedResults{queued: queued, received: received, err: err}
 }
 
-// representative returns the statement that stands for a batch: the first that may write, if there is any.
-func representative(b *pgx.Batch) (query string) {
+// representativeQuery returns the statement that stands for a batch: the first that may write, if there is any.
+func representativeQuery(b *pgx.Batch) (query string) {
 	for _, queued := range b.QueuedQueries {
 		query = queued.SQL
 		if !bridge.IsPlainRead(query) {

@@ -42,9 +42,9 @@ type dialing struct {
 
 // newConnection does not connect yet.
 func newConnection(config wmamqp.ConnectionConfig, set settings, logger watermill.LoggerAdapter) (*connection, error) {
-	config.AmqpConfig = reusable(config) // a copy, for the options to change
+	config.AmqpConfig = reusableConfig(config) // a copy, for the options to change
 	set.ConfigureClient(config.AmqpConfig)
-	config.AmqpConfig = reusable(config) // the options may have added credentials
+	config.AmqpConfig = reusableConfig(config) // the options may have added credentials
 
 	nodes, err := parseNodes(config.AmqpURI, config.AmqpConfig.TLSClientConfig != nil)
 	if err != nil {
@@ -157,8 +157,8 @@ func (c *connection) channel(ctx context.Context) (*amqp.Channel, error) {
 	return channel, nil
 }
 
-// try runs a request on a channel of its own, because a refusal closes the channel.
-func (c *connection) try(ctx context.Context, request func(*amqp.Channel) error) error {
+// withChannel runs a request on a channel of its own, because a refusal closes the channel.
+func (c *connection) withChannel(ctx context.Context, request func(*amqp.Channel) error) error {
 	channel, err := c.channel(ctx)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (c *connection) try(ctx context.Context, request func(*amqp.Channel) error)
 
 // inspect returns the state of an existing queue.
 func (c *connection) inspect(ctx context.Context, name string) (state amqp.Queue, err error) {
-	err = c.try(ctx, func(channel *amqp.Channel) error {
+	err = c.withChannel(ctx, func(channel *amqp.Channel) error {
 		state, err = channel.QueueDeclarePassive(name, false, false, false, false, nil)
 
 		return err
@@ -199,9 +199,9 @@ func isNetworkFailure(err error) bool {
 	return errors.As(err, new(*net.OpError))
 }
 
-// reusable returns a configuration of the client that is good for more than one connection: the client blanks the
+// reusableConfig returns a configuration of the client that is good for more than one connection: the client blanks the
 // passwords in values of its own types as soon as it has connected.
-func reusable(config wmamqp.ConnectionConfig) *amqp.Config {
+func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
 	kept := amqp.Config{}
 	if config.AmqpConfig != nil {
 		kept = *config.AmqpConfig

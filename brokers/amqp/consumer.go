@@ -114,7 +114,7 @@ func (c *consumer) build(ctx context.Context) error {
 		return c.topology.ensure(ctx)
 	}
 
-	return c.connection.try(ctx, c.buildConfigured)
+	return c.connection.withChannel(ctx, c.buildConfigured)
 }
 
 func (c *consumer) buildConfigured(channel *amqp.Channel) error {
@@ -171,9 +171,9 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	return l, nil
 }
 
-// tellOfOthers logs that the queue has other consumers. It is no error: the server tells how many they are, but not
+// logOtherConsumers logs that the queue has other consumers. It is no error: the server tells how many they are, but not
 // who, and instances of one service share a queue on purpose.
-func (c *consumer) tellOfOthers(ctx context.Context) {
+func (c *consumer) logOtherConsumers(ctx context.Context) {
 	declared, err := c.connection.inspect(ctx, c.params.QueueName)
 	if err != nil { // the user may lack the permission
 		return

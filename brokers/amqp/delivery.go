@@ -56,7 +56,7 @@ func (d *delivery) Unmarshal() (*message.Message, error) {
 }
 
 func (d *delivery) Ack() {
-	d.report("ack", d.delivered.Ack(false))
+	d.logFailure("ack", d.delivered.Ack(false))
 }
 
 // Nack uses basic.reject: since RabbitMQ 4.3 that counts for a queue's delivery limit, while basic.nack does not, see
@@ -67,7 +67,7 @@ func (d *delivery) Nack() time.Duration {
 	}
 
 	if d.config.Consume.NoRequeueOnNack || d.exhausted() {
-		d.report("reject", d.delivered.Reject(false))
+		d.logFailure("reject", d.delivered.Reject(false))
 
 		return prefetch.NoRedelivery
 	}
@@ -77,7 +77,7 @@ func (d *delivery) Nack() time.Duration {
 	}
 
 	if !d.closeRequeues.Load() {
-		d.report("reject", d.delivered.Reject(true))
+		d.logFailure("reject", d.delivered.Reject(true))
 	}
 
 	return 0
@@ -86,12 +86,12 @@ func (d *delivery) Nack() time.Duration {
 // Return always requeues, even with NoRequeueOnNack, since no handler has failed.
 func (d *delivery) Return() {
 	if !d.closeRequeues.Load() {
-		d.report("return", d.delivered.Nack(false, true))
+		d.logFailure("return", d.delivered.Nack(false, true))
 	}
 }
 
-// report logs an error. It means that the channel is closed, so the server will deliver the message again.
-func (d *delivery) report(what string, err error) {
+// logFailure logs an error. It means that the channel is closed, so the server will deliver the message again.
+func (d *delivery) logFailure(what string, err error) {
 	if err != nil {
 		d.logger.Info("Cannot "+what+" message, it will be delivered again",
 			d.fields.Add(d.Fields()).Add(watermill.LogFields{"err": err.Error()}))

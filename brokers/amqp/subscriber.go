@@ -154,7 +154,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		return nil, fmt.Errorf("amqp: %w", err)
 	}
 
-	c.tellOfOthers(ctx)
+	c.logOtherConsumers(ctx)
 	c.subscription = s.newSubscription(c.fields)
 	c.health = s.monitor.Add(topic, s.logger, c.fields)
 
@@ -187,7 +187,7 @@ func (s *Subscriber) Ready(ctx context.Context) error {
 	err := s.monitor.Err()
 	if err == nil {
 		err = wait.Answer(ctx, "the server does not answer", func() error {
-			return s.connection.try(ctx, func(*amqp.Channel) error { return nil })
+			return s.connection.withChannel(ctx, func(*amqp.Channel) error { return nil })
 		})
 	}
 

@@ -75,7 +75,7 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
-	if err := t.connection.try(ctx, declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
+	if err := t.connection.withChannel(ctx, declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
 		return err
 	}
 
@@ -99,7 +99,7 @@ func (t *topology) ensure(ctx context.Context) error {
 
 // restoreExchange creates the exchange if it is missing.
 func (t *topology) restoreExchange(ctx context.Context) error {
-	err := t.connection.try(ctx, func(channel *amqp.Channel) error {
+	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
 		return channel.ExchangeDeclarePassive(t.exchangeName, amqp.ExchangeFanout, true, false, false, false, nil)
 	})
 
@@ -112,7 +112,7 @@ func (t *topology) restoreExchange(ctx context.Context) error {
 		return err
 	}
 
-	if err := t.connection.try(ctx, declareFanout(t.exchangeName)); err != nil {
+	if err := t.connection.withChannel(ctx, declareFanout(t.exchangeName)); err != nil {
 		return fmt.Errorf("exchange %q does not exist and cannot be created: %w", t.exchangeName, err)
 	}
 
@@ -133,7 +133,7 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 	}
 
 	found, err = declareOrInspect(t.queue, func(q queue) error {
-		return t.connection.try(ctx, func(channel *amqp.Channel) error {
+		return t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
 			_, err := channel.QueueDeclare(t.queueName, q.durable, q.autoDelete, false, false, q.arguments)
 
 			return err
@@ -176,7 +176,7 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 
 // bind binds the queue if the user may do so. The server does not tell whether the binding existed.
 func (t *topology) bind(ctx context.Context) error {
-	err := t.connection.try(ctx, func(channel *amqp.Channel) error {
+	err := t.connection.withChannel(ctx, func(channel *amqp.Channel) error {
 		return channel.QueueBind(t.queueName, "", t.exchangeName, false, nil)
 	})
 

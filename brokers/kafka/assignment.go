@@ -190,7 +190,7 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 	var first int64
 
 	if claim.InitialOffset() < 0 {
-		first, err = a.start(session, claim, offsets)
+		first, err = a.resolveStartOffset(session, claim, offsets)
 		if err != nil {
 			src.Drop(errRevoked)
 
@@ -271,17 +271,17 @@ func (a *assignment) feed(
 	}
 }
 
-// begin lets a group without a valid offset begin with the next record, and returns the offset of that. sarama begins
+// commitNewestOffset lets a group without a valid offset begin with the next record, and returns the offset of that. sarama begins
 // with one that may be older, and does not tell which it is. The offset is committed before a record is delivered.
 // Without that, the next owner of the partition would start at a newer one, and skip records that nobody has acked.
-func (a *assignment) begin(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (first int64) {
+func (a *assignment) commitNewestOffset(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (first int64) {
 	first = claim.HighWaterMarkOffset()
 	a.setOffset(session, claim.Partition(), first)
 
 	for session.Context().Err() == nil {
 		session.Commit() // which does not say whether it succeeded
 
-		err := a.confirm(claim.Partition(), first)
+		err := a.checkCommitted(claim.Partition(), first)
 		if err == nil {
 			break
 		}
@@ -302,8 +302,8 @@ func (a *assignment) setOffset(session sarama.ConsumerGroupSession, partition in
 	session.ResetOffset(a.topic, partition, offset, string(a.stamp)) // which only lowers it
 }
 
-// confirm returns an error unless this is the group's committed offset.
-func (a *assignment) confirm(partition int32, offset int64) error {
+// checkCommitted returns an error unless this is the group's committed offset.
+func (a *assignment) checkCommitted(partition int32, offset int64) error {
 	offsets, err := a.fetchOffsets(partition)
 	if err != nil {
 		return err

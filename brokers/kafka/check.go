@@ -8,15 +8,15 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// check returns errors that waiting would not solve. A broker that is down, or a topic that does not exist yet, is left
+// checkTopicAndGroup returns errors that waiting would not solve. A broker that is down, or a topic that does not exist yet, is left
 // to later attempts.
-func check(client sarama.Client, topic, group string) error {
-	if err := client.RefreshMetadata(topic); forGood(err) {
+func checkTopicAndGroup(client sarama.Client, topic, group string) error {
+	if err := client.RefreshMetadata(topic); isPermanent(err) {
 		return fmt.Errorf("topic %q: %w", topic, err)
 	}
 
 	coordinator, err := client.Coordinator(group)
-	if forGood(err) {
+	if isPermanent(err) {
 		return fmt.Errorf("SubscriberConfig.ConsumerGroup %q: %w", group, err)
 	}
 
@@ -30,7 +30,7 @@ func check(client sarama.Client, topic, group string) error {
 	}
 
 	for _, description := range answer.Groups {
-		if forGood(description.Err) {
+		if isPermanent(description.Err) {
 			return fmt.Errorf("SubscriberConfig.ConsumerGroup %q: %w", group, description.Err)
 		}
 
@@ -43,7 +43,7 @@ func check(client sarama.Client, topic, group string) error {
 	return nil
 }
 
-func forGood(err error) bool {
+func isPermanent(err error) bool {
 	return isAny(err, sarama.ErrTopicAuthorizationFailed, sarama.ErrGroupAuthorizationFailed, sarama.ErrClusterAuthorizationFailed,
 		sarama.ErrInvalidTopic, sarama.ErrInvalidGroupId)
 }

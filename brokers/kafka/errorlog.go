@@ -28,7 +28,7 @@ func (k *errorKinds) due(err error, now time.Time) bool {
 // logClientError logs an error after which the subscription continues. Repetitions get the debug level, and so do
 // commits that Kafka refuses during a rebalance: at worst, their records are delivered again.
 func (c *consumer) logClientError(err error) {
-	if forGood(err) {
+	if isPermanent(err) {
 		c.refusal.Store(&err)
 	}
 
@@ -46,7 +46,7 @@ func (c *consumer) logClientError(err error) {
 // that an outage is not logged once per attempt.
 func (c *consumer) logLoss(msg string, err error) {
 	c.logger.Debug(msg, c.withError(err))
-	c.health.Lost(c.explain(err))
+	c.health.Lost(c.explainUnknownTopic(err))
 }
 
 func (c *consumer) withError(err error) watermill.LogFields {

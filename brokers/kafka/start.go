@@ -60,10 +60,10 @@ func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
 	return offsets, nil
 }
 
-// start handles a claim for which the group has no offset, or an offset that is out of range. sarama then starts at
-// Consumer.Offsets.Initial without a word, so start logs which records are skipped or repeated. It returns the first
+// resolveStartOffset handles a claim for which the group has no offset, or an offset that is out of range. sarama then starts at
+// Consumer.Offsets.Initial without a word, so this method logs which records are skipped or repeated. It returns the first
 // offset to deliver.
-func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
+func (a *assignment) resolveStartOffset(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
 	partition := claim.Partition()
 	end := claim.HighWaterMarkOffset()
 	committed := offsets[partition]
@@ -72,7 +72,7 @@ func (a *assignment) start(session sarama.ConsumerGroupSession, claim sarama.Con
 
 	switch {
 	case claim.InitialOffset() == sarama.OffsetNewest:
-		first = a.begin(session, claim)
+		first = a.commitNewestOffset(session, claim)
 	case committed == nil && a.durable == nil:
 		return 0, nil
 	default:

@@ -166,7 +166,7 @@ func (s *Subscriber) startConsumer(ctx context.Context, topic string) (<-chan *m
 		}
 	}
 
-	if err := check(client, topic, s.config.ConsumerGroup); err != nil {
+	if err := checkTopicAndGroup(client, topic, s.config.ConsumerGroup); err != nil {
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), client.Close())
 	}
 

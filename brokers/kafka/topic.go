@@ -32,7 +32,7 @@ func ensureTopic(ctx context.Context, client sarama.Client, topic string) error 
 		return nil
 	case isUnknownTopic(err):
 		return createTopic(ctx, client, topic)
-	case forGood(err):
+	case isPermanent(err):
 		return fmt.Errorf("topic %q: %w", topic, err)
 	default:
 		return fmt.Errorf("cannot connect: %w", err)

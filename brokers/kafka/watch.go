@@ -39,7 +39,7 @@ func (a *assignment) fetchState(session sarama.ConsumerGroupSession) (topicState
 	state := topicState{stamp: newStamp(metadata.ClusterID, topic)}
 
 	if !errors.Is(topic.Err, sarama.ErrNoError) {
-		state.problem = a.explain(topic.Err)
+		state.problem = a.explainUnknownTopic(topic.Err)
 	}
 
 	for _, partition := range topic.Partitions {
@@ -80,8 +80,8 @@ func (a *assignment) watch(session sarama.ConsumerGroupSession) {
 	}
 }
 
-// explain names the cause of sarama's "unknown topic" for a preset, which has seen its topic in Subscribe.
-func (c *consumer) explain(err error) error {
+// explainUnknownTopic names the cause of sarama's "unknown topic" for a preset, which has seen its topic in Subscribe.
+func (c *consumer) explainUnknownTopic(err error) error {
 	if c.durable != nil && isUnknownTopic(err) {
 		return fmt.Errorf("%w: %w", errDeleted, err)
 	}

@@ -105,7 +105,7 @@ func (e *clientEvents) install(o *nats.Options) {
 
 	o.AsyncErrorCB = func(conn *nats.Conn, sub *nats.Subscription, err error) {
 		broken := errors.As(err, new(*net.OpError)) || errors.Is(err, io.EOF) // the subscriptions log a lost connection
-		denied := errors.Is(err, nats.ErrPermissionViolation) && (isOptional(err) ||
+		denied := errors.Is(err, nats.ErrPermissionViolation) && (isHarmlessDenial(err) ||
 			strings.Contains(err.Error(), `"$JS.API.CONSUMER.CREATE.`)) // its caller reports it
 
 		if !broken && !denied && e.logged.Due(nil, time.Now()) {
@@ -149,7 +149,7 @@ func ping(ctx context.Context, conn *nats.Conn) error {
 // request.
 func withRefusal(conn *nats.Conn, err error) error {
 	last := conn.LastError()
-	denied := errors.Is(last, nats.ErrPermissionViolation) && !isOptional(last)
+	denied := errors.Is(last, nats.ErrPermissionViolation) && !isHarmlessDenial(last)
 
 	if isTimeout(err) && denied && !errors.Is(err, last) {
 		return fmt.Errorf("%w: %w", err, last)
@@ -158,8 +158,8 @@ func withRefusal(conn *nats.Conn, err error) error {
 	return err
 }
 
-// isOptional reports whether a denial concerns a permission that only shortens the life of a bookmark.
-func isOptional(denial error) bool {
+// isHarmlessDenial reports whether a denial concerns a permission that only shortens the life of a bookmark.
+func isHarmlessDenial(denial error) bool {
 	return strings.Contains(denial.Error(), presenceSuffix) || strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)
 }
 

@@ -31,8 +31,8 @@ var unavailableCodes = []nats.ErrorCode{
 	10119, // JSConsumerOfflineErr
 }
 
-// outlastElection repeats attempt while JetStream is unavailable, until ctx ends or electionTimeout has passed.
-func (s *Subscriber) outlastElection(ctx context.Context, topic string, attempt func() error) error {
+// retryWhileUnavailable repeats attempt while JetStream is unavailable, until ctx ends or electionTimeout has passed.
+func (s *Subscriber) retryWhileUnavailable(ctx context.Context, topic string, attempt func() error) error {
 	deadline := time.Now().Add(electionTimeout)
 
 	for first := true; ; first = false {
