@@ -54,7 +54,13 @@ func (r *resolutionLine) resolution() *inbox.Resolution {
 		return nil
 	}
 
-	return &inbox.Resolution{Kind: inbox.ResolutionKind(r.Kind), At: r.At.Time, By: string(r.By), Reason: string(r.Reason), Handled: r.Handled}
+	return &inbox.Resolution{
+		Kind:    inbox.ResolutionKind(r.Kind),
+		At:      r.At.Time,
+		By:      string(r.By),
+		Reason:  string(r.Reason),
+		Handled: r.Handled,
+	}
 }
 
 type messageLine struct {

@@ -12,8 +12,8 @@ import (
 	"gocloud.dev/blob"
 )
 
-// localFile is the file behind an object if the bucket is a folder. It is synced before Write returns, because the
-// driver does not do that, and the rows are then deleted from a database that does.
+// localFile is the file behind an object if the bucket is a folder. Write syncs the file, which the driver does not do,
+// because the rows are then durably deleted from the database.
 type localFile struct{ file *os.File }
 
 // capture is called by the driver, and gets the file if the bucket is a folder.
@@ -31,7 +31,7 @@ func (l *localFile) sync() error {
 	return l.file.Sync()
 }
 
-// syncFolders syncs the folder of an object and those above it, which may be new.
+// syncFolders syncs the folder of an object and its parent folders, which may be new.
 func (l *localFile) syncFolders(ctx context.Context, bucket *blob.Bucket, key string) error {
 	if l.file == nil || runtime.GOOS == "windows" { // Windows cannot sync folders
 		return nil
@@ -66,7 +66,8 @@ func syncDir(dir string) error {
 	defer d.Close()
 
 	err = d.Sync()
-	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) { // some network file systems cannot
+	// Some network file systems cannot sync folders.
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) {
 		return nil
 	}
 

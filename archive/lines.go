@@ -72,7 +72,8 @@ func (l *line) checkHeader() error {
 	case l.Version < 1:
 		return fmt.Errorf("invalid archive version %d", l.Version)
 	case l.Version > formatVersion:
-		return fmt.Errorf("the archive has version %d, but this library reads versions up to %d: update the library", l.Version, formatVersion)
+		return fmt.Errorf("the archive has version %d, but this library reads versions up to %d: update the library",
+			l.Version, formatVersion)
 	default:
 		return nil
 	}

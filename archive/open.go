@@ -17,7 +17,8 @@ import (
 // driver:
 //
 //	file:///var/archive       gocloud.dev/blob/fileblob   the folder must exist, or add ?create_dir=true
-//	s3://bucket?region=...    gocloud.dev/blob/s3blob     for S3-compatible servers, add &endpoint=...&use_path_style=true
+//	s3://bucket?region=...    gocloud.dev/blob/s3blob     for S3-compatible servers, add
+//	                                                      &endpoint=...&use_path_style=true
 //	gs://bucket               gocloud.dev/blob/gcsblob
 //	azblob://container        gocloud.dev/blob/azureblob
 //	mem://                    gocloud.dev/blob/memblob    for tests
@@ -38,7 +39,8 @@ func Open(ctx context.Context, bucketURL string, opts ...Option) (*Archive, erro
 
 	u, err := url.Parse(bucketURL)
 	if err != nil {
-		return nil, fmt.Errorf("archive: bucket URL of %d bytes cannot be parsed: %s", len(bucketURL), redactParseError(err))
+		return nil, fmt.Errorf("archive: bucket URL of %d bytes cannot be parsed: %s",
+			len(bucketURL), redactParseError(err))
 	}
 
 	bucket, err := blob.OpenBucket(ctx, withDefaults(*u))
@@ -47,7 +49,8 @@ func Open(ctx context.Context, bucketURL string, opts ...Option) (*Archive, erro
 	}
 
 	if err := checkExists(ctx, bucket); err != nil {
-		return nil, errors.Join(fmt.Errorf("archive: opening bucket %q: %s", redactURL(u), redactDriverError(err, u)), bucket.Close())
+		return nil, errors.Join(fmt.Errorf("archive: opening bucket %q: %s", redactURL(u), redactDriverError(err, u)),
+			bucket.Close())
 	}
 
 	return &Archive{config: c, bucket: bucket, owned: true}, nil
@@ -78,7 +81,10 @@ func withDefaults(u url.URL) string {
 	case scheme == "file":
 		defaults = map[string]string{"no_tmp_dir": "true", "metadata": "skip"}
 	case scheme == "s3" && query.Has("endpoint"):
-		defaults = map[string]string{"request_checksum_calculation": "when_required", "response_checksum_validation": "when_required"}
+		defaults = map[string]string{
+			"request_checksum_calculation": "when_required",
+			"response_checksum_validation": "when_required",
+		}
 	default:
 		return u.String()
 	}
@@ -111,8 +117,8 @@ func redactParseError(err error) string {
 	return quotation.ReplaceAllString(err.Error(), `"..."`)
 }
 
-// redactDriverError returns the text of a driver's error without secrets from the URL, which it may quote. The error itself is
-// not wrapped, because printing it would show them.
+// redactDriverError returns the text of a driver's error without secrets from the URL, which it may quote. The error
+// itself is not wrapped, because printing it would show them.
 func redactDriverError(err error, u *url.URL) string {
 	const shortest = 4 // anything shorter is probably no secret, but part of other words
 
@@ -128,7 +134,8 @@ func redactDriverError(err error, u *url.URL) string {
 		secrets = append(secrets, values...)
 	}
 
-	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) }) // longer ones first: one may be part of another
+	// Longer secrets go first, because a secret may contain another secret.
+	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 
 	for _, secret := range secrets {
 		if len(secret) >= shortest {

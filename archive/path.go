@@ -66,7 +66,7 @@ func (s span) path(unique string) string {
 	return folder + s.from.Format(stampLayout) + "-" + s.to.Format(stampLayout) + "-" + unique + suffix
 }
 
-// spanOfName parses the name of an object, without its folder. It returns false for other files, such as a partial one
+// spanOfName parses the name of an object, without its folder. It returns false for other files, such as a partial file
 // that a killed process left behind.
 func spanOfName(name string) (span, bool) {
 	name, complete := strings.CutSuffix(name, suffix)

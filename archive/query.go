@@ -41,15 +41,16 @@ type matcher struct {
 	// today.
 	untimedHashes map[[10]byte]bool
 
-	// isEvent says that consumer, source and id are all set, which is one event. Its key is untimed or, if the services
-	// use WithEventTime, any that differs from timed only in the time.
+	// isEvent says that consumer, source and id are all set, so the query names one event. The event's key equals
+	// untimed or, if the services use WithEventTime, differs from timed only in the time.
 	isEvent        bool
 	untimed, timed inbox.Key
 }
 
 func (q Query) matcher() (*matcher, error) {
 	if !q.From.IsZero() && !q.To.IsZero() && q.To.Before(q.From) {
-		return nil, fmt.Errorf("archive: Query.To %s is before From %s", q.To.Format(time.RFC3339), q.From.Format(time.RFC3339))
+		return nil, fmt.Errorf("archive: Query.To %s is before From %s",
+			q.To.Format(time.RFC3339), q.From.Format(time.RFC3339))
 	}
 
 	m := &matcher{Query: q}
@@ -124,7 +125,7 @@ func (m *matcher) matchesKey(key inbox.Key) bool {
 	return !isTimed || m.mayBeIn(t, t)
 }
 
-// matchesRow reports whether a row matches whose key does.
+// matchesRow reports whether a row matches, given that matchesKey has accepted its key.
 func (m *matcher) matchesRow(e *inbox.Entry) bool {
 	if m.keys != nil && !m.keys[e.Key] && !hasLegacyKey(e) {
 		return false

@@ -169,7 +169,7 @@ func (s *search) searchObject(ctx context.Context, o object) (more bool, err err
 	}
 }
 
-// cancellable is a reader that stops when its context ends, which that of a folder does not.
+// cancellable is a reader that stops when its context ends. The fileblob driver's reader ignores the context.
 type cancellable struct {
 	ctx context.Context
 	io.Reader

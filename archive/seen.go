@@ -9,7 +9,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// seen remembers which rows a search has returned, grouped by hour so that it can forget old ones.
+// seen remembers which rows a search has returned, grouped by hour so that it can forget past hours.
 type seen map[int64]map[[16]byte]struct{}
 
 func hourOf(t time.Time) int64 { return t.Unix() / int64(time.Hour/time.Second) }
@@ -34,7 +34,7 @@ func (s seen) forget(before time.Time) {
 	maps.DeleteFunc(s, func(hour int64, _ map[[16]byte]struct{}) bool { return hour < hourOf(before) })
 }
 
-// identify returns what makes a row unique, which is more than the key, see [Archive.Search].
+// identify returns a hash of the fields that make a row unique. The key alone is not enough, see [Archive.Search].
 func identify(e *inbox.Entry) [16]byte {
 	var b [32]byte
 

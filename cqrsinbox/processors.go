@@ -28,7 +28,8 @@ import (
 )
 
 // NewEventProcessor replaces [cqrs.NewEventProcessorWithConfig]. Invalid options are reported when a handler is added.
-func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.EventProcessorConfig, opts ...inbox.SubscriberOption,
+func NewEventProcessor(
+	ib *inbox.Inbox, router *message.Router, config cqrs.EventProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.EventProcessor, error) {
 	routes, err := newRoutes(ib, config, config.Marshaler, opts)
 	if err != nil {
@@ -48,7 +49,9 @@ func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Even
 
 		back := config
 		scratch := message.NewDefaultRouter(nil)
-		back.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
+		back.SubscriberConstructor = func(cqrs.EventProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+			return sub, nil
+		}
 
 		processor, err := cqrs.NewEventProcessorWithConfig(scratch, back)
 		if err != nil {
@@ -72,7 +75,8 @@ func NewEventProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Even
 // handled one at a time, and all wait for a failed event. To let unrelated events continue, use a preset with an
 // ordering key, or pass [inbox.WithStoreOnFailure] and [inbox.WithOrderingKey]. [inbox.WithoutOrder] gives up the
 // order.
-func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.EventGroupProcessorConfig, opts ...inbox.SubscriberOption,
+func NewEventGroupProcessor(
+	ib *inbox.Inbox, router *message.Router, config cqrs.EventGroupProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.EventGroupProcessor, error) {
 	routes, err := newRoutes(ib, config, config.Marshaler, opts)
 	if err != nil {
@@ -81,7 +85,9 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 
 	front := config
 	front.Marshaler = frontMarshaler{config.Marshaler, routes}
-	front.OnHandle = func(p cqrs.EventGroupProcessorOnHandleParams) error { return routes.forward(p.GroupName, p.Message) }
+	front.OnHandle = func(p cqrs.EventGroupProcessorOnHandleParams) error {
+		return routes.forward(p.GroupName, p.Message)
+	}
 	front.SubscriberConstructor = func(
 		p cqrs.EventGroupProcessorSubscriberConstructorParams,
 	) (message.Subscriber, error) {
@@ -127,7 +133,8 @@ func NewEventGroupProcessor(ib *inbox.Inbox, router *message.Router, config cqrs
 //
 // With AckCommandHandlingErrors, a command whose handler fails is rolled back, acked and kept as a dead letter, without
 // further attempts.
-func NewCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, opts ...inbox.SubscriberOption,
+func NewCommandProcessor(
+	ib *inbox.Inbox, router *message.Router, config cqrs.CommandProcessorConfig, opts ...inbox.SubscriberOption,
 ) (*cqrs.CommandProcessor, error) {
 	return newCommandProcessor(ib, router, config, nil, opts)
 }
@@ -203,9 +210,13 @@ func newCommandProcessor(ib *inbox.Inbox, router *message.Router, config cqrs.Co
 }
 
 // registerCommandHandler returns a scratch router on which a back processor has registered a handler.
-func registerCommandHandler(config cqrs.CommandProcessorConfig, sub message.Subscriber, h cqrs.CommandHandler) (*message.Router, error) {
+func registerCommandHandler(
+	config cqrs.CommandProcessorConfig, sub message.Subscriber, h cqrs.CommandHandler,
+) (*message.Router, error) {
 	scratch := message.NewDefaultRouter(nil)
-	config.SubscriberConstructor = func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) { return sub, nil }
+	config.SubscriberConstructor = func(cqrs.CommandProcessorSubscriberConstructorParams) (message.Subscriber, error) {
+		return sub, nil
+	}
 
 	processor, err := cqrs.NewCommandProcessorWithConfig(scratch, config)
 	if err != nil {

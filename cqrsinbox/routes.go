@@ -40,7 +40,9 @@ type route struct {
 	unknown message.HandlerFunc
 }
 
-func newRoutes(ib *inbox.Inbox, config interface{ Validate() error }, marshaler cqrs.CommandEventMarshaler, opts []inbox.SubscriberOption,
+func newRoutes(
+	ib *inbox.Inbox, config interface{ Validate() error }, marshaler cqrs.CommandEventMarshaler,
+	opts []inbox.SubscriberOption,
 ) (*routes, error) {
 	if ib == nil {
 		return nil, errors.New("cqrsinbox: the inbox is nil")
@@ -54,7 +56,9 @@ func newRoutes(ib *inbox.Inbox, config interface{ Validate() error }, marshaler 
 }
 
 // add wraps the handler that a back processor has added to scratch, and returns the subscriber for the front processor.
-func (r *routes) add(name string, sub message.Subscriber, scratch *message.Router, types ...string) (message.Subscriber, error) {
+func (r *routes) add(
+	name string, sub message.Subscriber, scratch *message.Router, types ...string,
+) (message.Subscriber, error) {
 	back := scratch.Handlers()[name]
 
 	sub, wrapped, err := r.ib.WrapHandler(name, sub, applyMiddlewares(r.inside, back), r.opts...)
@@ -63,7 +67,11 @@ func (r *routes) add(name string, sub message.Subscriber, scratch *message.Route
 	}
 
 	if worker.IsWrapped(sub) {
-		r.set(name, route{types: types, known: applyMiddlewares(r.outside, wrapped), unknown: inbox.RecordErrors(skipIfIgnored(back))})
+		r.set(name, route{
+			types:   types,
+			known:   applyMiddlewares(r.outside, wrapped),
+			unknown: inbox.RecordErrors(skipIfIgnored(back)),
+		})
 	} else {
 		r.addExcluded(name, back, types...)
 	}

@@ -24,25 +24,38 @@ func newCounters(c config) counters {
 	var (
 		labels  = prometheus.Labels{"inbox": c.name}
 		counter = func(name, help string) prometheus.CounterOpts {
-			return prometheus.CounterOpts{Namespace: c.namespace, Subsystem: "inbox", Name: name, Help: help, ConstLabels: labels}
+			return prometheus.CounterOpts{
+				Namespace:   c.namespace,
+				Subsystem:   "inbox",
+				Name:        name,
+				Help:        help,
+				ConstLabels: labels,
+			}
 		}
 		ofConsumers = func(name, help string) *prometheus.CounterVec {
 			return prometheus.NewCounterVec(counter(name, help), []string{"consumer"})
 		}
 		histogram = func(name, help string, buckets []float64) prometheus.HistogramOpts {
 			return prometheus.HistogramOpts{
-				Namespace: c.namespace, Subsystem: "inbox", Name: name, Help: help, ConstLabels: labels, Buckets: buckets,
+				Namespace:   c.namespace,
+				Subsystem:   "inbox",
+				Name:        name,
+				Help:        help,
+				ConstLabels: labels,
+				Buckets:     buckets,
 			}
 		}
-		steps = histogram("step_duration_seconds", "Duration of a processing step, for one event or for a batch.", c.buckets)
-		lag   = histogram("event_lag_seconds", "Time from an event's creation to its commit, for events that have a time.",
+		steps = histogram("step_duration_seconds", "Duration of a processing step, for one event or for a batch.",
+			c.buckets)
+		lag = histogram("event_lag_seconds",
+			"Time from an event's creation to its commit, for events that have a time.",
 			prometheus.ExponentialBucketsRange(0.01, 30*24*60*60, 16))
 		stepLabels = []string{"step", "success"}
 	)
 
 	if c.native {
 		stepLabels = append(stepLabels, "consumer")
-		steps.Buckets = nil // with them, there would be a series for each bucket and consumer
+		steps.Buckets = nil // with classic buckets, there would be a series for each bucket and consumer
 
 		for _, h := range []*prometheus.HistogramOpts{&steps, &lag} {
 			h.NativeHistogramBucketFactor = nativeFactor
@@ -55,10 +68,13 @@ func newCounters(c config) counters {
 		processed:  ofConsumers("processed_total", "Events whose handler's transaction was committed."),
 		duplicates: ofConsumers("duplicates_total", "Deliveries of events that were already processed or stored."),
 		collisions: ofConsumers("collisions_total", "Duplicates whose payload differed from the first delivery."),
-		failures:   ofConsumers("failures_total", "Failed attempts, after which the message is nacked or becomes a dead letter."),
-		retries:    ofConsumers("retries_total", "Transactions retried after a serialization failure, a deadlock or a busy database."),
-		dead:       ofConsumers("dead_letters_total", "Messages that became dead letters."),
-		leasesLost: ofConsumers("leases_lost_total", "Stored messages whose lease was lost while a handler was running."),
+		failures: ofConsumers("failures_total",
+			"Failed attempts, after which the message is nacked or becomes a dead letter."),
+		retries: ofConsumers("retries_total",
+			"Transactions retried after a serialization failure, a deadlock or a busy database."),
+		dead: ofConsumers("dead_letters_total", "Messages that became dead letters."),
+		leasesLost: ofConsumers("leases_lost_total",
+			"Stored messages whose lease was lost while a handler was running."),
 
 		purged:   prometheus.NewCounter(counter("purged_rows_total", "Event records deleted by purging.")),
 		archived: prometheus.NewCounter(counter("archived_rows_total", "Rows that the archive has accepted.")),
@@ -67,7 +83,8 @@ func newCounters(c config) counters {
 
 		steps: prometheus.NewHistogramVec(steps, stepLabels),
 		batches: prometheus.NewHistogramVec(
-			histogram("batch_events", "Number of events that shared a step.", prometheus.ExponentialBuckets(1, 2, 10)), []string{"step"}),
+			histogram("batch_events", "Number of events that shared a step.", prometheus.ExponentialBuckets(1, 2, 10)),
+			[]string{"step"}),
 		lag: prometheus.NewHistogramVec(lag, []string{"consumer"}),
 		handlers: prometheus.NewSummaryVec(prometheus.SummaryOpts{
 			Namespace: c.namespace, Subsystem: "inbox", Name: "handler_duration_seconds",
@@ -88,7 +105,19 @@ func (c *counters) startAtZero(consumer string) {
 
 func (c *counters) all() []prometheus.Collector {
 	return []prometheus.Collector{
-		c.processed, c.duplicates, c.collisions, c.failures, c.retries, c.dead, c.leasesLost, c.purged, c.archived, c.passes, c.steps, c.batches, c.lag,
+		c.processed,
+		c.duplicates,
+		c.collisions,
+		c.failures,
+		c.retries,
+		c.dead,
+		c.leasesLost,
+		c.purged,
+		c.archived,
+		c.passes,
+		c.steps,
+		c.batches,
+		c.lag,
 		c.handlers,
 	}
 }

@@ -40,29 +40,51 @@ func newGauges(c config) *gauges {
 		timeout: c.timeout,
 		states:  newStates(c),
 
-		up:           desc("up", "Whether the database answered this scrape in time."),
-		events:       desc("unfinished_events", "Number of unfinished stored events and dead letters, by state.", "consumer", "state"),
-		atLeast:      desc("unfinished_events_at_least", "Whether the numbers of unfinished events are lower bounds.", "consumer"),
-		oldest:       desc("oldest_unprocessed_seconds", "Age of the oldest stored event that is neither processed nor dead.", "consumer"),
-		blocked:      desc("blocked_keys", "Ordering keys that a dead letter blocks.", "consumer"),
-		paused:       desc("paused", "1 for each consumer that is paused.", "consumer"),
-		succeeded:    desc("upkeep_last_success_timestamp_seconds", "Unix time of an upkeep task's last success, in any process.", "duty"),
-		failed:       desc("upkeep_last_failure_timestamp_seconds", "Unix time of an upkeep task's last failure, in any process.", "duty"),
-		partitions:   desc("partitions", "Number of partitions of the inbox table, or 0 if it is not partitioned."),
-		partitionEnd: desc("oldest_partition_end_timestamp_seconds", "Unix time at which the oldest partition's period ends."),
-		retention:    desc("retention_seconds", "Retention of processed events, or 0 if they are kept forever."),
-		bytes:        desc("table_bytes", "Size of the inbox's tables on disk, including indexes."),
+		up: desc("up", "Whether the database answered this scrape in time."),
+		events: desc("unfinished_events",
+			"Number of unfinished stored events and dead letters, by state.", "consumer", "state"),
+		atLeast: desc("unfinished_events_at_least",
+			"Whether the numbers of unfinished events are lower bounds.", "consumer"),
+		oldest: desc("oldest_unprocessed_seconds",
+			"Age of the oldest stored event that is neither processed nor dead.", "consumer"),
+		blocked: desc("blocked_keys", "Ordering keys that a dead letter blocks.", "consumer"),
+		paused:  desc("paused", "1 for each consumer that is paused.", "consumer"),
+		succeeded: desc("upkeep_last_success_timestamp_seconds",
+			"Unix time of an upkeep task's last success, in any process.", "duty"),
+		failed: desc("upkeep_last_failure_timestamp_seconds",
+			"Unix time of an upkeep task's last failure, in any process.", "duty"),
+		partitions: desc("partitions", "Number of partitions of the inbox table, or 0 if it is not partitioned."),
+		partitionEnd: desc("oldest_partition_end_timestamp_seconds",
+			"Unix time at which the oldest partition's period ends."),
+		retention: desc("retention_seconds", "Retention of processed events, or 0 if they are kept forever."),
+		bytes:     desc("table_bytes", "Size of the inbox's tables on disk, including indexes."),
 
-		unpublished:       desc("unpublished_events", "Number of handled events whose messages wait to be published.", "consumer"),
-		oldestUnpublished: desc("oldest_unpublished_seconds", "How long the oldest unpublished messages have waited.", "consumer"),
+		unpublished: desc("unpublished_events",
+			"Number of handled events whose messages wait to be published.", "consumer"),
+		oldestUnpublished: desc("oldest_unpublished_seconds",
+			"How long the oldest unpublished messages have waited.", "consumer"),
 	}
 }
 
 // Describe implements [prometheus.Collector].
 func (g *gauges) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		g.up, g.events, g.atLeast, g.oldest, g.blocked, g.paused, g.succeeded, g.failed, g.retention, g.partitions, g.partitionEnd, g.bytes,
-		g.unpublished, g.oldestUnpublished, g.states.state, g.states.scalesToZero,
+		g.up,
+		g.events,
+		g.atLeast,
+		g.oldest,
+		g.blocked,
+		g.paused,
+		g.succeeded,
+		g.failed,
+		g.retention,
+		g.partitions,
+		g.partitionEnd,
+		g.bytes,
+		g.unpublished,
+		g.oldestUnpublished,
+		g.states.state,
+		g.states.scalesToZero,
 	} {
 		ch <- d
 	}
@@ -101,7 +123,10 @@ func (g *gauges) Collect(ch chan<- prometheus.Metric) {
 
 	for consumer, c := range g.byLabel(stats.Consumers) {
 		counts := map[inbox.State]int64{
-			inbox.StateReceived: c.Received, inbox.StateLeased: c.Leased, inbox.StateWaiting: c.Waiting, inbox.StateDead: c.Dead,
+			inbox.StateReceived: c.Received,
+			inbox.StateLeased:   c.Leased,
+			inbox.StateWaiting:  c.Waiting,
+			inbox.StateDead:     c.Dead,
 		}
 		for state, n := range counts {
 			gauge(g.events, float64(n), consumer, string(state))
@@ -144,7 +169,8 @@ func (g *gauges) queryHealth(ib *inbox.Inbox) (inbox.Health, error) {
 		defer cancel()
 
 		health, err := ib.Health(ctx, 0)
-		if err != nil && ctx.Err() == nil { // Health also reads failing events, which the role may not be allowed to see
+		// Health also reads failing events, which the role may not be allowed to see.
+		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)
 		}
 
@@ -163,9 +189,13 @@ func (g *gauges) byLabel(stats []inbox.ConsumerStats) map[string]inbox.ConsumerS
 		label := g.label(c.Consumer)
 		sum := sums[label]
 		sums[label] = inbox.ConsumerStats{
-			Received: sum.Received + c.Received, Leased: sum.Leased + c.Leased, Waiting: sum.Waiting + c.Waiting, Dead: sum.Dead + c.Dead,
-			OldestUnprocessed: max(sum.OldestUnprocessed, c.OldestUnprocessed), AtLeast: sum.AtLeast || c.AtLeast,
-			BlockedKeys: sum.BlockedKeys + c.BlockedKeys,
+			Received:          sum.Received + c.Received,
+			Leased:            sum.Leased + c.Leased,
+			Waiting:           sum.Waiting + c.Waiting,
+			Dead:              sum.Dead + c.Dead,
+			OldestUnprocessed: max(sum.OldestUnprocessed, c.OldestUnprocessed),
+			AtLeast:           sum.AtLeast || c.AtLeast,
+			BlockedKeys:       sum.BlockedKeys + c.BlockedKeys,
 		}
 	}
 

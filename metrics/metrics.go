@@ -101,7 +101,8 @@ func (m *Metrics) Hooks() inbox.Hooks {
 	}
 }
 
-// observeStep observes a step. For a batch it uses the consumer of the first event, since nearly always all have the same.
+// observeStep observes a step. For a batch it uses the consumer of the first event, since a batch nearly always has
+// only one consumer.
 func (m *Metrics) observeStep(s inbox.Step) {
 	if len(s.Events) == 0 {
 		return

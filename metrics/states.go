@@ -20,9 +20,11 @@ type states struct {
 
 func newStates(c config) *states {
 	return &states{
-		state:        c.desc("consumer_state", "1 for the current state of each consumer, across all processes.", "consumer", "state"),
-		scalesToZero: c.desc("scales_to_zero", "Whether all consumers of this process are marked as scaling to zero or as retired."),
-		labels:       consumerLabels{max: c.maxConsumers, onNew: func(string) {}},
+		state: c.desc("consumer_state",
+			"1 for the current state of each consumer, across all processes.", "consumer", "state"),
+		scalesToZero: c.desc("scales_to_zero",
+			"Whether all consumers of this process are marked as scaling to zero or as retired."),
+		labels: consumerLabels{max: c.maxConsumers, onNew: func(string) {}},
 	}
 }
 

@@ -41,7 +41,8 @@ type subscribers struct {
 func newSubscribers(c config) *subscribers {
 	return &subscribers{
 		timeout: c.timeout,
-		ready:   c.desc("subscriber_ready", "Whether the consumer's subscriber can receive messages from its broker.", "consumer"),
+		ready: c.desc("subscriber_ready",
+			"Whether the consumer's subscriber can receive messages from its broker.", "consumer"),
 		watched: make(map[string]Subscriber),
 	}
 }

@@ -43,7 +43,8 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 		all   []metric.Observable
 		errs  []error
 		gauge = func(name, unit, description string) metric.Int64ObservableGauge {
-			i, err := t.instruments.meter.Int64ObservableGauge(name, metric.WithUnit(unit), metric.WithDescription(description))
+			i, err := t.instruments.meter.Int64ObservableGauge(name, metric.WithUnit(unit),
+				metric.WithDescription(description))
 			all = append(all, i)
 			errs = append(errs, err)
 
@@ -54,22 +55,31 @@ func (t *Telemetry) Watch(ib *inbox.Inbox) (stop func() error, err error) {
 	g := &gauges{
 		instruments: t.instruments,
 		up:          gauge("inbox.up", "1", "Whether the database answered in time."),
-		state:       gauge("inbox.consumer.state", "", "1 for the current state of each consumer, across all processes."),
-		unfinished:  gauge("inbox.unfinished", "{event}", "Number of unfinished stored events and dead letters, by state."),
-		atLeast:     gauge("inbox.unfinished.at_least", "1", "Whether the numbers of unfinished events are lower bounds."),
-		oldest:      gauge("inbox.unprocessed.oldest", "s", "Age of the oldest stored event that is neither processed nor dead."),
-		blocked:     gauge("inbox.blocked_keys", "{key}", "Ordering keys that a dead letter blocks."),
-		paused:      gauge("inbox.paused", "1", "1 for each consumer that is paused."),
-		succeeded:   gauge("inbox.upkeep.last_success", "s", "Unix time of an upkeep task's last success, in any process."),
-		failed:      gauge("inbox.upkeep.last_failure", "s", "Unix time of an upkeep task's last failure, in any process."),
-		retention:   gauge("inbox.retention", "s", "Retention of processed events, or 0 if they are kept forever."),
-		partitions:  gauge("inbox.partitions", "{partition}", "Number of partitions of the inbox table, or 0 if it is not partitioned."),
+		state: gauge("inbox.consumer.state", "",
+			"1 for the current state of each consumer, across all processes."),
+		unfinished: gauge("inbox.unfinished", "{event}",
+			"Number of unfinished stored events and dead letters, by state."),
+		atLeast: gauge("inbox.unfinished.at_least", "1",
+			"Whether the numbers of unfinished events are lower bounds."),
+		oldest: gauge("inbox.unprocessed.oldest", "s",
+			"Age of the oldest stored event that is neither processed nor dead."),
+		blocked: gauge("inbox.blocked_keys", "{key}", "Ordering keys that a dead letter blocks."),
+		paused:  gauge("inbox.paused", "1", "1 for each consumer that is paused."),
+		succeeded: gauge("inbox.upkeep.last_success", "s",
+			"Unix time of an upkeep task's last success, in any process."),
+		failed: gauge("inbox.upkeep.last_failure", "s",
+			"Unix time of an upkeep task's last failure, in any process."),
+		retention: gauge("inbox.retention", "s", "Retention of processed events, or 0 if they are kept forever."),
+		partitions: gauge("inbox.partitions", "{partition}",
+			"Number of partitions of the inbox table, or 0 if it is not partitioned."),
 		partitionEnd: gauge("inbox.partitions.oldest_end", "s",
 			"Unix time at which the oldest partition's period ends."),
 		size: gauge("inbox.size", "By", "Size of the inbox's tables on disk, including indexes."),
 
-		unpublished:       gauge("inbox.unpublished", "{event}", "Number of handled events whose messages wait to be published."),
-		oldestUnpublished: gauge("inbox.unpublished.oldest", "s", "How long the oldest unpublished messages have waited."),
+		unpublished: gauge("inbox.unpublished", "{event}",
+			"Number of handled events whose messages wait to be published."),
+		oldestUnpublished: gauge("inbox.unpublished.oldest", "s",
+			"How long the oldest unpublished messages have waited."),
 	}
 
 	if err := errors.Join(errs...); err != nil {
@@ -115,7 +125,10 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer, ib *inbox.Inbox
 
 	for _, c := range stats.Consumers {
 		counts := map[inbox.State]int64{
-			inbox.StateReceived: c.Received, inbox.StateLeased: c.Leased, inbox.StateWaiting: c.Waiting, inbox.StateDead: c.Dead,
+			inbox.StateReceived: c.Received,
+			inbox.StateLeased:   c.Leased,
+			inbox.StateWaiting:  c.Waiting,
+			inbox.StateDead:     c.Dead,
 		}
 		for state, count := range counts {
 			attributes := g.ofConsumer(c.Consumer, attribute.String("inbox.state", string(state)))
@@ -184,7 +197,8 @@ func (g *gauges) queryHealth(ctx context.Context, ib *inbox.Inbox) (health inbox
 		defer cancel()
 
 		health, err := ib.Health(ctx, 0)
-		if err != nil && ctx.Err() == nil { // Health also reads failing events, which the role may not be allowed to see
+		// Health also reads failing events, which the role may not be allowed to see.
+		if err != nil && ctx.Err() == nil {
 			health.Stats, err = ib.Stats(ctx)
 		}
 

@@ -34,7 +34,8 @@ func newInstruments(c config) (*instruments, error) {
 		}
 		seconds = func(name, description string) metric.Float64Histogram {
 			i, err := in.meter.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(description),
-				metric.WithExplicitBucketBoundaries(0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 600, 3600, 86400))
+				metric.WithExplicitBucketBoundaries(0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1,
+					2.5, 5, 10, 30, 60, 600, 3600, 86400))
 			errs = append(errs, err)
 
 			return i
@@ -42,10 +43,13 @@ func newInstruments(c config) (*instruments, error) {
 	)
 
 	in.processed = counter("inbox.events.processed", "{event}", "Events whose handler's transaction was committed.")
-	in.duplicates = counter("inbox.events.duplicates", "{event}", "Deliveries of events that were already processed or stored.")
-	in.collisions = counter("inbox.events.collisions", "{event}", "Duplicates whose payload differed from the first delivery.")
+	in.duplicates = counter("inbox.events.duplicates", "{event}",
+		"Deliveries of events that were already processed or stored.")
+	in.collisions = counter("inbox.events.collisions", "{event}",
+		"Duplicates whose payload differed from the first delivery.")
 	in.failures = counter("inbox.attempts.failed", "{attempt}", "Failed attempts.")
-	in.retries = counter("inbox.attempts.retried", "{attempt}", "Transactions retried after a serialization failure, a deadlock or a busy database.")
+	in.retries = counter("inbox.attempts.retried", "{attempt}",
+		"Transactions retried after a serialization failure, a deadlock or a busy database.")
 	in.dead = counter("inbox.dead_letters", "{message}", "Messages that became dead letters.")
 	in.leasesLost = counter("inbox.leases.lost", "{lease}", "Leases that were lost while a handler was running.")
 	in.purged = counter("inbox.rows.purged", "{row}", "Event records deleted by purging.")
@@ -55,7 +59,8 @@ func newInstruments(c config) (*instruments, error) {
 	in.lag = seconds("inbox.event.lag", "Time from an event's creation to its commit, for events that have a time.")
 
 	batch, err := in.meter.Int64Histogram("inbox.batch.size", metric.WithUnit("{event}"),
-		metric.WithDescription("Number of events that shared a step."), metric.WithExplicitBucketBoundaries(1, 2, 4, 8, 16, 32, 64, 128, 256, 512))
+		metric.WithDescription("Number of events that shared a step."),
+		metric.WithExplicitBucketBoundaries(1, 2, 4, 8, 16, 32, 64, 128, 256, 512))
 	in.batch = batch
 
 	return in, errors.Join(append(errs, err)...)
@@ -110,7 +115,8 @@ func (t *Telemetry) Hooks() inbox.Hooks {
 }
 
 func (in *instruments) recordStep(s inbox.Step) {
-	// Without the consumer: each has up to ten of these histograms, with twenty buckets. The spans of steps tell it.
+	// The consumer is not an attribute, because each consumer would add up to ten histograms of twenty buckets. The
+	// steps' spans name the consumer.
 	ctx := s.Contexts[0]
 	step := attribute.String("inbox.step", string(s.Name))
 	success := attribute.Bool("inbox.success", s.Err == nil)

@@ -23,7 +23,8 @@ func (t *Telemetry) Middleware(h message.HandlerFunc) message.HandlerFunc {
 		topic := message.SubscribeTopicFromCtx(original)
 
 		ctx, span := t.startSpan(msg, "process", topic, trace.SpanKindConsumer,
-			semconv.MessagingOperationTypeProcess, semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))
+			semconv.MessagingOperationTypeProcess,
+			semconv.MessagingConsumerGroupName(message.HandlerNameFromCtx(original)))
 		err = panicked{}
 
 		msg.SetContext(bridge.WithKeptDecorator(ctx, func(kept *message.Message) { t.inject(kept.Context(), kept) }))
@@ -70,7 +71,8 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 		defer close(out)
 
 		for msg := range in {
-			ctx, span := s.telemetry.startSpan(msg, "receive", topic, trace.SpanKindConsumer, semconv.MessagingOperationTypeReceive)
+			ctx, span := s.telemetry.startSpan(msg, "receive", topic, trace.SpanKindConsumer,
+				semconv.MessagingOperationTypeReceive)
 			msg.SetContext(ctx)
 			span.End()
 
@@ -85,7 +87,7 @@ func (s subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messag
 	return out, nil
 }
 
-// SubscribeInitialize calls that of the wrapped subscriber, if it has one.
+// SubscribeInitialize initializes the wrapped subscriber, if that subscriber supports it.
 func (s subscriber) SubscribeInitialize(topic string) error {
 	if initializer, ok := s.Subscriber.(message.SubscribeInitializer); ok {
 		return initializer.SubscribeInitialize(topic)
@@ -108,7 +110,8 @@ func (p publisher) Publish(topic string, messages ...*message.Message) (err erro
 	spans := make([]trace.Span, len(messages))
 
 	for i, msg := range messages {
-		ctx, span := p.telemetry.startSpan(msg, "send", topic, trace.SpanKindProducer, semconv.MessagingOperationTypeSend)
+		ctx, span := p.telemetry.startSpan(msg, "send", topic, trace.SpanKindProducer,
+			semconv.MessagingOperationTypeSend)
 		spans[i] = span
 		p.telemetry.propagator.Inject(ctx, carrierOf(msg))
 	}
@@ -127,7 +130,7 @@ func (t *Telemetry) extract(ctx context.Context, msg *message.Message) context.C
 	return t.propagator.Extract(ctx, carrierOf(msg))
 }
 
-// inject adds a span to a message's metadata, unless there is one.
+// inject adds a span to a message's metadata, unless the metadata already has a span.
 func (t *Telemetry) inject(ctx context.Context, msg *message.Message) {
 	if msg == nil || trace.SpanContextFromContext(t.extract(context.Background(), msg)).IsValid() {
 		return
@@ -148,7 +151,8 @@ func carrierOf(msg *message.Message) propagation.MapCarrier {
 const maxID = 255
 
 // startSpan starts the span of an operation on a message, below the span in the message's metadata or context.
-func (t *Telemetry) startSpan(msg *message.Message, operation, topic string, kind trace.SpanKind, more ...attribute.KeyValue,
+func (t *Telemetry) startSpan(
+	msg *message.Message, operation, topic string, kind trace.SpanKind, more ...attribute.KeyValue,
 ) (context.Context, trace.Span) {
 	id := msg.UUID[:min(len(msg.UUID), maxID)]
 

@@ -16,7 +16,9 @@ import (
 // traceStep records a step as a span: below the span of its event or, for several events, as a new trace with links.
 func (t *Telemetry) traceStep(s inbox.Step) {
 	opts := []trace.SpanStartOption{
-		trace.WithTimestamp(s.Start), trace.WithSpanKind(trace.SpanKindInternal), trace.WithAttributes(stepAttributes(s)...),
+		trace.WithTimestamp(s.Start),
+		trace.WithSpanKind(trace.SpanKindInternal),
+		trace.WithAttributes(stepAttributes(s)...),
 	}
 	ctx := s.Contexts[0]
 

@@ -107,7 +107,9 @@ type poolTx struct {
 	real      pgx.Tx        // closedTx if there is a savepoint
 }
 
-func (s statements) begin(ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error) (t *poolTx, err error) {
+func (s statements) begin(
+	ctx context.Context, level sql.IsolationLevel, beginReal func(t *poolTx) error,
+) (t *poolTx, err error) {
 	t = &poolTx{real: closedTx}
 
 	t.router, t.savepoint, err = s.router.Begin(ctx, level)
@@ -168,7 +170,9 @@ func (t *poolTx) Prepare(ctx context.Context, name, query string) (*pgconn.State
 		return t.real.Prepare(ctx, name, query)
 	}
 
-	return execIn(ctx, t.savepoint, query, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, query) })
+	return execIn(ctx, t.savepoint, query, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) {
+		return conn.Prepare(ctx, name, query)
+	})
 }
 
 func (t *poolTx) LargeObjects() pgx.LargeObjects { return t.real.LargeObjects() }

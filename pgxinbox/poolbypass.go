@@ -23,7 +23,9 @@ type loan struct {
 // watch calls send, and cancels its statement if that waits for the handler's locks.
 func (l loan) watch(send func() error) error { return l.bypass.Watch(l.pid, send) }
 
-func acquire(ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass) (conn *pgxpool.Conn, release func(), err error) {
+func acquire(
+	ctx context.Context, pool *pgxpool.Pool, bypass *bridge.Bypass,
+) (conn *pgxpool.Conn, release func(), err error) {
 	size := int(pool.Stat().MaxConns())
 
 	giveBack, err := bypass.BorrowFrom(ctx, size, watchExhaustion(pool), func(ctx context.Context) (err error) {
@@ -75,7 +77,9 @@ func (w watched) borrow(ctx context.Context) (loan, error) {
 }
 
 // runWatched calls send with a connection. The caller releases the connection, also after an error.
-func runWatched[T any](ctx context.Context, w watched, send func(conn querier) (T, error)) (result T, release func(), err error) {
+func runWatched[T any](
+	ctx context.Context, w watched, send func(conn querier) (T, error),
+) (result T, release func(), err error) {
 	l, err := w.borrow(ctx)
 	if err != nil {
 		return result, func() {}, err
@@ -87,21 +91,29 @@ func runWatched[T any](ctx context.Context, w watched, send func(conn querier) (
 }
 
 func (w watched) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
-	tag, release, err := runWatched(ctx, w, func(conn querier) (pgconn.CommandTag, error) { return conn.Exec(ctx, query, args...) })
+	tag, release, err := runWatched(ctx, w, func(conn querier) (pgconn.CommandTag, error) {
+		return conn.Exec(ctx, query, args...)
+	})
 	release()
 
 	return tag, err
 }
 
-func (w watched) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
-	copied, release, err := runWatched(ctx, w, func(conn querier) (int64, error) { return conn.CopyFrom(ctx, table, columns, source) })
+func (w watched) CopyFrom(
+	ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource,
+) (int64, error) {
+	copied, release, err := runWatched(ctx, w, func(conn querier) (int64, error) {
+		return conn.CopyFrom(ctx, table, columns, source)
+	})
 	release()
 
 	return copied, err
 }
 
 func (w watched) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
-	sent, release, err := runWatched(ctx, w, func(conn querier) (pgx.Rows, error) { return conn.Query(ctx, query, args...) })
+	sent, release, err := runWatched(ctx, w, func(conn querier) (pgx.Rows, error) {
+		return conn.Query(ctx, query, args...)
+	})
 	if err == nil {
 		return borrowedRows{sent, release}, nil
 	}
@@ -161,7 +173,7 @@ type borrowedResults struct {
 	pgx.BatchResults
 
 	loan loan
-	err  error // of the watch for SendBatch
+	err  error // from watching the SendBatch call
 }
 
 func (r *borrowedResults) watch(read func() error) error {
@@ -177,7 +189,7 @@ func (r *borrowedResults) Exec() (pgconn.CommandTag, error) {
 func (r *borrowedResults) Query() (pgx.Rows, error) { return resultOf(r.watch, r.BatchResults.Query) }
 
 func (r *borrowedResults) QueryRow() pgx.Row {
-	rows, err := r.Query() // Scan closes them
+	rows, err := r.Query() // Scan closes the rows
 	if err != nil {
 		return failedResults(err).QueryRow()
 	}

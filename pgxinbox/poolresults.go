@@ -234,7 +234,9 @@ type bufferedResults struct {
 }
 
 // sendAndBuffer sends the queries as a batch without their callbacks, and buffers the results up to the first error.
-func sendAndBuffer(ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery) (received []*poolRows, err error) {
+func sendAndBuffer(
+	ctx context.Context, scope *bridge.Scope, conn *pgx.Conn, queued []*pgx.QueuedQuery,
+) (received []*poolRows, err error) {
 	var withoutCallbacks pgx.Batch
 	for _, query := range queued {
 		withoutCallbacks.Queue(query.SQL, query.Arguments...)
@@ -282,7 +284,7 @@ func (b *bufferedResults) Exec() (pgconn.CommandTag, error) {
 }
 
 func (b *bufferedResults) QueryRow() pgx.Row {
-	result, _ := b.Query() // Scan closes them, and returns the error
+	result, _ := b.Query() // Scan closes the rows, and returns the error
 
 	return firstRow{result}
 }

@@ -33,7 +33,9 @@ type querier interface {
 }
 
 // execIn calls send, which runs query, with the connection of a handler's transaction.
-func execIn[T any](ctx context.Context, scope *bridge.Scope, query string, send func(conn *pgx.Conn) (T, error)) (result T, err error) {
+func execIn[T any](
+	ctx context.Context, scope *bridge.Scope, query string, send func(conn *pgx.Conn) (T, error),
+) (result T, err error) {
 	run := inOpenTx(func(conn *pgx.Conn) (err error) {
 		result, err = send(conn)
 
@@ -55,7 +57,9 @@ func (s statements) Exec(ctx context.Context, query string, args ...any) (tag pg
 		return outside.Exec(ctx, query, args...)
 	}
 
-	return execIn(ctx, scope, query, func(conn *pgx.Conn) (pgconn.CommandTag, error) { return conn.Exec(ctx, query, args...) })
+	return execIn(ctx, scope, query, func(conn *pgx.Conn) (pgconn.CommandTag, error) {
+		return conn.Exec(ctx, query, args...)
+	})
 }
 
 // Query runs a query. Its rows stream until the handler sends another statement, which buffers the rest.
@@ -73,7 +77,7 @@ func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.R
 
 	result.cursor, err = scope.Query(ctx, query, result, func(ctx context.Context) error {
 		return scope.Raw(inOpenTx(func(conn *pgx.Conn) error {
-			return result.open(conn.Query(ctx, query, args...)) // the caller closes them
+			return result.open(conn.Query(ctx, query, args...)) // the caller closes the rows
 		}))
 	})
 	if err != nil {
@@ -85,7 +89,7 @@ func (s statements) Query(ctx context.Context, query string, args ...any) (pgx.R
 
 // QueryRow runs a query for one row.
 func (s statements) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
-	result, _ := s.Query(ctx, query, args...) // Scan closes them, and returns the error
+	result, _ := s.Query(ctx, query, args...) // Scan closes the rows, and returns the error
 
 	return firstRow{result}
 }
@@ -106,7 +110,9 @@ func (s statements) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResult
 	}
 
 	queued := b.QueuedQueries
-	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) { return sendAndBuffer(ctx, scope, conn, queued) })
+	received, err := execIn(ctx, scope, query, func(conn *pgx.Conn) ([]*poolRows, error) {
+		return sendAndBuffer(ctx, scope, conn, queued)
+	})
 
 	return &bufferedResults{queued: queued, received: received, err: err}
 }
@@ -124,7 +130,9 @@ func representativeQuery(b *pgx.Batch) (query string) {
 }
 
 // CopyFrom writes rows with COPY.
-func (s statements) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (copied int64, err error) {
+func (s statements) CopyFrom(
+	ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource,
+) (copied int64, err error) {
 	const query = "COPY"
 
 	scope, outside, err := s.route(ctx, query)
@@ -148,7 +156,8 @@ func (s statements) CopyFrom(ctx context.Context, table pgx.Identifier, columns 
 	})
 }
 
-// copySource declares the goroutine on which pgx reads a source.
+// copySource tells the scope on which goroutine pgx reads a source, so that the source's own statements fail instead of
+// waiting for the copy.
 type copySource struct {
 	pgx.CopyFromSource
 

@@ -21,7 +21,7 @@ type rows struct {
 	pgx.Rows
 
 	scope *scope
-	err   error // the first that kept a call from using the connection
+	err   error // the first error that kept a call from using the connection
 }
 
 // do calls fn within scope.withConn. If fn could not be called, Err returns the reason.
@@ -78,7 +78,7 @@ func (r *row) Scan(dest ...any) error {
 	return r.scope.withConn(func(*pgx.Conn) error { return r.Row.Scan(dest...) })
 }
 
-// results are those of a batch.
+// results wraps a batch's results, so that every read goes through scope.withConn.
 type results struct {
 	pgx.BatchResults
 

@@ -26,9 +26,9 @@ var (
 // idle is the status of a connection outside of a transaction.
 const idle = 'I'
 
-// withConn calls fn with the connection. When the context ends, database/sql rolls back, at any moment. So everything
-// that talks to the server has to be done in here, one piece after another: then it neither collides with that, nor is
-// committed by itself afterwards.
+// withConn calls fn with the connection. database/sql rolls back as soon as the context ends, which can be at any
+// moment. So every exchange with the server must go through withConn, one at a time. A statement then neither collides
+// with the rollback, nor runs after it in autocommit mode.
 func (s *scope) withConn(fn func(conn *pgx.Conn) error) error {
 	if s.ended {
 		return pgx.ErrTxClosed
@@ -55,7 +55,8 @@ func onConn[T any](s *scope, send func(conn *pgx.Conn) (T, error)) (result T, er
 // inOpenTx adapts fn to a connection of database/sql, and calls it only if the transaction is still open.
 func inOpenTx(fn func(conn *pgx.Conn) error) func(driverConn any) error {
 	return func(driverConn any) error {
-		if traced, ok := driverConn.(interface{ Raw() driver.Conn }); ok { // by convention, see github.com/XSAM/otelsql/issues/98
+		// Tracing wrappers have a Raw method by convention, see github.com/XSAM/otelsql/issues/98.
+		if traced, ok := driverConn.(interface{ Raw() driver.Conn }); ok {
 			driverConn = traced.Raw()
 		} else if wrapper, ok := driverConn.(interface{ Unwrap() driver.Conn }); ok {
 			driverConn = wrapper.Unwrap()

@@ -37,7 +37,8 @@ func TxFromContext(ctx context.Context) (pgx.Tx, bool) {
 	return &tx{Tx: closedTx, scope: s, conn: conn}, err == nil
 }
 
-// closedTx has ended. It answers what tx does not support, which is LargeObjects, with pgx.ErrTxClosed.
+// closedTx is a transaction that has ended. tx embeds it, so that the unsupported large objects fail with
+// pgx.ErrTxClosed.
 var closedTx = func() pgx.Tx {
 	var begins pgx.Batch
 
@@ -61,8 +62,8 @@ type tx struct {
 	savepoint string // its name; "" for the transaction itself
 }
 
-// savepoints are counted in all transactions together. PostgreSQL allows two of one name, and then only ends the newer
-// one.
+// savepoints numbers the savepoints of all transactions, to keep their names unique. PostgreSQL allows two savepoints
+// of one name, and then ends only the newer savepoint.
 var savepoints atomic.Int64
 
 func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -81,8 +82,8 @@ func (t *tx) Commit(ctx context.Context) error {
 	return t.end(ctx, "RELEASE SAVEPOINT "+t.savepoint)
 }
 
-// Rollback also releases the savepoint, because one that stays open keeps a lock, of which a server has a limited
-// number.
+// Rollback also releases the savepoint, because an open savepoint keeps a lock, and a server has a limited number of
+// locks.
 func (t *tx) Rollback(ctx context.Context) error {
 	return t.end(ctx, "ROLLBACK TO SAVEPOINT "+t.savepoint+"; RELEASE SAVEPOINT "+t.savepoint)
 }
@@ -91,8 +92,8 @@ func (t *tx) Rollback(ctx context.Context) error {
 // fails.
 const endTimeout = 10 * time.Second
 
-// end also works when ctx has ended: the inbox may still commit then, and with it what the savepoint should have
-// undone.
+// end ends the savepoint even if ctx has ended. The inbox may still commit then, and would otherwise commit the writes
+// that a rollback should have undone.
 func (t *tx) end(ctx context.Context, statements string) error {
 	if t.savepoint == "" {
 		return errInboxEnds
@@ -119,7 +120,9 @@ func (t *tx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 	return t.scope.queryRow(func(conn *pgx.Conn) pgx.Row { return conn.QueryRow(ctx, sql, args...) })
 }
 
-func (t *tx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource) (int64, error) {
+func (t *tx) CopyFrom(
+	ctx context.Context, table pgx.Identifier, columns []string, source pgx.CopyFromSource,
+) (int64, error) {
 	return onConn(t.scope, func(conn *pgx.Conn) (int64, error) { return conn.CopyFrom(ctx, table, columns, source) })
 }
 
@@ -142,7 +145,9 @@ func (t *tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 func beginsTx(b *pgx.Batch) bool { return pgx.FailedBatchResults(b, nil).Tx() != nil }
 
 func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
-	return onConn(t.scope, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) { return conn.Prepare(ctx, name, sql) })
+	return onConn(t.scope, func(conn *pgx.Conn) (*pgconn.StatementDescription, error) {
+		return conn.Prepare(ctx, name, sql)
+	})
 }
 
 // Conn returns the connection for its settings, such as its TypeMap. Statements that run on it directly are not

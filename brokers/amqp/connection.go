@@ -207,9 +207,9 @@ func reusableConfig(config wmamqp.ConnectionConfig) *amqp.Config {
 		kept = *config.AmqpConfig
 	}
 
-	kept.Recovery = nil                                                           // since the subscriber reconnects
-	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // since the caller may share it
-	kept.Properties = maps.Clone(kept.Properties)                                 // since the client adds its capabilities
+	kept.Recovery = nil                                                           // the subscriber reconnects itself
+	kept.TLSClientConfig = cmp.Or(kept.TLSClientConfig, config.TLSConfig).Clone() // the caller may share it
+	kept.Properties = maps.Clone(kept.Properties)                                 // the client adds its capabilities
 	kept.SASL = slices.Clone(kept.SASL)
 
 	for i, auth := range kept.SASL {

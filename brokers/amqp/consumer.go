@@ -21,7 +21,7 @@ import (
 var (
 	errLost    = errors.New("amqp: the channel is closed, and the server will redeliver unacked messages")
 	errClosing = errors.New("amqp: the subscriber is closing")
-	// errCancelled lists the server's reasons, since it does not tell which one it was.
+	// errCancelled lists the server's reasons, because a cancellation does not say which reason applies.
 	errCancelled = errors.New("amqp: the queue was deleted or has moved, " +
 		"or a message was unacked for longer than consumer_timeout")
 )
@@ -40,7 +40,7 @@ const (
 	closeGrace   = 10 * time.Second
 )
 
-// consumer is one Subscribe.
+// consumer is the state of one Subscribe call.
 type consumer struct {
 	*Subscriber
 	params        wmamqp.BuildTopologyParams
@@ -146,7 +146,8 @@ func (c *consumer) open(ctx context.Context) (link, error) {
 
 func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	if c.topology == nil {
-		if err := c.buildConfigured(channel); err != nil { // on the same channel, which remembers a name that the server chose
+		// Declare on the consuming channel, which remembers a queue name that the server chose.
+		if err := c.buildConfigured(channel); err != nil {
 			return link{}, err
 		}
 	}
@@ -171,8 +172,8 @@ func (c *consumer) startOn(channel *amqp.Channel) (l link, err error) {
 	return l, nil
 }
 
-// logOtherConsumers logs that the queue has other consumers. It is no error: the server tells how many they are, but not
-// who, and instances of one service share a queue on purpose.
+// logOtherConsumers logs that the queue has other consumers. It is no error: the server tells how many they are, but
+// not who, and instances of one service share a queue on purpose.
 func (c *consumer) logOtherConsumers(ctx context.Context) {
 	declared, err := c.connection.inspect(ctx, c.params.QueueName)
 	if err != nil { // the user may lack the permission
@@ -186,7 +187,7 @@ func (c *consumer) logOtherConsumers(ctx context.Context) {
 	}
 }
 
-// run consumes until the Subscribe ends, on a new channel whenever one is lost.
+// run consumes until the Subscribe ends, on a new channel whenever the channel is lost.
 func (c *consumer) run(ctx context.Context, l link) {
 	defer c.subscription.Close()
 	defer c.health.End()
@@ -292,7 +293,8 @@ func (c *consumer) watch(ctx context.Context, l link) {
 	}
 }
 
-// feed returns true if the Subscribe ends, and false if the channel is lost or the server cancels the consumer.
+// feed moves deliveries into the window. It returns true if the Subscribe ends, and false if the channel is lost or the
+// server cancels the consumer.
 func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool {
 	for ctx.Err() == nil {
 		select {
@@ -312,8 +314,8 @@ func (c *consumer) feed(ctx context.Context, src *prefetch.Source, l link) bool 
 	return true
 }
 
-// end lets running handlers finish. If there is an order, the consumer is not cancelled before, so that no other
-// consumer gets a message whose key is still being worked on, or one that comes after those that are here.
+// end lets running handlers finish. An ordered consumer is not cancelled first: another consumer would get messages
+// whose keys are still being handled here, or would overtake the messages that wait here.
 func (c *consumer) end(src *prefetch.Source, l link) {
 	if c.settings.OrderingKey != nil || c.settings.Prefetch == 1 {
 		c.closeRequeues.Store(true)
@@ -323,11 +325,12 @@ func (c *consumer) end(src *prefetch.Source, l link) {
 
 	abandoned := src.Drain(errClosing, closeGrace, closeTimeout)
 	if abandoned > 0 {
-		c.logger.Info("Subscription ended while handlers are running", c.fields.Add(watermill.LogFields{"running": abandoned}))
+		c.logger.Info("Subscription ended while handlers are running",
+			c.fields.Add(watermill.LogFields{"running": abandoned}))
 	}
 }
 
-// cancel cancels the consumer, and returns what the server has sent before it knew.
+// cancel cancels the consumer, and requeues the deliveries that were already on their way.
 func (c *consumer) cancel(l link) {
 	if err := l.channel.Cancel(l.tag, false); err != nil {
 		if !errors.Is(err, amqp.ErrClosed) {

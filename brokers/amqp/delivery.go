@@ -90,7 +90,8 @@ func (d *delivery) Return() {
 	}
 }
 
-// logFailure logs an error. It means that the channel is closed, so the server will deliver the message again.
+// logFailure logs a failed ack, reject or return. Such a failure means that the channel is closed, so the server will
+// deliver the message again.
 func (d *delivery) logFailure(what string, err error) {
 	if err != nil {
 		d.logger.Info("Cannot "+what+" message, it will be delivered again",

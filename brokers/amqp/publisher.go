@@ -87,7 +87,8 @@ func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 }
 
 func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
-	conn, err := p.connection.connect(context.Background()) // before taking a channel, so that all callers share one dial
+	// Connect before taking a channel, so that all callers share one dial.
+	conn, err := p.connection.connect(context.Background())
 	if errors.Is(err, errClosed) {
 		return errors.New("the publisher is closed")
 	}
@@ -117,7 +118,8 @@ func (p *Publisher) publishBatch(topic string, batch []*message.Message) error {
 
 	timedOut := !watchdog.Stop()
 	if timedOut && err != nil {
-		return fmt.Errorf("no confirmation within %s, the server may have a memory or disk alarm: %w", confirmTimeout, err)
+		return fmt.Errorf("no confirmation within %s, the server may have a memory or disk alarm: %w",
+			confirmTimeout, err)
 	}
 
 	return err
@@ -236,8 +238,10 @@ func (c *publishChannel) explainClose() error {
 // concurrent calls. A frameSize of 0 means no limit.
 func checkHeaders(headers amqp.Table, frameSize int) error {
 	const (
-		frameOverhead  = 27 // the frame's envelope, the fixed fields of a content header, the table's length and the delivery mode
-		headerOverhead = 6  // the lengths of the name and the value, and the value's type
+		// The frame's envelope, the fixed fields of a content header, the table's length and the delivery mode.
+		frameOverhead = 27
+		// The lengths of the name and the value, and the value's type.
+		headerOverhead = 6
 	)
 
 	size := frameOverhead

@@ -32,7 +32,10 @@ type queue struct {
 
 // presetQueue returns the queue that the preset creates.
 func presetQueue(ordered bool) queue {
-	q := queue{durable: true, arguments: amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum, deliveryLimitArg: unreachableLimit}}
+	q := queue{
+		durable:   true,
+		arguments: amqp.Table{amqp.QueueTypeArg: amqp.QueueTypeQuorum, deliveryLimitArg: unreachableLimit},
+	}
 	if ordered {
 		q.arguments[amqp.SingleActiveConsumerArg] = true
 	}
@@ -46,7 +49,8 @@ func (q queue) is(queueType string) bool { return q.arguments[amqp.QueueTypeArg]
 
 func (q queue) has(argument string) bool { return q.arguments[argument] != nil }
 
-// declareOrInspect declares the wanted queue. If the queue exists with other properties, it returns these.
+// declareOrInspect declares the wanted queue. If the queue exists with other properties, it returns the existing
+// queue's properties.
 //
 // AMQP cannot read a queue's properties, but a refused declaration names one property and its current value. So each
 // refusal corrects the next declaration, until the server accepts it. If a refusal cannot be read, because the server

@@ -48,7 +48,9 @@ var (
 //
 // It returns an error if it cannot connect, if an option is invalid, if TLS is configured for an amqp:// URL, or if a
 // field that Subscribe needs is missing; the error names the option or field.
-func NewSubscriber(config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption) (*Subscriber, error) {
+func NewSubscriber(
+	config wmamqp.Config, logger watermill.LoggerAdapter, opts ...SubscriberOption,
+) (*Subscriber, error) {
 	set, err := prefetch.Configure(settings{}, opts, SubscriberOption.apply)
 	if err != nil {
 		return nil, fmt.Errorf("amqp: %w", err)

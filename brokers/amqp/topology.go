@@ -75,7 +75,8 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
-	if err := t.connection.withChannel(ctx, declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
+	if err := t.connection.withChannel(ctx,
+		declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
 		return err
 	}
 
@@ -123,7 +124,8 @@ func (t *topology) restoreExchange(ctx context.Context) error {
 	return nil
 }
 
-// ensureQueue creates and binds the queue. It returns the queue's properties, and weaknesses that these do not show.
+// ensureQueue creates and binds the queue. It returns the queue's properties, and weaknesses that the properties do not
+// show.
 func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []string, err error) {
 	_, err = t.connection.inspect(ctx, t.queueName)
 
@@ -142,7 +144,8 @@ func (t *topology) ensureQueue(ctx context.Context) (found queue, weaknesses []s
 
 	switch {
 	case err != nil && missing:
-		return queue{}, nil, fmt.Errorf("queue %q is missing or unavailable, and cannot be created: %w", t.queueName, err)
+		return queue{}, nil, fmt.Errorf("queue %q is missing or unavailable, and cannot be created: %w",
+			t.queueName, err)
 	case hasCode(err, amqp.AccessRefused): // the queue's administrator is responsible for its properties and bindings
 		return queue{}, nil, t.bind(ctx)
 	case err != nil && !hasCode(err, amqp.PreconditionFailed):
@@ -196,7 +199,8 @@ func (t *topology) logWeaknesses() {
 	defer t.mu.Unlock()
 
 	if t.weaknesses != "" && t.weaknesses != t.logged {
-		bridge.LogError(t.logger, "rabbitmq-weak-queue", fmt.Errorf("amqp: queue %q: %s", t.queueName, t.weaknesses), t.fields)
+		bridge.LogError(t.logger, "rabbitmq-weak-queue", fmt.Errorf("amqp: queue %q: %s", t.queueName, t.weaknesses),
+			t.fields)
 	}
 
 	t.logged = t.weaknesses

@@ -51,7 +51,8 @@ func (a *assignment) Setup(session sarama.ConsumerGroupSession) error {
 	a.reserved = a.openSources(session, partitions...)
 
 	a.marked = make(chan struct{}, 1)
-	if !a.config.OverwriteSaramaConfig.Consumer.Offsets.AutoCommit.Enable { // commit immediately, as Watermill's subscriber does
+	// Commit immediately, as Watermill's subscriber does.
+	if !a.config.OverwriteSaramaConfig.Consumer.Offsets.AutoCommit.Enable {
 		a.committed.Go(func() {
 			for range a.marked {
 				session.Commit()
@@ -184,7 +185,7 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 
 	src, offsets, err := a.takeSource(session, claim)
 	if err != nil {
-		return err // which ends the session
+		return err // an error ends the session
 	}
 
 	var first int64
@@ -204,8 +205,8 @@ func (a *assignment) ConsumeClaim(session sarama.ConsumerGroupSession, claim sar
 	return nil
 }
 
-// release waits for the partition's running handlers. They keep their contexts for a third of that time, because the
-// group gives the partition to no other member meanwhile, unless it has already removed this member.
+// release waits for the partition's running handlers. They keep their contexts for a third of handlerTimeout, because
+// the group gives the partition to no other member meanwhile, unless it has already removed this member.
 func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.Source, partition int32) {
 	why := errRevoked
 	grace := a.handlerTimeout() / 3
@@ -222,7 +223,8 @@ func (a *assignment) release(session sarama.ConsumerGroupSession, src *prefetch.
 
 	abandoned := src.Drain(why, grace, a.handlerTimeout())
 	if abandoned > 0 {
-		a.logger.Info("Partition released while handlers are running", fields.Add(watermill.LogFields{"running": abandoned}))
+		a.logger.Info("Partition released while handlers are running",
+			fields.Add(watermill.LogFields{"running": abandoned}))
 	}
 }
 
@@ -231,6 +233,7 @@ func isRemoval(cause error) bool {
 	return isAny(cause, sarama.ErrUnknownMemberId, sarama.ErrIllegalGeneration, sarama.ErrFencedInstancedId)
 }
 
+// feed moves the records from the offset first onwards into the window, until the claim or the session ends.
 func (a *assignment) feed(
 	src *prefetch.Source, session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
 	records <-chan *sarama.ConsumerMessage, first int64,
@@ -249,7 +252,7 @@ func (a *assignment) feed(
 				continue
 			}
 
-			if invalid { // marks only raise the group's offset, and one that is out of range may be higher
+			if invalid { // marks only raise the group's offset, and an offset that is out of range may be higher
 				session.ResetOffset(a.topic, record.Partition, record.Offset, string(a.stamp))
 
 				invalid = false
@@ -271,15 +274,17 @@ func (a *assignment) feed(
 	}
 }
 
-// commitNewestOffset lets a group without a valid offset begin with the next record, and returns the offset of that. sarama begins
-// with one that may be older, and does not tell which it is. The offset is committed before a record is delivered.
-// Without that, the next owner of the partition would start at a newer one, and skip records that nobody has acked.
-func (a *assignment) commitNewestOffset(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) (first int64) {
+// commitNewestOffset makes a group without a valid offset begin with the next published record, and returns that
+// record's offset. sarama may begin with an older record, and does not say which. The offset is committed before any
+// delivery. Otherwise the partition's next owner would start at a newer offset, and skip records that nobody has acked.
+func (a *assignment) commitNewestOffset(
+	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim,
+) (first int64) {
 	first = claim.HighWaterMarkOffset()
 	a.setOffset(session, claim.Partition(), first)
 
 	for session.Context().Err() == nil {
-		session.Commit() // which does not say whether it succeeded
+		session.Commit() // does not say whether it succeeded
 
 		err := a.checkCommitted(claim.Partition(), first)
 		if err == nil {
@@ -298,11 +303,11 @@ func (a *assignment) commitNewestOffset(session sarama.ConsumerGroupSession, cla
 }
 
 func (a *assignment) setOffset(session sarama.ConsumerGroupSession, partition int32, offset int64) {
-	session.MarkOffset(a.topic, partition, offset, string(a.stamp))  // which only raises it
-	session.ResetOffset(a.topic, partition, offset, string(a.stamp)) // which only lowers it
+	session.MarkOffset(a.topic, partition, offset, string(a.stamp))  // can only raise the offset
+	session.ResetOffset(a.topic, partition, offset, string(a.stamp)) // can only lower the offset
 }
 
-// checkCommitted returns an error unless this is the group's committed offset.
+// checkCommitted returns an error unless the group has committed this offset.
 func (a *assignment) checkCommitted(partition int32, offset int64) error {
 	offsets, err := a.fetchOffsets(partition)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/IBM/sarama"
 )
 
-// checkTopicAndGroup returns errors that waiting would not solve. A broker that is down, or a topic that does not exist yet, is left
-// to later attempts.
+// checkTopicAndGroup returns errors that waiting would not solve. A broker that is down, or a topic that does not exist
+// yet, is left to later attempts.
 func checkTopicAndGroup(client sarama.Client, topic, group string) error {
 	if err := client.RefreshMetadata(topic); isPermanent(err) {
 		return fmt.Errorf("topic %q: %w", topic, err)
@@ -44,8 +44,8 @@ func checkTopicAndGroup(client sarama.Client, topic, group string) error {
 }
 
 func isPermanent(err error) bool {
-	return isAny(err, sarama.ErrTopicAuthorizationFailed, sarama.ErrGroupAuthorizationFailed, sarama.ErrClusterAuthorizationFailed,
-		sarama.ErrInvalidTopic, sarama.ErrInvalidGroupId)
+	return isAny(err, sarama.ErrTopicAuthorizationFailed, sarama.ErrGroupAuthorizationFailed,
+		sarama.ErrClusterAuthorizationFailed, sarama.ErrInvalidTopic, sarama.ErrInvalidGroupId)
 }
 
 func isAny(err error, targets ...error) bool {

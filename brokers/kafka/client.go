@@ -10,7 +10,11 @@ import (
 // newClient returns a client that connects through a handshakeGuard. All clients must come from here, or a frozen
 // broker makes them wait without a limit.
 func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
-	dialer := &net.Dialer{Timeout: config.Net.DialTimeout, KeepAlive: config.Net.KeepAlive, LocalAddr: config.Net.LocalAddr}
+	dialer := &net.Dialer{
+		Timeout:   config.Net.DialTimeout,
+		KeepAlive: config.Net.KeepAlive,
+		LocalAddr: config.Net.LocalAddr,
+	}
 
 	dial := dialer.Dial
 	if config.Net.Proxy.Enable {
@@ -26,7 +30,8 @@ func newClient(addrs []string, config *sarama.Config) (sarama.Client, error) {
 	return sarama.NewClient(addrs, &own)
 }
 
-// tolerant is a client for a consumer group. With sarama's own, a partition without a leader would stop all the others.
+// tolerant is a client for a consumer group. With sarama's own client, a partition without a leader would stop all
+// other partitions.
 type tolerant struct{ sarama.Client }
 
 func (t tolerant) RefreshMetadata(topics ...string) error {
@@ -37,8 +42,8 @@ func (t tolerant) RefreshMetadata(topics ...string) error {
 	return nil
 }
 
-// PartitionNotReadable is called every 5 s until the partition has a leader. sarama's client would answer with what it
-// has learned up to 10 minutes ago.
+// PartitionNotReadable is called every 5 s until the partition has a leader. sarama's client would answer from metadata
+// that is up to 10 minutes old.
 func (t tolerant) PartitionNotReadable(topic string, partition int32) bool {
 	if !t.Client.PartitionNotReadable(topic, partition) {
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/watermill-inbox/inbox/brokers/internal/wait"
 )
 
-// consumer is one Subscribe.
+// consumer is the state of one Subscribe call.
 type consumer struct {
 	*Subscriber
 	topic        string
@@ -94,7 +94,7 @@ func (c *consumer) connect(ctx context.Context) sarama.Client {
 	}
 }
 
-// consume is a member of the consumer group until something fails or the Subscribe ends.
+// consume joins the consumer group, and runs one session after another until something fails or the Subscribe ends.
 func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 	group, err := sarama.NewConsumerGroupFromClient(c.config.ConsumerGroup, tolerant{client})
 	if err != nil {
@@ -141,7 +141,9 @@ func (c *consumer) consume(ctx context.Context, client sarama.Client) {
 }
 
 // runSession joins the group, and consumes until the session ends.
-func (c *consumer) runSession(ctx context.Context, client sarama.Client, group sarama.ConsumerGroup, background *sync.WaitGroup) error {
+func (c *consumer) runSession(
+	ctx context.Context, client sarama.Client, group sarama.ConsumerGroup, background *sync.WaitGroup,
+) error {
 	sessionCtx, endSession := context.WithCancel(ctx)
 	defer endSession()
 

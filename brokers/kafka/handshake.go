@@ -17,7 +17,7 @@ const minHandshakeTimeout = 10 * time.Second
 // connection, and opens a new connection for each retry, which adds up to minutes. That timeout cannot be short,
 // because joining a group takes as long as the slowest member. But a healthy broker answers the first request of a
 // connection at once. So the guard closes a connection without a first answer, and then fails dials to that broker for
-// as long again.
+// the length of another timeout.
 type handshakeGuard struct {
 	dial    func(network, addr string) (net.Conn, error)
 	timeout time.Duration

@@ -76,7 +76,13 @@ func NewDurablePublisher(url string, opts ...ClientOption) (*Publisher, error) {
 		return nil, errors.Join(fmt.Errorf("kafka: %w", err), producer.Close(), client.Close())
 	}
 
-	return &Publisher{client: client, producer: producer, unbatched: unbatched, settings: &set, existed: new(sync.Map)}, nil
+	return &Publisher{
+		client:    client,
+		producer:  producer,
+		unbatched: unbatched,
+		settings:  &set,
+		existed:   new(sync.Map),
+	}, nil
 }
 
 // Publish sends the messages in order, and waits for each to be acknowledged. After an error, some of the messages may

@@ -41,9 +41,11 @@ func (s topicStamp) valid() bool { return strings.Contains(string(s), "#") }
 
 // rewindRecreated moves offsets that were committed for a deleted topic to the oldest record. Kafka deletes a topic's
 // offsets with the topic, so partitions without an offset are rewound too if the previous session had another stamp. It
-// returns errRecreated if there were any, because a claim that has already started keeps its position until the session
-// ends.
-func (a *assignment) rewindRecreated(session sarama.ConsumerGroupSession, offsets groupOffsets, partitions ...int32) error {
+// returns errRecreated if it has rewound a partition, because a claim that has already started keeps its position until
+// the session ends.
+func (a *assignment) rewindRecreated(
+	session sarama.ConsumerGroupSession, offsets groupOffsets, partitions ...int32,
+) error {
 	var rewound []int32
 
 	for _, partition := range partitions {

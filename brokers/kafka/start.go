@@ -60,10 +60,12 @@ func (a *assignment) fetchOffsets(partitions ...int32) (groupOffsets, error) {
 	return offsets, nil
 }
 
-// resolveStartOffset handles a claim for which the group has no offset, or an offset that is out of range. sarama then starts at
-// Consumer.Offsets.Initial without a word, so this method logs which records are skipped or repeated. It returns the first
-// offset to deliver.
-func (a *assignment) resolveStartOffset(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets) (int64, error) {
+// resolveStartOffset handles a claim for which the group has no offset, or an offset that is out of range. sarama then
+// starts at Consumer.Offsets.Initial silently, so this method logs which records are skipped or repeated. It returns
+// the first offset to deliver.
+func (a *assignment) resolveStartOffset(
+	session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim, offsets groupOffsets,
+) (int64, error) {
 	partition := claim.Partition()
 	end := claim.HighWaterMarkOffset()
 	committed := offsets[partition]
@@ -92,13 +94,17 @@ func (a *assignment) resolveStartOffset(session sarama.ConsumerGroupSession, cla
 	switch {
 	case committed != nil && committed.Offset < first:
 		bridge.LogError(a.logger, "kafka-expired-records", errExpired,
-			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset, "skipped_offsets": first - committed.Offset}))
+			fields.Add(watermill.LogFields{
+				"kafka_committed_offset": committed.Offset,
+				"skipped_offsets":        first - committed.Offset,
+			}))
 	case committed != nil:
 		bridge.LogError(a.logger, "kafka-truncated-partition", errTruncated,
 			fields.Add(watermill.LogFields{"kafka_committed_offset": committed.Offset}))
 	case first >= end:
 	case offsets.inherited():
-		bridge.LogError(a.logger, "kafka-missing-offset", errNoOffset, fields.Add(watermill.LogFields{"records": end - first}))
+		bridge.LogError(a.logger, "kafka-missing-offset", errNoOffset,
+			fields.Add(watermill.LogFields{"records": end - first}))
 	default:
 		preset.Notice(a.logger, "Reading a partition without a committed offset from its oldest record",
 			fields.Add(watermill.LogFields{"records": end - first}))

@@ -214,7 +214,8 @@ func (s *Subscriber) SubscribeInitialize(topic string) error {
 // SubscribeInitializeWithContext is SubscribeInitialize, but stops waiting for the topic when ctx ends.
 func (s *Subscriber) SubscribeInitializeWithContext(ctx context.Context, topic string) error {
 	if s.durable == nil {
-		if s.config.InitializeTopicDetails != nil && topicExists(s.config.Brokers, s.config.OverwriteSaramaConfig, topic) {
+		if s.config.InitializeTopicDetails != nil &&
+			topicExists(s.config.Brokers, s.config.OverwriteSaramaConfig, topic) {
 			return nil
 		}
 

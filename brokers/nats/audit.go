@@ -73,7 +73,8 @@ func (a *audit) findHazards(consumer *nats.ConsumerInfo) error {
 
 	if config.InactiveThreshold > 0 {
 		hazards = append(hazards, fmt.Errorf("InactiveThreshold is set, "+
-			"so the server deletes the consumer and its position when the service is down for %s", config.InactiveThreshold))
+			"so the server deletes the consumer and its position when the service is down for %s",
+			config.InactiveThreshold))
 	}
 
 	if filters := filtersOf(config); !slices.Equal(filters, a.filters) {
@@ -95,7 +96,8 @@ func checkRouting(stream nats.StreamConfig, consumer *nats.ConsumerInfo, topic s
 	stored := transformedTopic(stream, topic)
 
 	if !overlapsAny(filters, stored) && len(stream.Sources) == 0 {
-		return fmt.Errorf("stream %q stores the topic as %q, but consumer %q has the filter %q", stream.Name, stored, consumer.Name, filters)
+		return fmt.Errorf("stream %q stores the topic as %q, but consumer %q has the filter %q",
+			stream.Name, stored, consumer.Name, filters)
 	}
 
 	return nil
@@ -112,7 +114,9 @@ func (a *audit) reportSkips(found skips, stream *nats.StreamInfo) {
 		bridge.LogError(a.logger, "nats-skipped-messages",
 			errors.New("the stream's limits have overtaken the consumer's backlog"), fields)
 	case found.possible:
-		preset.Notice(a.logger, "The stream has removed messages beyond the consumer's position; any that had this topic were skipped", fields)
+		preset.Notice(a.logger,
+			"The stream has removed messages beyond the consumer's position; any that had this topic were skipped",
+			fields)
 	}
 }
 
@@ -142,6 +146,9 @@ func (a *audit) reportRemovals(cause error, stream *nats.StreamInfo, consumer *n
 
 	if stream.Config.Retention == nats.InterestPolicy || startRemoved {
 		bridge.LogError(a.logger, "nats-possible-gap", cause,
-			a.fields.Add(watermill.LogFields{"nats_first_sequence": stream.State.FirstSeq, "nats_retention": stream.Config.Retention.String()}))
+			a.fields.Add(watermill.LogFields{
+				"nats_first_sequence": stream.State.FirstSeq,
+				"nats_retention":      stream.Config.Retention.String(),
+			}))
 	}
 }

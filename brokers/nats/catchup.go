@@ -73,7 +73,12 @@ func (u *catchUp) noteDelivery(current link, meta *nats.MsgMetadata) (began, gap
 		// After a reconnect, the client first passes on the unread messages of the previous connection.
 		awaitsLoss := current.sub == u.link.sub && !skipped
 		*u = catchUp{
-			link: current, stream: meta.Stream, name: meta.Consumer, began: time.Now(), awaitsLoss: awaitsLoss, withheld: u.withheld,
+			link:       current,
+			stream:     meta.Stream,
+			name:       meta.Consumer,
+			began:      time.Now(),
+			awaitsLoss: awaitsLoss,
+			withheld:   u.withheld,
 		}
 	case skipped:
 		gap = !u.awaitsLoss
@@ -142,7 +147,8 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 	for pause := minLookupPause; ; pause = min(2*pause, maxLookupPause) {
 		before, expired := c.expireCatchUp()
 		if expired {
-			preset.Notice(c.logger, "Unacked messages were not redelivered in time, so later messages of their keys go first", c.fields)
+			preset.Notice(c.logger,
+				"Unacked messages were not redelivered in time, so later messages of their keys go first", c.fields)
 		}
 
 		if !before.isRunning() {
@@ -157,7 +163,8 @@ func (c *consumer) awaitUnacked(ctx context.Context) {
 		if !announced && time.Since(before.began) > transitTime {
 			announced = true
 
-			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep the order of their keys", c.fields)
+			preset.Notice(c.logger, "Waiting for the redelivery of unacked messages, to keep the order of their keys",
+				c.fields)
 		}
 
 		if !wait.Sleep(ctx, pause) {

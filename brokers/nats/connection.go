@@ -160,7 +160,8 @@ func withRefusal(conn *nats.Conn, err error) error {
 
 // isHarmlessDenial reports whether a denial concerns a permission that only shortens the life of a bookmark.
 func isHarmlessDenial(denial error) bool {
-	return strings.Contains(denial.Error(), presenceSuffix) || strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)
+	return strings.Contains(denial.Error(), presenceSuffix) ||
+		strings.Contains(denial.Error(), `"$JS.API.CONSUMER.DELETE.`)
 }
 
 // denialOf returns the server's last error if it denies access to a subject that ends in suffix, and otherwise nil.

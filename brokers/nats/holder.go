@@ -85,7 +85,11 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 	current.config["deliver_subject"], _ = json.Marshal(h.subject)
 	current.config["description"], _ = json.Marshal(h.sign(current.info.Config.Description))
 
-	request, err := json.Marshal(map[string]any{"stream_name": report.Stream, "config": current.config, "action": "update"})
+	request, err := json.Marshal(map[string]any{
+		"stream_name": report.Stream,
+		"config":      current.config,
+		"action":      "update",
+	})
 	if err != nil {
 		return err
 	}
@@ -97,7 +101,8 @@ func (s *Subscriber) recordHolder(report *nats.ConsumerInfo, h holder) error {
 
 	// Before NATS 2.10, the update creates a consumer that was deleted since the lookup, and it would replay the
 	// stream.
-	recreated := !updated.info.Created.Equal(current.info.Created) && ackFloorOf(&updated.info) < ackFloorOf(&current.info)
+	recreated := !updated.info.Created.Equal(current.info.Created) &&
+		ackFloorOf(&updated.info) < ackFloorOf(&current.info)
 	if recreated {
 		if err := s.js.DeleteConsumer(report.Stream, report.Name); err != nil {
 			return err

@@ -103,7 +103,7 @@ func resumeConfig(deleted *nats.ConsumerInfo, floor uint64, stream *nats.StreamI
 	switch {
 	case mayBeNewStream:
 		start(nats.DeliverAllPolicy, 0, nil)
-	case stream.Config.Retention == nats.WorkQueuePolicy: // it allows no other policy, and keeps no acked messages
+	case stream.Config.Retention == nats.WorkQueuePolicy: // allows no other policy, and keeps no acked messages
 		start(nats.DeliverAllPolicy, 0, nil)
 	case floor > 0:
 		start(nats.DeliverByStartSequencePolicy, floor+1, nil)

@@ -55,7 +55,8 @@ func (s *Subscriber) findWithoutDurable(stream, topic string, own *nats.Consumer
 		switch {
 		case err != nil:
 			return nil, err
-		case grouped != nil && grouped.Config.Durable == "": // GroupedConsumer's; the server deletes it 5 s after the last pull
+			// A GroupedConsumer; the server deletes it 5 s after the last pull.
+		case grouped != nil && grouped.Config.Durable == "":
 			return grouped, nil
 		case grouped != nil:
 			return s.adopt(grouped, topic)

@@ -49,7 +49,9 @@ func (c *consumer) awaitTurn(info *nats.ConsumerInfo) (handled bool, err error) 
 	}
 
 	if !waited {
-		preset.Notice(c.logger, "The consumer has no deliver group, so this instance stands by until its other subscribers have stopped", c.fields)
+		preset.Notice(c.logger,
+			"The consumer has no deliver group, so this instance stands by until its other subscribers have stopped",
+			c.fields)
 	}
 
 	return true, nil
@@ -74,7 +76,9 @@ func (w *watcher) keepWaiting(stream *nats.StreamInfo, info *nats.ConsumerInfo) 
 		return w.resubscribe(info)
 	}
 
-	preset.Notice(w.logger, "Nobody handles the messages of Watermill's consumer, so this instance stops waiting for its deletion", w.fields)
+	preset.Notice(w.logger,
+		"Nobody handles the messages of Watermill's consumer, so this instance stops waiting for its deletion",
+		w.fields)
 
 	err := w.completeTakeover(stream, ackFloorOf(info))
 	if err == nil {

@@ -27,8 +27,16 @@ const MetadataSubject = "nats_subject"
 // may have crashed the process.
 const MetadataRedelivered = "nats_redelivered"
 
-// instructions are the beginnings of headers with which a publisher tells the stream what to do.
-var instructions = []string{"Nats-Msg-Id", "Nats-Expected-", "Nats-TTL", "Nats-Rollup", "Nats-Schedule", "Nats-Batch-", "Nats-Incr"}
+// instructions are the prefixes of the headers with which a publisher tells the stream what to do.
+var instructions = []string{
+	"Nats-Msg-Id",
+	"Nats-Expected-",
+	"Nats-TTL",
+	"Nats-Rollup",
+	"Nats-Schedule",
+	"Nats-Batch-",
+	"Nats-Incr",
+}
 
 // ErrNoMessage is returned for a nil message.
 var ErrNoMessage = errors.New("nats: no message")
@@ -59,7 +67,7 @@ func (Unmarshaler) Unmarshal(msg *nats.Msg) (*message.Message, error) {
 	}
 
 	meta, err := msg.Metadata()
-	if err != nil { // not of JetStream
+	if err != nil { // not a JetStream message
 		meta = &nats.MsgMetadata{}
 	}
 
@@ -103,7 +111,9 @@ func toWatermill(header nats.Header, data []byte, subject, at string, numDeliver
 	metadata := make(message.Metadata, len(header)+2)
 
 	for key, values := range header {
-		instructs := slices.ContainsFunc(instructions, func(beginning string) bool { return strings.HasPrefix(key, beginning) })
+		instructs := slices.ContainsFunc(instructions, func(beginning string) bool {
+			return strings.HasPrefix(key, beginning)
+		})
 		if !instructs && key != wmnats.WatermillUUIDHdr && key != MetadataCoordinates {
 			metadata[key] = strings.Join(values, ", ")
 		}

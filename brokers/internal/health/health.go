@@ -48,7 +48,9 @@ func (m *Monitor) Add(topic string, logger watermill.LoggerAdapter, fields water
 
 	s := &Subscription{monitor: m, topic: topic, logger: logger, fields: fields}
 
-	m.subscriptions = slices.DeleteFunc(m.subscriptions, func(old *Subscription) bool { return old.ended && old.topic == topic })
+	m.subscriptions = slices.DeleteFunc(m.subscriptions, func(old *Subscription) bool {
+		return old.ended && old.topic == topic
+	})
 	m.subscriptions = append(m.subscriptions, s)
 	m.subscribed = true
 
@@ -132,7 +134,9 @@ func (s *Subscription) End() {
 
 	if !s.ended {
 		s.ended = true
-		s.monitor.subscriptions = slices.DeleteFunc(s.monitor.subscriptions, func(other *Subscription) bool { return other == s })
+		s.monitor.subscriptions = slices.DeleteFunc(s.monitor.subscriptions, func(other *Subscription) bool {
+			return other == s
+		})
 	}
 }
 

@@ -23,7 +23,7 @@ type Delivery struct {
 	// Next is the offset after this message, for [SourceOptions].Mark.
 	Next int64
 	// Redelivered and ID recognise a message that comes again after it was given back. If a broker has no ids, ID is 0,
-	// and the next redelivered message with the same key counts as that one.
+	// and the next redelivered message with the same key counts as the awaited message.
 	Redelivered bool
 	ID          uint64
 	// Retain is called after each nack of a message with an ordering key. If it returns true, the message is dispatched

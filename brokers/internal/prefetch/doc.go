@@ -10,8 +10,8 @@
 //	dispatch        send it on the subscription's channel
 //	await           wait for its ack or nack
 //	                ack: tell the broker, move the mark, let the next message of the key go
-//	                nack: pause, then dispatch it again (Kafka, ordered AMQP) or give it back; its key waits, at first until
-//	                no other message of the key is out
+//	                nack: pause, then dispatch it again (Kafka, ordered AMQP) or give it back; its key waits, at first
+//	                until no other message of the key is out
 //	Source.Drain    at the end: stop dispatching, wait for running handlers, give back the rest
 //
 // # Goroutines and locks
@@ -21,10 +21,10 @@
 // after the source has ended.
 //
 // There is one goroutine that dispatches for each subscription, and one for each dispatched message that waits for its
-// outcome. Others are timers of pauses, and the callers of Offer and Drain. [Subscription.Close] returns when all of
-// them have ended.
+// outcome. The other goroutines are the timers of pauses, and the callers of Offer and Drain. [Subscription.Close]
+// returns when all of them have ended.
 //
 // A source belongs to one assignment, channel or subscription of the broker, and is never reused for another. So an ack
 // that comes too late finds its source ended and does nothing, without comparing numbers or offsets. Only brokers/nats
-// goes on with its source when the server has lost a consumer, since what was delivered may not come again.
+// goes on with its source when the server has lost a consumer, since the delivered messages may not come again.
 package prefetch

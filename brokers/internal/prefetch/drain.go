@@ -37,7 +37,7 @@ func (src *Source) Wait(why error, grace, timeout time.Duration) {
 	src.wait(why, grace, timeout, func() {})
 }
 
-// wait calls freed whenever a handler may have left a message.
+// wait calls freed whenever a handler may have finished with a message.
 func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 	src.Stop()
 
@@ -62,11 +62,11 @@ func (src *Source) wait(why error, grace, timeout time.Duration, freed func()) {
 
 // Drain ends the source, and returns how many messages still have a running handler.
 //
-// Messages are returned to the broker as soon as no handler has them; those with an ordering key only when no handler
-// is running any more, since it could be working on the same key. Drain waits for handlers like [Source.Wait]. What was
-// acked until then is acked to the broker, and the rest is returned. Later acks do nothing.
+// Messages are returned to the broker as soon as no handler has them; messages with an ordering key only when all
+// handlers have finished, since a handler could be working on the same key. Drain waits for handlers like
+// [Source.Wait]. Acks up to then reach the broker, and the other messages are returned. Later acks do nothing.
 //
-// If the broker still delivers to this source, what is returned may come back to it.
+// If the broker still delivers to this source, returned messages may come back to it.
 func (src *Source) Drain(why error, grace, timeout time.Duration) (abandoned int) {
 	src.Stop()
 	src.returnUnordered()
@@ -130,7 +130,8 @@ func (src *Source) end(why error) (rest []*Entry, abandoned int) {
 	return rest, abandoned
 }
 
-// removeEntries removes entries from the window. It returns those whose outcome the broker is not being told right now.
+// removeEntries removes entries from the window. It returns the removed entries, except for entries whose outcome is
+// being sent to the broker.
 func (src *Source) removeEntries(which func(*Entry) bool) (taken []*Entry) {
 	for e := range src.entries {
 		if !which(e) {

@@ -7,20 +7,21 @@ import (
 	"github.com/watermill-inbox/inbox/internal/core/ordering"
 )
 
-// keys releases the entries of each ordering key for dispatch, in the order of arrival: one after another or, as far as
-// the inbox has those before (see package ordering), one behind another.
+// keys releases the entries of each ordering key for dispatch, in the order of arrival. An entry is released when its
+// predecessor has finished, or as soon as the inbox has the predecessor and keeps their order (see package ordering).
 type keys map[string]*keyQueue
 
 // keyQueue has the entries with one ordering key. An entry is out from its release until it is finished or waits again.
+// Entries that are out together form a line.
 //
-//	none is out                   the first entry is released, and begins a line
-//	the inbox has the last one    the next is released behind it
-//	one is nacked                 no more are released until none is out
+//	no entry is out                         the first entry is released, and begins a line
+//	the inbox has the last released entry   the next entry is released, and joins the line
+//	an entry is nacked                      nothing more is released until no entry is out
 type keyQueue struct {
 	entries  []*Entry         // in the order of arrival
-	released int              // how many of them were released since none was out
-	last     *ordering.Ticket // of the last one released; nil after a nack
-	inInbox  bool             // the inbox has the last one released
+	released int              // how many entries the current line has released
+	last     *ordering.Ticket // of the last released entry; nil after a nack
+	inInbox  bool             // the inbox has the last released entry
 	awaited  *redelivery      // nothing is released before it; nil if there is none
 	failures int              // since the key's last ack
 }
@@ -59,7 +60,7 @@ func (k keys) add(e *Entry) bool {
 		q.entries = append(q.entries, e)
 	}
 
-	return q.release() != nil // it can only be this entry: those before it have to wait
+	return q.release() != nil // only e can be released: earlier entries are out, or still have to wait
 }
 
 // isAwaited reports whether the key of an entry is waiting for this very message to come again.
@@ -95,7 +96,7 @@ func (k keys) endLine(e *Entry) *Entry {
 	return k.advance(e.key, q)
 }
 
-// remove removes an entry, and returns the one that this releases, if any.
+// remove removes an entry, and returns the entry that this releases, if any.
 func (k keys) remove(e *Entry) *Entry {
 	q := k[e.key]
 	if q == nil {
@@ -108,7 +109,7 @@ func (k keys) remove(e *Entry) *Entry {
 	return k.advance(e.key, q)
 }
 
-// awaitRedelivery removes an entry, and has its key wait until the message comes again, or until stopAwaiting. It
+// awaitRedelivery removes an entry, and makes its key wait until the message comes again, or until stopAwaiting. It
 // returns nil for an entry without a key.
 func (k keys) awaitRedelivery(e *Entry) *redelivery {
 	q := k[e.key]
@@ -129,7 +130,7 @@ func (k keys) stillAwaits(key string, r *redelivery) bool {
 	return r != nil && q != nil && q.awaited == r
 }
 
-// stopAwaiting has the key no longer wait for a redelivery, and returns the entry that this releases, if any.
+// stopAwaiting ends the key's wait for a redelivery, and returns the entry that this releases, if any.
 func (k keys) stopAwaiting(key string, r *redelivery) *Entry {
 	if !k.stillAwaits(key, r) {
 		return nil
@@ -141,7 +142,7 @@ func (k keys) stopAwaiting(key string, r *redelivery) *Entry {
 	return k.advance(key, q)
 }
 
-// advance begins a new line if none is out, and returns the entry that is released, if any.
+// advance begins a new line if no entry is out, and returns the entry that is released, if any.
 func (k keys) advance(key string, q *keyQueue) *Entry {
 	if len(q.entries) == 0 && q.awaited == nil {
 		delete(k, key)
@@ -166,7 +167,7 @@ func (q *keyQueue) release() *Entry {
 
 	if q.released == 0 {
 		q.last = ordering.Start(e.key) // a new line
-	} else if !q.inInbox || e.failed { // a failed one pauses first, and so begins a line
+	} else if !q.inInbox || e.failed { // a failed entry pauses first, and so begins a line
 		return nil
 	}
 

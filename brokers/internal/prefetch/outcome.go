@@ -48,8 +48,8 @@ func (s *Subscription) settle(e *Entry, tell func()) {
 	s.mu.Lock()
 }
 
-// nacked has the message come again when no other one of its key is out, and then after a pause unless the inbox has
-// refused it.
+// nacked schedules another attempt. The attempt waits until no other message of the key is out, and then for the pause.
+// A message that the inbox has refused skips the pause.
 func (s *Subscription) nacked(e *Entry, pause time.Duration) {
 	if stall := s.queueAgain(e, pause); stall != nil {
 		advice.PrefetchStalled.Log(s.opts.Logger, stall, s.opts.Fields.Add(e.delivery.Fields()))

@@ -1,13 +1,13 @@
 package prefetch
 
-// progress finds out up to where all deliveries of a source are finished. Deliveries are numbered as they arrive, so it
-// does not matter if the broker leaves out offsets (compacted records, control records).
+// progress tracks the offset up to which all deliveries of a source are finished. Deliveries are numbered as they
+// arrive, so it does not matter if the broker leaves out offsets (compacted records, control records).
 type progress struct {
 	first   uint64   // number of the oldest delivery that is not finished
 	offsets []offset // one for each delivery from first on
 }
 
-// offset is the one after a delivery, and whether that delivery is finished.
+// offset holds the broker's offset after a delivery, and whether that delivery is finished.
 type offset struct {
 	next     int64
 	finished bool

@@ -70,7 +70,13 @@ func (s *Subscription) resize() {
 
 // Prepare unmarshals a delivery, finds its ordering key, and returns an entry for [Source.Offer].
 func (src *Source) Prepare(d Delivery) *Entry {
-	e := &Entry{source: src, delivery: d, key: d.Key, ticket: ordering.Unordered, keyKnown: src.s.opts.OrderingKey == nil}
+	e := &Entry{
+		source:   src,
+		delivery: d,
+		key:      d.Key,
+		ticket:   ordering.Unordered,
+		keyKnown: src.s.opts.OrderingKey == nil,
+	}
 
 	msg, key, err := e.unmarshal()
 	e.message = msg
@@ -121,8 +127,8 @@ func (src *Source) Offer(e *Entry) bool {
 	return true
 }
 
-// IsAwaited reports whether an ordering key is waiting for this very message to come again. Others may have arrived in
-// the meantime, and must not hold it up.
+// IsAwaited reports whether an ordering key is waiting for this very message to come again. Other messages may have
+// arrived in the meantime, and must not hold it up.
 func (src *Source) IsAwaited(e *Entry) bool {
 	src.s.mu.Lock()
 	defer src.s.mu.Unlock()

@@ -24,8 +24,8 @@ type Options struct {
 	OrderingKey OrderingKey
 	// Resend dispatches nacked messages again from here, instead of giving them back to the broker.
 	Resend bool
-	// NackPause is how long a nacked message waits before that. A message that is given back blocks its ordering key
-	// until it comes again, or until it is RedeliveryTimeout late.
+	// NackPause is how long a nacked message waits before it is dispatched again or given back. A message that is given
+	// back blocks its ordering key until it comes again, or until it is RedeliveryTimeout late.
 	NackPause         time.Duration
 	RedeliveryTimeout time.Duration
 	// UnmarshalPause is the NackPause of messages that cannot be unmarshaled.
@@ -84,7 +84,7 @@ func (s *Subscription) Close() {
 	s.running.Wait()
 }
 
-// dispatch sends messages that are ready, in the order in which they became so.
+// dispatch sends messages that are ready, in the order in which they became ready.
 func (s *Subscription) dispatch() {
 	defer close(s.out)
 
@@ -190,7 +190,7 @@ func (s *Subscription) next() (*Entry, context.Context) {
 	}
 }
 
-// schedule has an entry dispatched: at once or, if it has failed, after its pause. It may be nil.
+// schedule queues an entry for dispatch: at once or, if the entry has failed, after its pause. e may be nil.
 func (s *Subscription) schedule(e *Entry) {
 	switch {
 	case e == nil:

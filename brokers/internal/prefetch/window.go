@@ -7,17 +7,18 @@ package prefetch
 type window struct {
 	limit   int
 	sources int
-	shared  int // entries beyond what the sources have of their own
+	shared  int // entries beyond the sources' reserved places
 }
 
+// own returns the number of places that are reserved for each source.
 func (w *window) own() int { return max(1, w.limit/(2*max(1, w.sources))) }
 
-// room reports whether a source that uses so many places may use another one.
+// room reports whether a source may add an entry. used is the source's current number of entries.
 func (w *window) room(used int) bool {
 	return used < w.own() || w.shared < w.limit-w.sources*w.own()
 }
 
-// take counts a new entry of a source that has so many other entries.
+// take counts a new entry of a source. others is the number of the source's other entries.
 func (w *window) take(others int) {
 	if others >= w.own() {
 		w.shared++

@@ -43,7 +43,9 @@ type SubscribeFunc func(ctx context.Context, topic string) (<-chan *message.Mess
 
 // SubscribeOnce calls subscribe, unless the consumer already has a live subscription to the topic. The broker would
 // split the messages between the two subscriptions, and each handler would silently miss some.
-func (c *Consumer) SubscribeOnce(ctx context.Context, topic string, subscribe SubscribeFunc) (<-chan *message.Message, error) {
+func (c *Consumer) SubscribeOnce(
+	ctx context.Context, topic string, subscribe SubscribeFunc,
+) (<-chan *message.Message, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
