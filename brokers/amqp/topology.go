@@ -75,8 +75,8 @@ func (t *topology) ensure(ctx context.Context) error {
 		return err
 	}
 
-	if err := t.connection.withChannel(ctx,
-		declareFanout(t.exchangeName)); err != nil && !hasCode(err, amqp.AccessRefused) {
+	err = t.connection.withChannel(ctx, declareFanout(t.exchangeName))
+	if err != nil && !hasCode(err, amqp.AccessRefused) {
 		return err
 	}
 
