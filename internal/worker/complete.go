@@ -59,7 +59,9 @@ func (s *subscription) complete(c completion) {
 	hasError := c.err != nil
 	c.err = cmp.Or(c.err, errNacked)
 
-	if hasError || (failed && d.row.crashes != (crashRecord{})) { // even a bare nack replaces the record: this attempt did not crash
+	// Even a nack without an error replaces the crash record, because this attempt did not crash.
+	clearsCrashes := failed && d.row.crashes != (crashRecord{})
+	if hasError || clearsCrashes {
 		c.Err = lastErrorOf(c.err)
 	}
 
@@ -88,7 +90,9 @@ func (s *subscription) complete(c completion) {
 // with the time for which handlers have been refused.
 func (s *subscription) backoff(c completion) time.Duration {
 	if c.Outcome == queue.Postponed {
-		return jitter(min(max(s.settings.InitialBackoff, s.postponing.noteRefusal(s.settings.MaxBackoff)/4), s.settings.MaxBackoff))
+		refusedFor := s.postponing.noteRefusal(s.settings.MaxBackoff)
+
+		return jitter(min(max(s.settings.InitialBackoff, refusedFor/4), s.settings.MaxBackoff))
 	}
 
 	return jitter(s.settings.backoffAfter(c.delivery.claim().Retries))
@@ -206,12 +210,14 @@ func (s *subscription) completeBatch(batch []completion) {
 			backlog *backlog
 		)
 
-		err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), func(ctx context.Context, shard *store.DB) (err error) {
+		write := func(ctx context.Context, shard *store.DB) (err error) {
 			backlog = s.backlogOf(shard)
 			owned, err = queue.For(shard).Complete(ctx, completions)
 
 			return err
-		})
+		}
+
+		err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
 			s.completeBatch(batch[len(batch)/2:])
@@ -302,7 +308,8 @@ func (c completion) historyWrite() queue.HistoryWrite {
 	var records []wire.Record
 
 	if n := row.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
-		r := queue.FailureRecord(wire.LeaseExpired, fmt.Errorf("attempts without an outcome, as when the process dies: %d", n))
+		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
+		r := queue.FailureRecord(wire.LeaseExpired, cause)
 		r.At = r.At.Add(-c.took)
 		r.Attempt = number - 1
 		records = append(records, r)
@@ -350,7 +357,8 @@ func (s *subscription) republish(d *delivery) {
 		var err error
 		outputs, err = s.host.DB.ReadOutputs(d.ctx, d.Event)
 		if err == nil && len(outputs.Kept) > 0 {
-			_, err = s.host.Processor.Relay.Publish(d.ctx, relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true})
+			kept := relay.Delivery{Event: d.Event, Outputs: outputs, Message: d.Message, Leased: true}
+			_, err = s.host.Processor.Relay.Publish(d.ctx, kept)
 		}
 
 		done <- err

@@ -60,12 +60,16 @@ func lastErrorOf(err error) string {
 // judgeAttempt reports whether a leased message is a suspect, or returns why it gets no further attempt. A message
 // whose last allowed attempt died beside other messages gets an extra attempt.
 func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted error) {
-	switch r := parseCrashRecord(l.LastError); {
+	r := parseCrashRecord(l.LastError)
+	crashedAlone := r.marked && r.expiries > 0
+	crashedNearLimit := r.expiries > 0 && l.Attempts >= maxAttempts
+
+	switch {
 	case l.Processed: // only its outputs remain to be published
 		return false, nil
-	case r.marked && r.expiries > 0 && l.Attempts > maxAttempts:
+	case crashedAlone && l.Attempts > maxAttempts:
 		return false, fmt.Errorf("inbox: out of attempts after %d: the process died, or lost its lease, while it handled this message alone", l.Attempts-1)
-	case r.marked, r.expiries >= suspectAfter, r.expiries > 0 && l.Attempts >= maxAttempts:
+	case r.marked, r.expiries >= suspectAfter, crashedNearLimit:
 		return true, nil
 	case l.Attempts > maxAttempts:
 		return false, fmt.Errorf("inbox: out of attempts after %d: WithMaxAttempts was lowered", l.Attempts-1)
@@ -138,7 +142,8 @@ func (s *subscription) setAside(d *delivery, end queue.Completion) {
 
 // dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
 func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
-	if slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect }) && s.workers.isolation.taken.CompareAndSwap(false, true) {
+	hasSuspect := slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect })
+	if hasSuspect && s.workers.isolation.taken.CompareAndSwap(false, true) {
 		s.isolate(b, deliveries)
 
 		return true

@@ -59,6 +59,8 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 	c := completion{stage: s.Stage, err: s.Err, reported: s.Reported}
 	unpublished := s.Claim.Unpublished
 	verdict := s.Call.Verdict
+	ackedFailure := a.Acked && s.Call.Failed // as under a poison queue
+	uncommitted := s.Stage == attempt.Handling || s.Stage == attempt.Lost
 
 	switch {
 	case s.Partial != nil: // even after an ack, since the event is neither done nor safe to repeat
@@ -68,7 +70,7 @@ func decide(s attempt.State, a answer, maxAttempts int) completion {
 		c.Outcome = queue.Returned
 	case s.Unsent: // even after an ack, which InTx and a poison queue allow
 		c.Outcome = judgePublishing(s.Claim, maxAttempts, s.Err)
-	case a.Acked && s.Call.Failed && (s.Stage == attempt.Handling || s.Stage == attempt.Lost) && !unpublished: // as a poison queue does
+	case ackedFailure && uncommitted && !unpublished:
 		c.Outcome = queue.Done
 		c.Forgets = true
 	case a.Acked, s.Stage == attempt.Skipped, s.Stage == attempt.Deleted, s.Stage == attempt.Processed && !unpublished:

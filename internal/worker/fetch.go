@@ -47,7 +47,7 @@ func (s *subscription) fetchAll(b *backlog) {
 				deliveries []*delivery
 			)
 
-			err := hold(s.life.receiving, s.life.messages, b.shard, nil, func(ctx context.Context, _ *store.DB) (err error) {
+			leaseDue := func(ctx context.Context, _ *store.DB) (err error) {
 				slots = s.takeSlots(s.fetchLimit())
 				if slots == 0 {
 					return nil
@@ -56,9 +56,11 @@ func (s *subscription) fetchAll(b *backlog) {
 				deliveries, err = s.fetch(ctx, b, &cursor, slots)
 
 				return err
-			})
+			}
+			err := hold(s.life.receiving, s.life.messages, b.shard, nil, leaseDue)
 
-			if isolated := s.dispatchFetched(b, deliveries); isolated {
+			isolated := s.dispatchFetched(b, deliveries)
+			if isolated {
 				cursor.rewind() // returned messages are before its position
 			}
 
@@ -168,8 +170,12 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Rejected}, refusal)
 	case exhausted != nil:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Exhausted}, exhausted)
-	case s.storeUnderRealID(d):
 	default:
+		replaced := s.storeUnderRealID(d)
+		if replaced {
+			return nil
+		}
+
 		d.row.suspect = suspect
 
 		return d

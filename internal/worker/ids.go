@@ -71,7 +71,9 @@ func (s *subscription) keepCollision(msg *message.Message, ev store.Event) error
 func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error {
 	db := s.host.DB
 
-	return hold(s.life.receiving, s.life.messages, db, []store.ShardKey{ev.ShardKey}, func(ctx context.Context, _ *store.DB) error {
+	keys := []store.ShardKey{ev.ShardKey}
+
+	return hold(s.life.receiving, s.life.messages, db, keys, func(ctx context.Context, _ *store.DB) error {
 		err := db.Within(ctx, store.Limits{ShardKey: ev.ShardKey}, func(tx *store.Tx) error {
 			return tx.KeepLink(ctx, ev.Key, store.Link{To: letter, Relation: store.Collision})
 		})
@@ -97,7 +99,8 @@ func (s *subscription) addDeadLetter(a queue.Arrival) error {
 
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.
 func (s *subscription) storeDead(a queue.Arrival) (isNew bool, err error) {
-	err = hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
+	keys := []store.ShardKey{a.ShardKey}
+	err = hold(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
 		stored, _, err := queue.For(shard).Store(ctx, s.topic, &queue.Lease{}, []queue.Arrival{a})
 		isNew = err == nil && stored[0] == queue.StoredDead
 
@@ -137,7 +140,8 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 		return true
 	}
 
-	if (hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey) || a.Key == d.Event.Key {
+	stillUnidentified := hasGeneratedID(a.Event.Event) && a.ShardKey == d.Event.ShardKey
+	if stillUnidentified || a.Key == d.Event.Key {
 		return false
 	}
 
@@ -157,7 +161,9 @@ func (s *subscription) storeUnderRealID(d *delivery) bool {
 var errReidentified = errors.New("inbox: the message arrived without an event id")
 
 func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
-	err := hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, _ *store.DB) error {
+	keys := []store.ShardKey{a.ShardKey}
+
+	err := hold(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, _ *store.DB) error {
 		return s.host.DB.LinkEvents(ctx, d.Event, a.Event)
 	})
 	if err != nil {
@@ -178,7 +184,7 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return err
 	}
 
-	return hold(s.life.receiving, s.life.messages, s.host.DB, []store.ShardKey{a.ShardKey}, func(ctx context.Context, shard *store.DB) error {
+	return hold(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
 		_, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err

@@ -93,7 +93,7 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 	defer l.mu.Unlock()
 
 	for _, key := range shardKeysOf(finished, l.eventOf) {
-		l.pending[key] = (pendingKey{shard, l.pending[key].items - 1})
+		l.pending[key] = pendingKey{shard, l.pending[key].items - 1}
 		if l.pending[key].items == 0 {
 			delete(l.pending, key)
 		}
@@ -102,8 +102,14 @@ func (l *lanes[T]) nextBatch(shard *store.DB, finished []T) []T {
 	waiting := l.queues[shard]
 	taken := make(store.Keys)
 	n := 0
-	for ; n < min(len(waiting), maxBatch) && !taken[l.eventOf(waiting[n]).Key]; n++ {
-		taken[l.eventOf(waiting[n]).Key] = true
+	for n < min(len(waiting), maxBatch) {
+		key := l.eventOf(waiting[n]).Key
+		if taken[key] {
+			break
+		}
+
+		taken[key] = true
+		n++
 	}
 
 	l.queues[shard] = waiting[n:]

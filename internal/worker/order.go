@@ -92,21 +92,38 @@ func (s *subscription) takeInTurn(arrived *message.Message) bool {
 		return true
 	case hasTurn && !s.mayDispatchUnstored(a):
 		return false
-	case (hasTurn || previous.precedes(ticket)) && !s.needsLookup(a) && s.dispatchUnstored(a):
-		return true
+	case (hasTurn || previous.precedes(ticket)) && !s.needsLookup(a):
+		dispatched := s.dispatchUnstored(a)
+		if dispatched {
+			return true
+		}
 	}
 
-	s.receiver.storing.Go(func() {
-		switch {
-		case !previous.answer.Await(s.life.receiving) || s.life.isEnding(): // the broker has to deliver both messages again
-			nackInOrder(arrived)
-		case !ticket.AwaitTurn(): // already nacked
-		case s.needsLookup(a) && s.mayBeHeld(a), !s.dispatchUnstored(a):
-			_ = s.storeAlone(a) // which has logged the error, and nacked the message
-		}
-	})
+	s.receiver.storing.Go(func() { s.takeAfter(previous, ticket, a) })
 
 	return true
+}
+
+// takeAfter waits until the previous turn is over, and then dispatches or stores the message.
+func (s *subscription) takeAfter(previous turn, ticket *ordering.Ticket, a queue.Arrival) {
+	previousAcked := previous.answer.Await(s.life.receiving)
+	if !previousAcked || s.life.isEnding() { // the broker has to deliver both messages again
+		nackInOrder(a.Message)
+
+		return
+	}
+
+	hasTurn := ticket.AwaitTurn()
+	if !hasTurn { // the ticket has nacked the message
+		return
+	}
+
+	held := s.needsLookup(a) && s.mayBeHeld(a)
+	if !held && s.dispatchUnstored(a) {
+		return
+	}
+
+	_ = s.storeAlone(a) // storeAlone logs its error, and nacks the message
 }
 
 // nackInOrder returns a message to the broker although nothing is wrong with it.
@@ -161,9 +178,15 @@ func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 
 // storeHeld stores a message whose claim has found its key held. The next message of its ticket's line waits for that.
 func (s *subscription) storeHeld(d *delivery) {
-	if ticket := ticketOf(d.arrived); ticket.AwaitTurn() {
-		ticket.RecordOutcome(s.storeAlone(queue.Arrival{Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived}))
+	ticket := ticketOf(d.arrived)
+
+	hasTurn := ticket.AwaitTurn()
+	if !hasTurn {
+		return
 	}
+
+	err := s.storeAlone(queue.Arrival{Event: d.Event, OrderingKey: d.row.orderingKey, Message: d.arrived})
+	ticket.RecordOutcome(err)
 }
 
 // completeInTurn completes a message that storeLeased has stored. If it has an ordering key, completeInTurn waits for

@@ -88,7 +88,8 @@ func (s *subscription) drainArrivals() {
 	s.receiver.storing.Wait()
 
 	for len(s.receiver.arrivals) > 0 {
-		(<-s.receiver.arrivals).Nack()
+		msg := <-s.receiver.arrivals
+		msg.Nack()
 	}
 }
 

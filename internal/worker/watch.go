@@ -27,7 +27,9 @@ func (w *Workers) watch(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
-	for watched := make(map[*store.DB]bool); ctx.Err() == nil; {
+	watched := make(map[*store.DB]bool)
+
+	for ctx.Err() == nil {
 		for _, shard := range w.host.DB.KnownShards() {
 			if !watched[shard] {
 				watched[shard] = true
@@ -36,13 +38,16 @@ func (w *Workers) watch(ctx context.Context) {
 			}
 		}
 
-		w.restAfterLook(ctx, w.look(ctx, w.host.DB, nil))
+		took := w.look(ctx, w.host.DB, nil)
+		w.restAfterLook(ctx, took)
 	}
 }
 
 func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 	for ctx.Err() == nil && !shard.IsRetired() {
-		w.restAfterLook(ctx, w.look(ctx, shard, w.wakeBusy(shard)))
+		idle := w.wakeBusy(shard)
+		took := w.look(ctx, shard, idle)
+		w.restAfterLook(ctx, took)
 	}
 
 	if shard.IsRetired() {

@@ -141,7 +141,8 @@ func (w *Workers) stop(s *subscription) {
 
 	var endWatch func()
 	if len(w.subscriptions) == 0 {
-		endWatch, w.endWatch = w.endWatch, nil
+		endWatch = w.endWatch
+		w.endWatch = nil
 	}
 
 	w.mu.Unlock()

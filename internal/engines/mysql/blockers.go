@@ -138,7 +138,10 @@ func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 
 	for i := 0; i < len(reached); i++ {
 		for _, wait := range waits {
-			switch waiter, blocker := wait[0], wait[1]; {
+			waiter := wait[0]
+			blocker := wait[1]
+
+			switch {
 			case waiter != reached[i] || slices.Contains(reached, blocker):
 			case isBlockedByTx(wait, txBackend):
 				return store.OwnBlocker

@@ -111,7 +111,8 @@ func number(err error) uint64 {
 
 func readNumber(err error) (n uint64, ok bool) {
 	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
-		if field, ok := v.Type().FieldByName("Number"); ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
+		field, ok := v.Type().FieldByName("Number")
+		if ok && len(field.Index) == 1 && field.Type.Kind() == reflect.Uint16 {
 			return v.FieldByIndex(field.Index).Uint(), true
 		}
 	}

@@ -140,7 +140,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 
 	if tx.Batch {
 		// vtgate accepts the release of any savepoint while a new transaction has not reached a shard.
-		if open, err := isBatchOpen(ctx, tx, claimed); !open || !thorough || !isVitess(tx) {
+		open, err := isBatchOpen(ctx, tx, claimed)
+		if !open || !thorough || !isVitess(tx) {
 			return open, err
 		}
 	}

@@ -112,7 +112,7 @@ func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, sett
 
 	if isVitess(tx) { // a literal can have twice the size of its value
 		bytes = min(bytes, maxVitessPacket) / 2
-		setting = setting + ", of which Vitess uses half, and at most 8 MiB"
+		setting += ", of which Vitess uses half, and at most 8 MiB"
 	}
 
 	return bytes - bytes/16, setting, err
@@ -187,7 +187,9 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 		for _, p := range found {
 			from = queue.Cursor{Due: p.At, Seq: p.Seq}
 
-			if row := (rowID{p.Seq, p.Key}); !slices.Contains(locked, row) { // a message appears twice if another worker rescheduled it just before it was locked
+			// A message appears twice if another worker rescheduled it just before it was locked.
+			row := rowID{p.Seq, p.Key}
+			if !slices.Contains(locked, row) {
 				candidates = append(candidates, row)
 			}
 		}
@@ -265,7 +267,9 @@ func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (s
 		return nil, err
 	}
 
-	return tx.Keys(ctx, lockOwned, tokenList(slices.DeleteFunc(slices.Clone(tokens), func(t store.Token) bool { return !owned[t.Key] })))
+	stillOwned := slices.DeleteFunc(slices.Clone(tokens), func(t store.Token) bool { return !owned[t.Key] })
+
+	return tx.Keys(ctx, lockOwned, tokenList(stillOwned))
 }
 
 const (

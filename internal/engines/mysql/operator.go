@@ -363,7 +363,8 @@ func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Ke
 	test := `0, true`
 	args := []any{keyList(keys)}
 	if len(text) > 0 {
-		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text), args[0]}
+		test = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`
+		args = []any{hex.EncodeToString(text), args[0]}
 	}
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`

@@ -52,7 +52,9 @@ const (
 func findHeads(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (heads []head, err error) {
 	var queries []string
 	for i, key := range keys {
-		queries = append(queries, fmt.Sprintf(headQuery, key, true, ""), fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i])))
+		firstRequeued := fmt.Sprintf(headQuery, key, true, "")
+		firstOther := fmt.Sprintf(headQuery, key, false, fmt.Sprint("AND p.seq >= ", bounds[i]))
+		queries = append(queries, firstRequeued, firstOther)
 	}
 
 	for chunk := range slices.Chunk(queries, maxHeadQueries) {

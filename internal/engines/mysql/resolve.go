@@ -75,7 +75,8 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 	test := `0, true`
 	args := []any{}
 	if len(text) > 0 {
-		test, args = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`, []any{hex.EncodeToString(text)}
+		test = `LENGTH(p.message), INSTR(p.message, UNHEX(?)) > 0`
+		args = []any{hex.EncodeToString(text)}
 	}
 
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`

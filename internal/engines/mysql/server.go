@@ -25,7 +25,8 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 	}
 
 	var version, comment string
-	if err := conn.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment); err != nil {
+	err = conn.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment)
+	if err != nil {
 		if number(err) == 0 && conn.Conn.PingContext(ctx) == nil {
 			err = errors.Join(errUnsupported, err)
 		}

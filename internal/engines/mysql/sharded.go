@@ -287,7 +287,10 @@ func (e Sharded) checkKeyType(ctx context.Context, tx *store.Tx, table store.Tab
 		return err
 	}
 
-	if name := types[0].DatabaseTypeName(); name != "" && strings.HasSuffix(name, "INT") == e.TextKeys {
+	name := types[0].DatabaseTypeName()
+	isInteger := strings.HasSuffix(name, "INT")
+
+	if name != "" && isInteger == e.TextKeys {
 		return unsafeSetup("the column shard_key of %s is a %s, but the function of WithShardKey returns %T", table, name, e.HomeKey())
 	}
 

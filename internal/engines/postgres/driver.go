@@ -163,7 +163,8 @@ func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
 	}
 
 	if getters := known.([]reflect.Value); getters != nil {
-		v = getters[1].Call(getters[0].Call([]reflect.Value{driverConn}))[0]
+		conn := getters[0].Call([]reflect.Value{driverConn})
+		v = getters[1].Call(conn)[0]
 	}
 
 	return v
@@ -296,7 +297,9 @@ func sendWithSpare(ctx context.Context, driverConn any, statement string, args [
 	answer := results.MethodByName("Exec").Call(nil)
 
 	err, _ = answer[1].Interface().(error)
-	err = cmp.Or(err, results.Interface().(io.Closer).Close())
+	closeErr := results.Interface().(io.Closer).Close()
+
+	err = cmp.Or(err, closeErr)
 	if err != nil {
 		return 0, err
 	}

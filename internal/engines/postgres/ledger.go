@@ -44,7 +44,8 @@ const (
 
 // Claim records an event as processed, unless it is on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
-	statement, args := claimOne, []any{
+	statement := claimOne
+	args := []any{
 		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID),
 		identity.Printable(e.Type), int64(e.Fingerprint),
 	}

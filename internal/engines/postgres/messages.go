@@ -76,7 +76,9 @@ func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identit
 		}
 	})
 
-	return store.Get[int64](ctx, tx, storeMessages, append([]any{queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), data}, args...)...)
+	shared := []any{queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), data}
+
+	return store.Get[int64](ctx, tx, storeMessages, append(shared, args...)...)
 }
 
 // StoreProbeMessage stores one message in a queue of its own.

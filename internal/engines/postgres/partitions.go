@@ -180,9 +180,13 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			return err
 		}
 
-		names := strings.NewReplacer("{:default}", store.Quote(tx.Tables.Default().Name), "{:pkey}", store.Quote(tx.Tables.Ledger.Name+"_pkey"),
-			"{:default_pkey}", store.Quote(tx.Tables.Default().Name+"_pk"), "{:default_un}", store.Quote(tx.Tables.Default().Name+"_un"),
-			"{:default_ut}", store.Quote(tx.Tables.Default().Name+"_ut"))
+		names := strings.NewReplacer(
+			"{:default}", store.Quote(tx.Tables.Default().Name),
+			"{:pkey}", store.Quote(tx.Tables.Ledger.Name+"_pkey"),
+			"{:default_pkey}", store.Quote(tx.Tables.Default().Name+"_pk"),
+			"{:default_un}", store.Quote(tx.Tables.Default().Name+"_un"),
+			"{:default_ut}", store.Quote(tx.Tables.Default().Name+"_ut"),
+		)
 
 		for _, statement := range slices.Concat([]string{
 			`ALTER TABLE {ledger} RENAME TO {:default}`,
@@ -442,16 +446,15 @@ func onceDue(
 	}
 
 	err = run(ctx, briefly, func(tx *store.Tx) error {
-		err := do(ctx, tx, r, locks...)
-		if err == nil {
-			err = look(tx)
+		if err := do(ctx, tx, r, locks...); err != nil {
+			return err
 		}
 
-		if err == nil && due {
-			err = do(ctx, tx, r, statement)
+		if err := look(tx); err != nil || !due {
+			return err
 		}
 
-		return err
+		return do(ctx, tx, r, statement)
 	})
 
 	return due && err == nil, err

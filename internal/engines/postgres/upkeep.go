@@ -123,13 +123,15 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 	keeps, err := is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
 		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
 		OR EXISTS (SELECT FROM {outputs} WHERE waits_since IS NOT NULL AND (`+inRange+`) IS TRUE)`)
-	if err == nil && !keeps {
-		err = useBRIN(ctx, tx)
+	if err != nil || keeps {
+		return false, err
 	}
 
-	if err == nil && !keeps {
-		keeps, err = is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+at("$1")+`)`, int64(before))
+	if err := useBRIN(ctx, tx); err != nil {
+		return false, err
 	}
+
+	keeps, err = is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+at("$1")+`)`, int64(before))
 
 	return err == nil && !keeps, err
 }
@@ -140,7 +142,9 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 	const batch = 1000
 
-	for cursor, done := r.From, false; !done; {
+	cursor := r.From
+
+	for done := false; !done; {
 		err := run(ctx, unhurried, func(tx *store.Tx) error {
 			found, err := tx.Keys(ctx, fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
 				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)

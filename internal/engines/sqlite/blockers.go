@@ -18,7 +18,8 @@ func (Engine) LimitWait(ctx context.Context, conn *sql.Conn, limit time.Duration
 	}
 
 	var before int64
-	if err := conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&before); err != nil || before <= limit.Milliseconds() {
+	err := conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&before)
+	if err != nil || before <= limit.Milliseconds() {
 		return func() {}
 	}
 

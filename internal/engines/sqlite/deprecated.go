@@ -21,7 +21,9 @@ func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, 
 		err = fn()
 	}
 
-	return errors.Join(err, setBusyTimeout(context.WithoutCancel(ctx), tx, previous))
+	restoreErr := setBusyTimeout(context.WithoutCancel(ctx), tx, previous)
+
+	return errors.Join(err, restoreErr)
 }
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.

@@ -41,7 +41,9 @@ func (Engine) CheckDriver(driverConn any) string {
 func (Engine) LacksCode(err error) bool {
 	pkg := store.PackageOf(err)
 
-	return (pkg == modernc || pkg == mattn) && reflect.Indirect(reflect.ValueOf(err)).Kind() == reflect.Struct && resultCode(err) == 0
+	isFromDriver := pkg == modernc || pkg == mattn
+
+	return isFromDriver && reflect.Indirect(reflect.ValueOf(err)).Kind() == reflect.Struct && resultCode(err) == 0
 }
 
 // resultCode returns the code of a driver's error, or 0. Errors of many other packages have a Code method too.
@@ -49,7 +51,8 @@ func resultCode(err error) uint64 {
 	pkg := store.PackageOf(err)
 
 	// modernc, a fork of it, or a conflict that inboxtest injects.
-	if coded, ok := err.(interface{ Code() int }); ok && (strings.HasSuffix(pkg, "sqlite") || strings.HasSuffix(pkg, "/inboxtest")) {
+	isLikeModernc := strings.HasSuffix(pkg, "sqlite") || strings.HasSuffix(pkg, "/inboxtest")
+	if coded, ok := err.(interface{ Code() int }); ok && isLikeModernc {
 		return uint64(coded.Code())
 	}
 
@@ -144,5 +147,7 @@ func findCommitHook(driverConn any) (register reflect.Value, ok bool) {
 
 	hook := register.Type().In(0)
 
-	return register, hook.Kind() == reflect.Func && hook.NumIn() == 0 && hook.NumOut() == 1 && reflect.Zero(hook.Out(0)).CanInt()
+	isGetter := hook.Kind() == reflect.Func && hook.NumIn() == 0 && hook.NumOut() == 1
+
+	return register, isGetter && reflect.Zero(hook.Out(0)).CanInt()
 }

@@ -61,7 +61,8 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 // ProbeWrites does not wait for another writer, which proves that writing works.
 func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	return e.LimitLockWait(ctx, tx, time.Millisecond, func() error {
-		if err := tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`); e.ClassifyError(err) != store.Conflict {
+		err := tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
+		if e.ClassifyError(err) != store.Conflict {
 			return err
 		}
 

@@ -135,7 +135,9 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 			var last identity.Key
 
 			err := rows.Scan(&c.Consumer, &c.Events, &last)
-			c.Span, c.Timed, c.Last = i, true, store.Time(last.Time().UnixMicro())
+			c.Span = i
+			c.Timed = true
+			c.Last = store.Time(last.Time().UnixMicro())
 
 			return err
 		}, `SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
@@ -155,7 +157,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 			return nil, err
 		}
 
-		counts = append(append(counts, timed...), untimed...)
+		counts = append(counts, timed...)
+		counts = append(counts, untimed...)
 	}
 
 	return counts, nil
