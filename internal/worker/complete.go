@@ -217,7 +217,7 @@ func (s *subscription) completeBatch(batch []completion) {
 			return err
 		}
 
-		err := hold(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+		err := runOnShard(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
 			s.completeBatch(batch[len(batch)/2:])

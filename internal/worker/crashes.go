@@ -170,7 +170,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})
 	}
 
-	s.awaitBriefly(s.workers.areIdle)
+	s.awaitDuringIsolation(s.workers.areIdle)
 
 	finished := func() bool { return true }
 
@@ -181,7 +181,7 @@ func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 		}
 
 		finished = d.recorded.Load
-		if !s.awaitBriefly(finished) {
+		if !s.awaitDuringIsolation(finished) {
 			break
 		}
 	}
@@ -219,8 +219,8 @@ func (s *subscription) dispatchOne(b *backlog) *delivery {
 	return d
 }
 
-// awaitBriefly waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
-func (s *subscription) awaitBriefly(condition func() bool) bool {
+// awaitDuringIsolation waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
+func (s *subscription) awaitDuringIsolation(condition func() bool) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.IsolationWait)
 	defer cancel()
 

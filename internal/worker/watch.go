@@ -38,16 +38,16 @@ func (w *Workers) watch(ctx context.Context) {
 			}
 		}
 
-		took := w.look(ctx, w.host.DB, nil)
-		w.restAfterLook(ctx, took)
+		took := w.poll(ctx, w.host.DB, nil)
+		w.restAfterPoll(ctx, took)
 	}
 }
 
 func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 	for ctx.Err() == nil && !shard.IsRetired() {
 		idle := w.wakeBusy(shard)
-		took := w.look(ctx, shard, idle)
-		w.restAfterLook(ctx, took)
+		took := w.poll(ctx, shard, idle)
+		w.restAfterPoll(ctx, took)
 	}
 
 	if shard.IsRetired() {
@@ -55,8 +55,8 @@ func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 	}
 }
 
-// restAfterLook sleeps for a random time, so that processes do not work in step.
-func (w *Workers) restAfterLook(ctx context.Context, took time.Duration) {
+// restAfterPoll sleeps for a random time, so that processes do not work in step.
+func (w *Workers) restAfterPoll(ctx context.Context, took time.Duration) {
 	poll := w.host.DB.Timing.Poll
 	store.Sleep(ctx, max(poll/2+rand.N(poll/2), min(restAfterFetch*took, longestRest)))
 }
@@ -77,9 +77,9 @@ func (w *Workers) wakeBusy(shard *store.DB) (idle []identity.Key) {
 	return idle
 }
 
-// look asks the database which consumers are paused and which of the idle queues have due messages, and tells the
+// poll asks the database which consumers are paused and which of the idle queues have due messages, and tells the
 // subscriptions. It returns how long the database took.
-func (w *Workers) look(ctx context.Context, db *store.DB, idle []identity.Key) (took time.Duration) {
+func (w *Workers) poll(ctx context.Context, db *store.DB, idle []identity.Key) (took time.Duration) {
 	var (
 		due       store.Keys
 		paused    []string

@@ -27,7 +27,7 @@ var meanings = map[store.Meaning][]uint64{
 
 // ClassifyError goes by the number of the error.
 func (e Engine) ClassifyError(err error) store.Meaning {
-	n := number(err)
+	n := errorNumber(err)
 	for meaning, numbers := range meanings {
 		if slices.Contains(numbers, n) {
 			return meaning
@@ -99,9 +99,9 @@ func (Engine) LacksCode(err error) bool {
 	return !ok && store.PackageOf(err) == goSQLDriver
 }
 
-// number returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is
+// errorNumber returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is
 // found by reflection, so that this package does not depend on the driver.
-func number(err error) uint64 {
+func errorNumber(err error) uint64 {
 	return store.FindCode(err, func(err error) uint64 {
 		n, _ := readNumber(err)
 

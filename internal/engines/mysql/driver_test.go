@@ -30,7 +30,7 @@ func (renamedError) Error() string  { return "renamed" }
 func TestNumber_reads_only_the_known_field(t *testing.T) {
 	t.Parallel()
 
-	if n := number(fmt.Errorf("claiming: %w", &numberedError{duplicate})); n != duplicate {
+	if n := errorNumber(fmt.Errorf("claiming: %w", &numberedError{duplicate})); n != duplicate {
 		t.Errorf("got the number %d", n)
 	}
 

@@ -96,8 +96,8 @@ func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// briefly runs statements that wait for a lock for a second at most.
-func briefly(ctx context.Context, tx *store.Tx, fn func() error) error {
+// withShortLockWait runs statements that wait for a lock for a second at most.
+func withShortLockWait(ctx context.Context, tx *store.Tx, fn func() error) error {
 	return withSetting(ctx, tx, `SET @inbox_lock_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = 1`,
 		`SET @@innodb_lock_wait_timeout = @inbox_lock_wait`, fn)
 }
@@ -123,23 +123,23 @@ func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func
 // Unlimit does nothing. Limits for statements are rare, and belong to the connection.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
 
-// lock runs a statement that finds and locks rows, and then others with the keys that it has found.
-func lock(ctx context.Context, tx *store.Tx, find string, args []any, then ...string) (found store.Keys, err error) {
+// lockAndRun runs a statement that finds and locks rows, and then others with the keys that it has found.
+func lockAndRun(ctx context.Context, tx *store.Tx, find string, args []any, then ...string) (found store.Keys, err error) {
 	found, err = tx.Keys(ctx, find, args...)
 	if err == nil {
-		err = withKeys(ctx, tx, found, then...)
+		err = runWithKeys(ctx, tx, found, then...)
 	}
 
 	return found, err
 }
 
-// withKeys runs statements whose only argument are keys, if there are any.
-func withKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) error {
+// runWithKeys runs statements whose only argument are keys, if there are any.
+func runWithKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) error {
 	if len(found) == 0 {
 		return nil
 	}
 
-	return tx.ExecEach(ctx, statements, keysOf(found))
+	return tx.ExecEach(ctx, statements, sortedKeyList(found))
 }
 
 // list returns rows as an argument, a JSON array of arrays.
@@ -173,8 +173,8 @@ func keyList(keys []identity.Key) string {
 	return list(keys, func(key identity.Key) []any { return []any{key.Hex()} })
 }
 
-// keysOf is keyList for those that a statement has found.
-func keysOf(found store.Keys) string {
+// sortedKeyList is keyList for those that a statement has found.
+func sortedKeyList(found store.Keys) string {
 	return keyList(slices.SortedFunc(maps.Keys(found), identity.Key.Compare))
 }
 

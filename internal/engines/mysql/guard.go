@@ -81,7 +81,7 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 	}
 
 	if err == nil && hasEnded(g.tx) { // an error has no flags, but the answer to SET has
-		err = rolledBack(g.tx)
+		err = rollbackError(g.tx)
 	}
 
 	if err == nil && g.tx.Batch {
@@ -159,7 +159,7 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 		err = tx.Run(ctx, setMark)
 	}
 
-	if number(err) != noSavepoint {
+	if errorNumber(err) != noSavepoint {
 		return err == nil, err
 	}
 
@@ -174,15 +174,15 @@ func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool,
 // checkStamp returns errRolledBack unless this transaction wrote the event's row. After a rollback, a duplicate may
 // have written it.
 func checkStamp(ctx context.Context, tx *store.Tx, claimed identity.Key) error {
-	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, claimed[:])...)
+	found, err := store.Get[string](ctx, tx, stampOf, routedArgs(tx, claimed[:])...)
 	if err != nil || found == tx.Stamp {
 		return err
 	}
 
-	return rolledBack(tx)
+	return rollbackError(tx)
 }
 
-func rolledBack(tx *store.Tx) error {
+func rollbackError(tx *store.Tx) error {
 	if isVitess(tx) {
 		return fmt.Errorf("%w; Vitess also rolls back after a write to a second shard or keyspace", errRolledBack)
 	}

@@ -27,18 +27,18 @@ const (
 
 // Claim records an event as processed, unless it is on record.
 func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, error) {
-	c := columns(e)
+	c := eventColumns(e)
 	c[0] = e.Key[:]
 
 	statement := claimOne
-	args := routed(tx, append(c, stamp(tx))...)
+	args := routedArgs(tx, append(c, stamp(tx))...)
 	if key := int64(e.UnlessHeld); key != 0 {
 		statement = claimOneUnlessHeld
 		args = append([]any{key, key}, args...)
 	}
 
 	claimed, err := runClaim(ctx, tx, statement, args...)
-	if number(err) == duplicate {
+	if errorNumber(err) == duplicate {
 		err = nil
 	}
 
@@ -47,7 +47,7 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 
 // ClaimBatch records events as processed, unless they are on record.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (claimed store.Keys, err error) {
-	err = briefly(ctx, tx, func() (err error) {
+	err = withShortLockWait(ctx, tx, func() (err error) {
 		claimed, err = insertEvents(ctx, tx, events, recorded, claimMany, stamp(tx))
 
 		return err
@@ -69,7 +69,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 	return true, addGuard(ctx, tx)
 }
 
-func columns(e store.Event) []any {
+func eventColumns(e store.Event) []any {
 	return []any{
 		e.Key.Hex(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
 		int64(e.Fingerprint),
@@ -80,10 +80,10 @@ func columns(e store.Event) []any {
 func eventList(events []store.Event) string {
 	return list(events, func(e store.Event) []any {
 		if e.ShardKey == nil {
-			return columns(e)
+			return eventColumns(e)
 		}
 
-		return append(columns(e), fmt.Sprintf("%x", fmt.Sprint(e.ShardKey)))
+		return append(eventColumns(e), fmt.Sprintf("%x", fmt.Sprint(e.ShardKey)))
 	})
 }
 
@@ -96,7 +96,7 @@ func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find,
 		rows := eventList(events)
 
 		err := tx.Run(ctx, insert, append(slices.Clone(args), rows)...)
-		if number(err) != duplicate {
+		if errorNumber(err) != duplicate {
 			for _, e := range events {
 				added[e.Key] = err == nil
 			}
@@ -109,13 +109,13 @@ func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find,
 			return nil, err
 		}
 
-		events = without(events, known)
+		events = withoutKnown(events, known)
 	}
 
 	return added, nil
 }
 
-func without(events []store.Event, known store.Keys) []store.Event {
+func withoutKnown(events []store.Event, known store.Keys) []store.Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return known[e.Key] })
 }
 
@@ -147,7 +147,7 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 
 	claimed, err := tx.Keys(ctx, lockUnprocessed, tokenList(tokens))
 	if err == nil && len(claimed) > 0 {
-		_, err = runClaim(ctx, tx, claimManyLeased, keysOf(claimed), stamp(tx))
+		_, err = runClaim(ctx, tx, claimManyLeased, sortedKeyList(claimed), stamp(tx))
 	}
 
 	return claimed, err
@@ -169,7 +169,7 @@ func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed [
 	}
 
 	return tx.Run(ctx, `UPDATE {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, keysOf(found), stamp)
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, sortedKeyList(found), stamp)
 }
 
 const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}

@@ -35,8 +35,8 @@ func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Even
 		return nil, err
 	}
 
-	err = briefly(ctx, tx, func() (err error) {
-		fresh, err = insertEvents(ctx, tx, without(events, known), onRecord, storeEvents)
+	err = withShortLockWait(ctx, tx, func() (err error) {
+		fresh, err = insertEvents(ctx, tx, withoutKnown(events, known), onRecord, storeEvents)
 
 		return err
 	})
@@ -118,8 +118,8 @@ func (Engine) MaxMessageSize(ctx context.Context, tx *store.Tx) (bytes int, sett
 	return bytes - bytes/16, setting, err
 }
 
-// fits returns an error if a value is larger than the server takes.
-func (e Engine) fits(ctx context.Context, tx *store.Tx, value []byte) error {
+// checkSize returns an error if a value is larger than the server takes.
+func (e Engine) checkSize(ctx context.Context, tx *store.Tx, value []byte) error {
 	if len(value) <= maxStatementBytes {
 		return nil
 	}
@@ -195,7 +195,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 		}
 
 		if len(candidates) > 0 {
-			err := streaming(ctx, tx, func() error {
+			err := withStreaming(ctx, tx, func() error {
 				return tx.Each(ctx, scan, lockDue, outage, outage, rowList(candidates), limit-len(locked))
 			})
 			if err != nil {
@@ -238,7 +238,7 @@ const (
 func (e Engine) Renew(ctx context.Context, tx *store.Tx, tokens []store.Token, d time.Duration) (store.Keys, error) {
 	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
 	if err == nil && len(free) > 0 {
-		err = tx.Run(ctx, renew, keysOf(free), d.Microseconds())
+		err = tx.Run(ctx, renew, sortedKeyList(free), d.Microseconds())
 	}
 
 	if err != nil || len(free) == len(tokens) {
@@ -282,7 +282,7 @@ const (
 func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key) (store.Keys, error) {
 	gone, err := e.Lock(ctx, tx, tokens)
 	if err == nil {
-		err = withKeys(ctx, tx, gone, deleteMessages, recordFinished)
+		err = runWithKeys(ctx, tx, gone, deleteMessages, recordFinished)
 	}
 
 	published = slices.DeleteFunc(slices.Clone(published), func(key identity.Key) bool { return !gone[key] })

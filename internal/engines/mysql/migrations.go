@@ -47,7 +47,7 @@ const (
 
 // ApplyStatement accepts that a concurrent migration has just added the same column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
-	if _, err := tx.SQL.ExecContext(ctx, statement); number(err) != indexExists && number(err) != columnExists {
+	if _, err := tx.SQL.ExecContext(ctx, statement); errorNumber(err) != indexExists && errorNumber(err) != columnExists {
 		return err
 	}
 
@@ -125,7 +125,7 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 }
 
 // isAbsent reports whether an error says that a table or its database does not exist.
-func isAbsent(err error) bool { return number(err) == 1146 || number(err) == 1049 }
+func isAbsent(err error) bool { return errorNumber(err) == 1146 || errorNumber(err) == 1049 }
 
 // ProbeTable neither reads rows nor takes locks.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
@@ -143,7 +143,7 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 	}
 
 	err := tx.Run(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
-	if number(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
+	if errorNumber(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
 		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
 	}
 

@@ -17,7 +17,7 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 
 // LockNote creates or locks a note.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
-	return briefly(ctx, tx, func() error {
+	return withShortLockWait(ctx, tx, func() error {
 		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES (?, REPEAT(X'00', 16)) ON DUPLICATE KEY UPDATE ends_at = NULL`, name)
 	})
 }

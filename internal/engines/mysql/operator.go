@@ -46,7 +46,7 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 		return nil, err
 	}
 
-	return lock(ctx, tx, find+` FOR UPDATE`, append([]any{keysOf(idle)}, args...), then...)
+	return lockAndRun(ctx, tx, find+` FOR UPDATE`, append([]any{sortedKeyList(idle)}, args...), then...)
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
@@ -75,11 +75,11 @@ func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, st
 
 // insertStep runs a statement that inserts a result. It is no error if the step already has a result.
 func (e Engine) insertStep(ctx context.Context, tx *store.Tx, result []byte, insert string, args ...any) error {
-	if err := e.fits(ctx, tx, result); err != nil {
+	if err := e.checkSize(ctx, tx, result); err != nil {
 		return err
 	}
 
-	if err := tx.Run(ctx, insert, args...); number(err) != duplicate {
+	if err := tx.Run(ctx, insert, args...); errorNumber(err) != duplicate {
 		return err
 	}
 
@@ -147,7 +147,7 @@ const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.du
 
 // Entries returns what is on record about events.
 func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
-	err = streaming(ctx, tx, func() (err error) {
+	err = withStreaming(ctx, tx, func() (err error) {
 		entries, err = readEntries(ctx, tx, keys, messages)
 
 		return err
@@ -283,7 +283,7 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 
 // Lead writes one row, which the others wait for. Its columns are set one after another.
 func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (leads bool, err error) {
-	err = briefly(ctx, tx, func() error {
+	err = withShortLockWait(ctx, tx, func() error {
 		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
 			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
 				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, lease, owner[:], d.Microseconds())
@@ -337,7 +337,7 @@ func (Engine) ScanExpiredByTime(
 
 // Purge skips rows that other transactions have locked.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
-	old, err := lock(ctx, tx, `SELECT l.key FROM {keys}
+	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
 		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
 		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
 		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)

@@ -130,6 +130,6 @@ func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.Orderin
 		return err
 	}
 
-	return withKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+	return runWithKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL WHERE p.owner IS NULL`)
 }

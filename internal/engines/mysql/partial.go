@@ -28,7 +28,7 @@ func (Engine) MayHaveEnded(tx *store.Tx) (working bool) {
 
 // IsClaimedBy compares the stamp in the row.
 func (Engine) IsClaimedBy(ctx context.Context, tx *store.Tx, stamp string, key identity.Key) (bool, error) {
-	found, err := store.Get[string](ctx, tx, stampOf, routed(tx, key[:])...)
+	found, err := store.Get[string](ctx, tx, stampOf, routedArgs(tx, key[:])...)
 
 	return found == stamp, err
 }

@@ -46,7 +46,7 @@ func (Engine) HasMessage(ctx context.Context, tx *store.Tx, key identity.Key, lo
 		query += ` FOR UPDATE`
 	}
 
-	return store.Get[bool](ctx, tx, query, routed(tx, key[:])...)
+	return store.Get[bool](ctx, tx, query, routedArgs(tx, key[:])...)
 }
 
 // Abandon deletes messages, and records their events as processed.
@@ -63,7 +63,7 @@ func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.K
 
 // ReplaceMessage replaces the encoding of a message.
 func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key, data []byte) error {
-	if err := e.fits(ctx, tx, data); err != nil {
+	if err := e.checkSize(ctx, tx, data); err != nil {
 		return err
 	}
 

@@ -27,7 +27,7 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 	var version, comment string
 	err = conn.Conn.QueryRowContext(ctx, `SELECT @@version, @@version_comment`).Scan(&version, &comment)
 	if err != nil {
-		if number(err) == 0 && conn.Conn.PingContext(ctx) == nil {
+		if errorNumber(err) == 0 && conn.Conn.PingContext(ctx) == nil {
 			err = errors.Join(errUnsupported, err)
 		}
 

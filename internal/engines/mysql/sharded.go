@@ -45,8 +45,8 @@ func (e Sharded) HomeKey() store.ShardKey {
 // Fill keeps the parts of a statement that are for sharded tables.
 func (Sharded) Fill(t store.Tables, statement string) string { return fill(t, statement, "$1") }
 
-// routed appends the shard key, if the transaction has one, to the arguments of a statement.
-func routed(tx *store.Tx, args ...any) []any { return withShardKey(tx.ShardKey, args...) }
+// routedArgs appends the shard key, if the transaction has one, to the arguments of a statement.
+func routedArgs(tx *store.Tx, args ...any) []any { return withShardKey(tx.ShardKey, args...) }
 
 func withShardKey(shardKey store.ShardKey, args ...any) []any {
 	switch key := shardKey.(type) {
@@ -81,9 +81,9 @@ func (Sharded) Prepared() []string {
 func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	t := tokens[0]
 
-	claimed, err := tx.Keys(ctx, routedLock, routed(tx, t.Key[:], t.Owner[:], t.Number)...)
+	claimed, err := tx.Keys(ctx, routedLock, routedArgs(tx, t.Key[:], t.Owner[:], t.Number)...)
 	if err == nil && claimed[t.Key] {
-		claimed[t.Key], err = runClaim(ctx, tx, routedClaim, routed(tx, stamp(tx), t.Key[:])...)
+		claimed[t.Key], err = runClaim(ctx, tx, routedClaim, routedArgs(tx, stamp(tx), t.Key[:])...)
 	}
 
 	return claimed, err
@@ -92,12 +92,12 @@ func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Tok
 // ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds
 // its event processed.
 func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
-	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...)
+	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`, routedArgs(tx, key[:])...)
 	if err != nil || stored[key] {
 		return false, err
 	}
 
-	return runClaim(ctx, tx, routedClaim, routed(tx, stamp(tx), key[:])...)
+	return runClaim(ctx, tx, routedClaim, routedArgs(tx, stamp(tx), key[:])...)
 }
 
 // Owned returns the keys of messages that are leased with these tokens.
@@ -106,7 +106,7 @@ func (e Sharded) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) 
 		return e.Engine.Owned(ctx, tx, tokens)
 	}
 
-	return tx.Keys(ctx, routedOwned, routed(tx, tokens[0].Key[:], tokens[0].Owner[:], tokens[0].Number)...)
+	return tx.Keys(ctx, routedOwned, routedArgs(tx, tokens[0].Key[:], tokens[0].Owner[:], tokens[0].Number)...)
 }
 
 // Record returns the record of an event.
@@ -115,9 +115,9 @@ func (e Sharded) Record(ctx context.Context, tx *store.Tx, key identity.Key, out
 	case tx.ShardKey == nil:
 		return e.Engine.Record(ctx, tx, key, outputs)
 	case outputs:
-		return tx.Record(ctx, routedRecord, routed(tx, key[:])...)
+		return tx.Record(ctx, routedRecord, routedArgs(tx, key[:])...)
 	default:
-		return tx.Record(ctx, routedKnown, routed(tx, key[:])...)
+		return tx.Record(ctx, routedKnown, routedArgs(tx, key[:])...)
 	}
 }
 
@@ -127,15 +127,15 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 		return e.Engine.StoreOutputs(ctx, tx, key, o)
 	}
 
-	if err := e.fits(ctx, tx, o.Encoded); err != nil {
+	if err := e.checkSize(ctx, tx, o.Encoded); err != nil {
 		return false, err
 	}
 
-	args := routed(tx, key[:], o.Encoded, o.Stamp, o.Waits)
+	args := routedArgs(tx, key[:], o.Encoded, o.Stamp, o.Waits)
 
 	err := tx.Run(ctx, routedOutputs, args...)
-	if number(err) == duplicate { // Vitess has no REPLACE for sharded tables
-		err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routed(tx, key[:])...)
+	if errorNumber(err) == duplicate { // Vitess has no REPLACE for sharded tables
+		err = tx.Run(ctx, `DELETE FROM {outputs} WHERE "key" = ? AND shard_key = ?`, routedArgs(tx, key[:])...)
 		if err == nil {
 			err = tx.Run(ctx, routedOutputs, args...)
 		}
@@ -146,7 +146,7 @@ func (e Sharded) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Ke
 
 // DeleteMessages deletes the message of a routed transaction.
 func (Sharded) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, routedDelete, routed(tx, keys[0][:])...)
+	return tx.Run(ctx, routedDelete, routedArgs(tx, keys[0][:])...)
 }
 
 // Steps returns the results of an event's steps.
@@ -155,7 +155,7 @@ func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]s
 		return e.Engine.Steps(ctx, tx, key)
 	}
 
-	return store.Rows(ctx, tx, store.ScanStep, `SELECT step, result FROM {steps} WHERE "key" = ? AND shard_key = ? ORDER BY made_at`, routed(tx, key[:])...)
+	return store.Rows(ctx, tx, store.ScanStep, `SELECT step, result FROM {steps} WHERE "key" = ? AND shard_key = ? ORDER BY made_at`, routedArgs(tx, key[:])...)
 }
 
 // KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
@@ -165,7 +165,7 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
 	}
 
-	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routed(tx, step, result, key[:])...)
+	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routedArgs(tx, step, result, key[:])...)
 }
 
 // Fetch also reads the shard keys of the messages.

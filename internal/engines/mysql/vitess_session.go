@@ -172,8 +172,8 @@ func inlineArguments(statement string, args []any) (string, error) {
 // streamed.
 const maxVitessPacket = 16 << 20
 
-// streaming runs queries whose results may exceed maxVitessPacket.
-func streaming(ctx context.Context, tx *store.Tx, fn func() error) error {
+// withStreaming runs queries whose results may exceed maxVitessPacket.
+func withStreaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 	if !isVitess(tx) {
 		return fn()
 	}
@@ -189,7 +189,7 @@ func streaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 // IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a
 // statement that it cannot plan or that writes to a second shard.
 func (e Engine) IsBackendLost(err error) bool {
-	switch number(err) {
+	switch errorNumber(err) {
 	case 2002, 2003, 2006, 2013: // the tablet's connection to MySQL
 		return true
 	case 1053, 1105, 1290, 1317:

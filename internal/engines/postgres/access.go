@@ -143,7 +143,7 @@ func (Engine) AccessGaps(ctx context.Context, tx *store.Tx) ([]schema.AccessGap,
 		return rows.Scan(&gap.Problem, &gap.Fix, &gap.Silent, &gap.Table, &gap.Access)
 	}
 
-	return store.Rows(ctx, tx, scan, accessGaps, lists(commands, 3, func(c tableCommands) []string {
+	return store.Rows(ctx, tx, scan, accessGaps, columnArrays(commands, 3, func(c tableCommands) []string {
 		return []string{tx.Tables.Named(c.table).Name, c.required, c.optional}
 	})...)
 }

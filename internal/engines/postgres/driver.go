@@ -89,7 +89,7 @@ func (Engine) Interrupter(driverConn any) io.Closer {
 	if store.PackageOf(driverConn) != libPQ {
 		v = pgConnOf(v)
 		if v.IsValid() {
-			v = call(v.MethodByName("Conn"))
+			v = callGetter(v.MethodByName("Conn"))
 		}
 	}
 
@@ -222,7 +222,7 @@ func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 // HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out
 // again.
 func (Engine) HangUp(ctx context.Context, driverConn any) {
-	if v := call(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
+	if v := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
 		if conn, ok := v.Interface().(interface {
 			Close(ctx context.Context) error
 		}); ok {
@@ -286,7 +286,7 @@ type commandTag interface{ RowsAffected() int64 }
 //	tag, err := results.Exec()
 //	return tag.RowsAffected(), cmp.Or(err, results.Close())
 func sendWithSpare(ctx context.Context, driverConn any, statement string, args []any) (affected int64, err error) {
-	send := call(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
+	send := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")).MethodByName("SendBatch")
 	batch := reflect.New(send.Type().In(1).Elem())
 
 	queue := batch.MethodByName("Queue")
@@ -307,8 +307,8 @@ func sendWithSpare(ctx context.Context, driverConn any, statement string, args [
 	return answer[0].Interface().(commandTag).RowsAffected(), nil
 }
 
-// call returns the result of a method without parameters, or the zero Value if the method has another signature.
-func call(method reflect.Value) (result reflect.Value) {
+// callGetter returns the result of a method without parameters, or the zero Value if the method has another signature.
+func callGetter(method reflect.Value) (result reflect.Value) {
 	if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {
 		return result
 	}

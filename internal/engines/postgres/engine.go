@@ -106,9 +106,9 @@ func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 // escaped is for a value between double quotes, https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
 var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// lists returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not
+// columnArrays returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not
 // text.
-func lists[T any](rows []T, columns int, row func(T) []string) []any {
+func columnArrays[T any](rows []T, columns int, row func(T) []string) []any {
 	literals := make([]strings.Builder, columns)
 
 	for n, r := range rows {

@@ -63,13 +63,13 @@ func (Engine) Claim(ctx context.Context, tx *store.Tx, e store.Event) (bool, err
 // ClaimBatch records events as processed, unless they are on record.
 func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	if slices.ContainsFunc(events, store.Event.HasOrderingKey) {
-		return runBatchClaim(ctx, tx, claimManyUnlessHeld, lists(events, 7, columnsWithOrderingKey))
+		return runBatchClaim(ctx, tx, claimManyUnlessHeld, columnArrays(events, 7, columnsWithOrderingKey))
 	}
 
-	return runBatchClaim(ctx, tx, claimMany, lists(events, 6, columns))
+	return runBatchClaim(ctx, tx, claimMany, columnArrays(events, 6, eventColumns))
 }
 
-func columns(e store.Event) []string {
+func eventColumns(e store.Event) []string {
 	return []string{
 		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
 		strconv.Itoa(int(e.Fingerprint)),
@@ -263,7 +263,7 @@ func (Engine) DeleteMessages(ctx context.Context, tx *store.Tx, keys []identity.
 
 // keyList returns a list of keys as an argument.
 func keyList(keys []identity.Key) any {
-	return lists(keys, 1, func(key identity.Key) []string { return []string{key.String()} })[0]
+	return columnArrays(keys, 1, func(key identity.Key) []string { return []string{key.String()} })[0]
 }
 
 // sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow

@@ -84,7 +84,7 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 	return tx.Run(ctx, `WITH free AS MATERIALIZED (
 			SELECT c.key FROM unnest($1::uuid[], $2::uuid[]) AS c (key, target) WHERE (SELECT true FROM {ledger} AS l WHERE l.key = c.target) IS NULL
 		), outputs AS (UPDATE {outputs}`+change+`), payloads AS (UPDATE {payloads}`+change+`)
-		UPDATE {ledger}`+change, lists(changes, 2, func(c store.KeyChange) []string { return []string{c.Old.String(), c.New.String()} })...)
+		UPDATE {ledger}`+change, columnArrays(changes, 2, func(c store.KeyChange) []string { return []string{c.Old.String(), c.New.String()} })...)
 }
 
 // FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are

@@ -14,7 +14,7 @@ import (
 
 // tokenList returns the arguments for {owned}.
 func tokenList(tokens []store.Token) []any {
-	return lists(tokens, 3, func(t store.Token) []string {
+	return columnArrays(tokens, 3, func(t store.Token) []string {
 		return []string{t.Key.String(), t.Owner.String(), strconv.FormatInt(t.Number, 10)}
 	})
 }
@@ -40,7 +40,7 @@ var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE 
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	var keys, restored []byte
 
-	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&keys, &restored) }, storeEvents, lists(events, 6, columns)...)
+	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&keys, &restored) }, storeEvents, columnArrays(events, 6, eventColumns)...)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 
 // StoreMessages stores the messages of a queue.
 func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (last int64, err error) {
-	args := lists(messages, 7, func(m queue.Message) []string {
+	args := columnArrays(messages, 7, func(m queue.Message) []string {
 		return []string{
 			m.Key.String(), strconv.FormatInt(int64(m.OrderingKey), 10), strconv.FormatBool(m.Leased), strconv.FormatInt(m.Delay.Milliseconds(), 10),
 			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
@@ -153,7 +153,7 @@ func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) error {
 	records, err := store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, r *queue.Leased) error {
 		return rows.Scan(key, &r.Processed, &r.ReceivedAt)
-	}, finished, lists(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
+	}, finished, columnArrays(messages, 1, func(m queue.Leased) []string { return []string{m.Key.String()} })...)
 
 	for i, m := range messages {
 		messages[i].Processed = records[m.Key].Processed
@@ -241,7 +241,7 @@ const release = `WITH known AS MATERIALIZED (
 // Release ends leases of messages that are not done. A message whose event is processed is tried again, because its
 // outputs are not published, unless it is [queue.Undeliverable].
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
-	return tx.Keys(ctx, release, lists(completions, 6, func(c queue.Completion) []string {
+	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
 		return []string{
 			c.Key.String(), c.Owner.String(), strconv.FormatInt(c.Number, 10), string(c.Outcome), strconv.FormatInt(c.Delay.Milliseconds(), 10), c.Err,
 		}
@@ -259,7 +259,7 @@ func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server 
 }
 
 var makeDue = `WITH looked AS MATERIALIZED (
-		SELECT l.ordering_key, l.bound, ` + active("{bound}") + ` AS active FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
+		SELECT l.ordering_key, l.bound, ` + activeMessageValue("{bound}") + ` AS active FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)
 	), made_due AS (
 		UPDATE {payloads} AS p SET due_at = GREATEST(now(), p.not_before) WHERE p.key = ANY(ARRAY(SELECT COALESCE(
 			(SELECT p.key FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NULL
@@ -271,9 +271,9 @@ var makeDue = `WITH looked AS MATERIALIZED (
 	)
 	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`
 
-// active returns a value of the message of ordering key l.ordering_key that is due or leased: the one from l.bound on,
+// activeMessageValue returns a value of the message of ordering key l.ordering_key that is due or leased: the one from l.bound on,
 // or a requeued one.
-func active(value string) string {
+func activeMessageValue(value string) string {
 	return `COALESCE(
 			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound ORDER BY p.seq LIMIT 1),
 			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND {is_requeued} AND p.due_at IS NOT NULL
@@ -285,7 +285,7 @@ func orderingKeyList(keys []store.OrderingKey, bounds []int64) []any {
 }
 
 func numberList[N ~int | ~int64](numbers []N) []any {
-	return lists(numbers, 1, func(n N) []string { return []string{strconv.FormatInt(int64(n), 10)} })
+	return columnArrays(numbers, 1, func(n N) []string { return []string{strconv.FormatInt(int64(n), 10)} })
 }
 
 // MakeDue makes the first message of each ordering key due.
@@ -309,5 +309,5 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
 	return tx.Run(ctx, `UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
 		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
-		AND w.seq = ANY(ARRAY(SELECT `+active("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`, orderingKeyList(keys, bounds)...)
+		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`, orderingKeyList(keys, bounds)...)
 }

@@ -11,7 +11,7 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
 		SELECT n.name, '00000000-0000-0000-0000-000000000000', n.text FROM unnest($1::text[], $2::text[]) AS n (name, text)
 		ON CONFLICT (duty) DO UPDATE SET last_error = excluded.last_error`,
-		lists(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
+		columnArrays(notes, 2, func(n store.Note) []string { return []string{n.Name, n.Text} })...)
 }
 
 // LockNote relies on the transaction's lock timeout.
@@ -28,7 +28,7 @@ func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.N
 // DeleteNotes deletes notes.
 func (Engine) DeleteNotes(ctx context.Context, tx *store.Tx, names []string) error {
 	return tx.Run(ctx, `DELETE FROM {upkeep} WHERE duty = ANY($1::text[])`,
-		lists(names, 1, func(name string) []string { return []string{name} })...)
+		columnArrays(names, 1, func(name string) []string { return []string{name} })...)
 }
 
 // CurrentSchema returns the first schema of the search path that exists.

@@ -32,7 +32,7 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 // Discard deletes the messages of dead letters.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH old AS MATERIALIZED (
-			SELECT key FROM {payloads} WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+at("$2")+` FOR UPDATE
+			SELECT key FROM {payloads} WHERE key = ANY($1::uuid[]) AND COALESCE(dead_at, 'infinity') < `+timeFromMicros("$2")+` FOR UPDATE
 		), gone AS (
 			DELETE FROM {payloads} WHERE key = ANY(ARRAY(SELECT key FROM old)) RETURNING key
 		), processed AS (
@@ -42,8 +42,8 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 		SELECT {keys} FROM gone`, keyList(keys), int64(before))
 }
 
-// at returns a time that is an argument.
-func at(arg string) string {
+// timeFromMicros returns a time that is an argument.
+func timeFromMicros(arg string) string {
 	return `(timestamptz 'epoch' + ` + arg + `::bigint * interval '1 microsecond')`
 }
 
@@ -104,11 +104,11 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after 
 			WHERE `+isBlocking+` AND p.ordering_key > $1::bigint ORDER BY p.ordering_key LIMIT $2`, after.Seq, limit)
 	case operator.DeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
-			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (`+at("$1")+`, $2::bigint)
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (`+timeFromMicros("$1")+`, $2::bigint)
 			ORDER BY p.dead_at, p.seq LIMIT $3`, int64(after.At), after.Seq, limit)
 	case operator.NewestDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
-			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+at("$1")+`, $2::bigint)
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`, int64(after.At), after.Seq, limit)
 	default:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, key FROM {ledger} AS l WHERE key > $1::uuid ORDER BY l.key LIMIT $2`, after.Key.String(), limit)
@@ -131,7 +131,7 @@ var unprocessed = `WITH unfinished AS MATERIALIZED (
 
 func unprocessedIn(table string) string {
 	return `SELECT (extract(epoch FROM l.received_at) * 1000000)::bigint, 0, l.key FROM ` + table + ` AS l
-		WHERE l.processed_at IS NULL AND (l.received_at, l.key) > (` + at("$1") + `, $2::uuid)
+		WHERE l.processed_at IS NULL AND (l.received_at, l.key) > (` + timeFromMicros("$1") + `, $2::uuid)
 			AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + ` ORDER BY l.received_at, l.key LIMIT $3`
 }
@@ -162,7 +162,7 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 
 // Counts reads the primary key, which begins with the time, and the index of events without one.
 func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) ([]operator.Count, error) {
-	args := lists(spans, 4, func(s operator.Span) []string {
+	args := columnArrays(spans, 4, func(s operator.Span) []string {
 		return []string{
 			identity.FirstKeyAt(s.From.Time()).String(), identity.FirstKeyAt(s.To.Time()).String(),
 			strconv.FormatInt(int64(s.From), 10), strconv.FormatInt(int64(s.To), 10),
@@ -177,7 +177,7 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 				FROM {ledger} AS l WHERE l.key >= s.low AND l.key < s.high ORDER BY l.key LIMIT $5)
 			UNION ALL
 			(SELECT false, l.consumer, (extract(epoch FROM l.processed_at) * 1000000)::bigint
-				FROM {ledger} AS l WHERE {is_untimed} AND l.processed_at >= `+at("s.since")+` AND l.processed_at < `+at("s.until")+`
+				FROM {ledger} AS l WHERE {is_untimed} AND l.processed_at >= `+timeFromMicros("s.since")+` AND l.processed_at < `+timeFromMicros("s.until")+`
 				ORDER BY l.processed_at, l.key LIMIT $5)) AS e
 		GROUP BY s.n, e.timed, e.consumer`, append(args, limit)...)
 }
@@ -315,7 +315,7 @@ const (
 )
 
 var (
-	asTime   = at("?")
+	asTime   = timeFromMicros("?")
 	asEvent  = `(` + asKey + `, ` + asTime + `, ` + asTime + `, ?::text, ?::text, ?::text, ?::text)`
 	asStored = `(` + asKey + `, ` + asKey + `, ?::bigint, ` + asTime + `, ?::bigint, ` + asTime + `, ?::text, ` + asTime + `, ?::bigint <> 0, ?::bytea)`
 )

@@ -27,8 +27,8 @@ const (
 )
 
 var (
-	briefly   = store.Limits{Lock: lockWait, Statement: lockTime}
-	unhurried = store.Limits{Lock: lockWait}
+	shortStatements = store.Limits{Lock: lockWait, Statement: lockTime}
+	longStatements  = store.Limits{Lock: lockWait}
 )
 
 const (
@@ -51,8 +51,8 @@ func fillRange(t store.Tables, r store.Range, statement string) string {
 	).Replace(statement))
 }
 
-// do runs statements about a partition.
-func do(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
+// execOnRange runs statements about a partition.
+func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
 	for _, statement := range statements {
 		if err := tx.Run(ctx, fillRange(tx.Tables, r, statement)); err != nil {
 			return fmt.Errorf("%.60s: %w", statement, err)
@@ -62,14 +62,14 @@ func do(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) 
 	return nil
 }
 
-// is asks a question about a partition.
-func is(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
+// askAboutRange asks a question about a partition.
+func askAboutRange(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
 	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
 }
 
 // Partitions asks the catalog, and keeps others from dropping partitions until the transaction ends.
 func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, error) {
-	if err := do(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
+	if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS SHARE MODE`); err != nil {
 		return nil, err
 	}
 
@@ -105,11 +105,11 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 			}
 		}
 
-		within = outside(periods) + ` AND tableoid = '{partition}'::regclass` // a converted legacy ledger has two such partitions
+		within = outsideRanges(periods) + ` AND tableoid = '{partition}'::regclass` // a converted legacy ledger has two such partitions
 	}
 
 	// In this order, it can only read the index of unprocessed events.
-	unprocessed, err = is(ctx, tx, p.Range, `SELECT true FROM {ledger} WHERE `+within+` AND processed_at IS NULL ORDER BY received_at, key LIMIT 1`)
+	unprocessed, err = askAboutRange(ctx, tx, p.Range, `SELECT true FROM {ledger} WHERE `+within+` AND processed_at IS NULL ORDER BY received_at, key LIMIT 1`)
 	if err != nil || !p.Bounded {
 		return unprocessed, 0, err
 	}
@@ -139,23 +139,23 @@ func useBRIN(ctx context.Context, tx *store.Tx) error {
 
 // Attach takes milliseconds, whatever the size of the ledger. Prepared statements find the new table by themselves.
 func (Engine) Attach(ctx context.Context, run store.Run) error {
-	return run(ctx, unhurried, func(tx *store.Tx) error {
+	return run(ctx, longStatements, func(tx *store.Tx) error {
 		const isPartitioned = `SELECT relkind = 'p' FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass`
 
 		// Without a lock first, so that nobody waits if there is nothing to do.
-		if partitioned, err := is(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
+		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
 			return err
 		}
 
-		if err := lockGently(ctx, tx, `ONLY {ledger}`); err != nil {
+		if err := lockAgainstMaintenance(ctx, tx, `ONLY {ledger}`); err != nil {
 			return err
 		}
 
-		if err := do(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`); err != nil {
+		if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`); err != nil {
 			return err
 		}
 
-		if partitioned, err := is(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned { // by another process
+		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned { // by another process
 			return err
 		}
 
@@ -175,7 +175,7 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md", user.String)
 		}
 
-		rights, err := rightsOn(ctx, tx)
+		rights, err := copyRightsStatements(ctx, tx)
 		if err != nil {
 			return err
 		}
@@ -199,7 +199,7 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			`ALTER TABLE {ledger} ATTACH PARTITION {default} DEFAULT`,
 			protectLike("{ledger}", "{default}"),
 		}, rights) {
-			if err := do(ctx, tx, store.Range{}, names.Replace(statement)); err != nil {
+			if err := execOnRange(ctx, tx, store.Range{}, names.Replace(statement)); err != nil {
 				return err
 			}
 		}
@@ -208,9 +208,9 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 	})
 }
 
-// rightsOn returns statements that give a new ledger the owner, the privileges, the publications and the policies of
+// copyRightsStatements returns statements that give a new ledger the owner, the privileges, the publications and the policies of
 // the present one.
-func rightsOn(ctx context.Context, tx *store.Tx) (rights []string, err error) {
+func copyRightsStatements(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string],
 		`SELECT format('ALTER TABLE {ledger} OWNER TO %I', pg_get_userbyid(relowner)) FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass
 		UNION ALL SELECT format('GRANT %s%s ON {ledger} TO %s%s', a.privilege_type, a.columns,
@@ -242,9 +242,9 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 	var open string
 
 	for done := false; !done && err == nil; {
-		err = run(ctx, briefly, func(tx *store.Tx) (err error) {
+		err = run(ctx, shortStatements, func(tx *store.Tx) (err error) {
 			open = fillRange(tx.Tables, store.Range{}, openDefault)
-			done, err = makeNext(ctx, tx, ranges)
+			done, err = runNextStep(ctx, tx, ranges)
 
 			return err
 		})
@@ -265,12 +265,12 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 	return errors.Join(err, failed)
 }
 
-// makeNext does the next step. It looks for that without a lock first, so that nobody waits if there is nothing to do.
+// runNextStep does the next step. It looks for that without a lock first, so that nobody waits if there is nothing to do.
 // If another process has done the step meanwhile, there is another next one.
-func makeNext(ctx context.Context, tx *store.Tx, ranges []store.Range) (done bool, err error) {
+func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done bool, err error) {
 	// Reading locks the default partition, and whoever has the lock below may need it exclusively. So that is given
 	// back first.
-	if err := do(ctx, tx, store.Range{}, `SAVEPOINT look`); err != nil {
+	if err := execOnRange(ctx, tx, store.Range{}, `SAVEPOINT look`); err != nil {
 		return false, err
 	}
 
@@ -279,24 +279,24 @@ func makeNext(ctx context.Context, tx *store.Tx, ranges []store.Range) (done boo
 		return err == nil, err
 	}
 
-	if err := do(ctx, tx, store.Range{}, `ROLLBACK TO SAVEPOINT look`); err != nil {
+	if err := execOnRange(ctx, tx, store.Range{}, `ROLLBACK TO SAVEPOINT look`); err != nil {
 		return false, err
 	}
 
 	// The ledger comes before its partitions, as claims take them.
-	if err := lockGently(ctx, tx, `ONLY {ledger}, ONLY {default}`); err != nil {
+	if err := lockAgainstMaintenance(ctx, tx, `ONLY {ledger}, ONLY {default}`); err != nil {
 		return false, err
 	}
 
 	if planned.name == "close" { // No event of the periods may arrive after the look at them.
-		if err := do(ctx, tx, store.Range{}, `LOCK TABLE ONLY {default} IN ACCESS EXCLUSIVE MODE`); err != nil {
+		if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {default} IN ACCESS EXCLUSIVE MODE`); err != nil {
 			return false, err
 		}
 	}
 
 	next, err := nextStep(ctx, tx, ranges)
 	if err == nil && next.name == planned.name {
-		err = do(ctx, tx, next.partition, next.statements...)
+		err = execOnRange(ctx, tx, next.partition, next.statements...)
 	}
 
 	return false, err
@@ -311,7 +311,7 @@ type step struct {
 
 // nextStep asks the catalog how far the partitions are. The comment on the constraint has their names.
 func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next step, err error) {
-	missing, err := missingOf(ctx, tx, ranges)
+	missing, err := missingRanges(ctx, tx, ranges)
 	if err != nil {
 		return next, err
 	}
@@ -343,7 +343,7 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 
 		return step{"close", store.Range{}, []string{
 			`ALTER TABLE {default} DROP CONSTRAINT IF EXISTS partitions_being_made,
-				ADD CONSTRAINT partitions_being_made CHECK (` + outside(missing) + `) NOT VALID`,
+				ADD CONSTRAINT partitions_being_made CHECK (` + outsideRanges(missing) + `) NOT VALID`,
 			`COMMENT ON CONSTRAINT partitions_being_made ON {default} IS '` + names + `'`,
 		}}, nil
 	case !validated:
@@ -361,10 +361,10 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	}
 }
 
-// missingOf returns the ranges that need a partition. A range gets none if the default partition has an event of it,
+// missingRanges returns the ranges that need a partition. A range gets none if the default partition has an event of it,
 // which came from the future.
-func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
-	args := lists(ranges, 3, func(r store.Range) []string {
+func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
+	args := columnArrays(ranges, 3, func(r store.Range) []string {
 		return []string{tx.Tables.Partition(r.Name).String(), r.From.String(), r.To.String()}
 	})
 
@@ -389,8 +389,8 @@ func missingOf(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing
 	return missing, nil
 }
 
-// outside is the condition that a key is in none of these ranges, which are in order. Adjacent ones are joined.
-func outside(ranges []store.Range) string {
+// outsideRanges is the condition that a key is in none of these ranges, which are in order. Adjacent ones are joined.
+func outsideRanges(ranges []store.Range) string {
 	conditions := []string{"true"}
 
 	for len(ranges) > 0 {
@@ -406,10 +406,10 @@ func outside(ranges []store.Range) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// lockGently keeps others from changing, attaching or vacuuming tables, and consumers from nothing, not even while it
+// lockAgainstMaintenance keeps others from changing, attaching or vacuuming tables, and consumers from nothing, not even while it
 // waits. An exclusive lock after it waits for consumers only, and so gets along with short limits. PostgreSQL cancels
 // an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
-func lockGently(ctx context.Context, tx *store.Tx, tables string) error {
+func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) error {
 	var lock, statement string
 
 	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&lock, &statement) },
@@ -420,7 +420,7 @@ func lockGently(ctx context.Context, tx *store.Tx, tables string) error {
 
 	const limit = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
 
-	return do(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"), `LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
+	return execOnRange(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"), `LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
 		fmt.Sprintf(limit, lock, statement))
 }
 
@@ -429,9 +429,9 @@ const (
 	lockPartition = `LOCK TABLE ONLY {partition} IN ACCESS EXCLUSIVE MODE`
 )
 
-// onceDue runs a statement if the partition is due for it. It looks at it twice: without locks, so that nobody waits
+// runIfDue runs a statement if the partition is due for it. It looks at it twice: without locks, so that nobody waits
 // for nothing, and then with them, which must not take long.
-func onceDue(
+func runIfDue(
 	ctx context.Context, run store.Run, r store.Range, isDue func(tx *store.Tx) (bool, error), statement string, locks ...string,
 ) (due bool, err error) {
 	look := func(tx *store.Tx) (err error) {
@@ -445,8 +445,8 @@ func onceDue(
 		return false, err
 	}
 
-	err = run(ctx, briefly, func(tx *store.Tx) error {
-		if err := do(ctx, tx, r, locks...); err != nil {
+	err = run(ctx, shortStatements, func(tx *store.Tx) error {
+		if err := execOnRange(ctx, tx, r, locks...); err != nil {
 			return err
 		}
 
@@ -454,7 +454,7 @@ func onceDue(
 			return err
 		}
 
-		return do(ctx, tx, r, statement)
+		return execOnRange(ctx, tx, r, statement)
 	})
 
 	return due && err == nil, err

@@ -18,7 +18,7 @@ import (
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
 	return tx.Run(ctx, `UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
 			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
-		lists(writes, 3, func(w queue.HistoryWrite) []string {
+		columnArrays(writes, 3, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
 		})...)
 }
@@ -72,7 +72,7 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
 			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
 			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
-		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+at("$1")+`, $2::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
+		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
 		int64(after.At), after.Seq, limit, hex.EncodeToString(text))
 }
 
@@ -81,7 +81,7 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result)
 		SELECT s.key, s.step, decode(s.result, 'hex') FROM unnest($1::uuid[], $2::text[], $3::text[]) AS s (key, step, result)
 		ON CONFLICT DO NOTHING`,
-		lists(steps, 3, func(s operator.EventStep) []string {
+		columnArrays(steps, 3, func(s operator.EventStep) []string {
 			return []string{s.Key.String(), s.Name, hex.EncodeToString(s.Result)}
 		})...)
 }

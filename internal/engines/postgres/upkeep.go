@@ -43,7 +43,7 @@ func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, er
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
 // its outputs wait.
 func purgeable(before string) string {
-	return `l.processed_at < ` + at(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
+	return `l.processed_at < ` + timeFromMicros(before) + ` AND (SELECT true FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 		AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
 }
 
@@ -63,7 +63,7 @@ func (Engine) ScanExpiredByTime(
 ) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, fmt.Sprintf(`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key FROM %s AS l
 		WHERE {is_untimed} AND l.processed_at < %s AND (l.processed_at, l.key) > (%s, $3::uuid)
-		ORDER BY l.processed_at, l.key LIMIT $4`, table, at("$1"), at("$2")), int64(before), int64(after.At), after.Key.String(), limit)
+		ORDER BY l.processed_at, l.key LIMIT $4`, table, timeFromMicros("$1"), timeFromMicros("$2")), int64(before), int64(after.At), after.Key.String(), limit)
 }
 
 // Purge skips rows that other transactions have locked.
@@ -81,7 +81,7 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 // PurgeSteps reads the oldest steps first. Those of events on record have nearly all left with them.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE (key, step) IN (
-		SELECT s.key, s.step FROM {steps} AS s WHERE s.made_at < `+at("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
+		SELECT s.key, s.step FROM {steps} AS s WHERE s.made_at < `+timeFromMicros("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 
@@ -90,10 +90,10 @@ func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, l
 func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partition, before store.Time) (emptied bool, err error) {
 	var empty bool
 
-	emptied, err = onceDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
-		err = do(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`)
+	emptied, err = runIfDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
+		err = execOnRange(ctx, tx, p.Range, `SELECT brin_summarize_new_values(to_regclass('{schema}.{processed}'))`)
 		if err == nil {
-			empty, err = is(ctx, tx, p.Range, isEmpty)
+			empty, err = askAboutRange(ctx, tx, p.Range, isEmpty)
 		}
 
 		if err == nil && !empty {
@@ -111,7 +111,7 @@ func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partiti
 
 // DropPartition needs a moment in which the ledger can be locked.
 func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partition) error {
-	_, err := onceDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) { return is(ctx, tx, p.Range, isEmpty) },
+	_, err := runIfDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) { return askAboutRange(ctx, tx, p.Range, isEmpty) },
 		`DROP TABLE {partition}`, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition)
 
 	return err
@@ -120,7 +120,7 @@ func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partitio
 // isForgettable reports whether all events of a partition were processed before the cutoff: a backlog of old events
 // that was processed today must stay on record.
 func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before store.Time) (bool, error) {
-	keeps, err := is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
+	keeps, err := askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at IS NULL)
 		OR EXISTS (SELECT FROM {payloads} WHERE `+inRange+`)
 		OR EXISTS (SELECT FROM {outputs} WHERE waits_since IS NOT NULL AND (`+inRange+`) IS TRUE)`)
 	if err != nil || keeps {
@@ -131,7 +131,7 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 		return false, err
 	}
 
-	keeps, err = is(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+at("$1")+`)`, int64(before))
+	keeps, err = askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+timeFromMicros("$1")+`)`, int64(before))
 
 	return err == nil && !keeps, err
 }
@@ -145,7 +145,7 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 	cursor := r.From
 
 	for done := false; !done; {
-		err := run(ctx, unhurried, func(tx *store.Tx) error {
+		err := run(ctx, longStatements, func(tx *store.Tx) error {
 			found, err := tx.Keys(ctx, fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
 				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
 			done = len(found) == 0

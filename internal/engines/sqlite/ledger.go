@@ -44,7 +44,7 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 		row = columnsWithOrderingKey
 	}
 
-	fresh, err := claim(ctx, tx, statement, list(events, row), tx.Stamp) // an earlier ClaimLeased may have set the stamp
+	fresh, err := runClaim(ctx, tx, statement, list(events, row), tx.Stamp) // an earlier ClaimLeased may have set the stamp
 	if err != nil {
 		return nil, err
 	}
@@ -58,9 +58,9 @@ func columns(e store.Event) []string {
 	}
 }
 
-// claim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows were
+// runClaim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows were
 // written.
-func claim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
+func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
 	return store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, claimed *bool) error {
 		*claimed = true
 
@@ -73,7 +73,7 @@ const claimLeased = `UPDATE {ledger} SET processed_at = {stamp}
 
 // ClaimLeased records events as processed whose messages are leased with these tokens.
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
-	return claim(ctx, tx, claimLeased, tokenList(tokens))
+	return runClaim(ctx, tx, claimLeased, tokenList(tokens))
 }
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.
