@@ -20,7 +20,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// completion is what happens to a message after its ack or nack, and how far it had come.
+// completion is the outcome of an attempt, on its way to the database or to the broker.
 type completion struct {
 	queue.Completion
 
@@ -29,10 +29,11 @@ type completion struct {
 	stage    attempt.Stage
 	err      error
 	took     time.Duration // from dispatch to ack or nack; 0 if no handler got the message
-	reported bool          // to the hook Failed
+	reported bool          // the Failed hook has already been called
 }
 
-// complete ends a lease. It blocks while too many completions are waiting for the database.
+// complete queues the outcome of a leased message for writing, which ends the lease. It blocks while too many
+// completions are waiting for the database.
 func (s *subscription) complete(c completion) {
 	d := c.delivery
 
@@ -86,8 +87,8 @@ func (s *subscription) complete(c completion) {
 	s.completions <- c
 }
 
-// backoff returns a pause that grows from WithBackoff's initial to its max: with the attempts or, if they do not count,
-// with the time for which handlers have been refused.
+// backoff returns the pause before the next attempt, within the range of WithBackoff. The pause grows with the number
+// of attempts. Postponed attempts are not counted, so their pause grows with the time since the postponing began.
 func (s *subscription) backoff(c completion) time.Duration {
 	if c.Outcome == queue.Postponed {
 		refusedFor := s.postponing.noteRefusal(s.settings.MaxBackoff)
@@ -108,14 +109,15 @@ func (s Settings) backoffAfter(earlier int) time.Duration {
 	return d
 }
 
-// jitter makes half of a pause random ("equal jitter", https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/).
+// jitter makes half of a pause random. See "equal jitter" in
+// https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d/2+1) }
 
-// postponing is how long attempts have been failing for reasons that are not the fault of their messages, as while a
-// circuit breaker is open.
+// postponing measures how long attempts have been refused for reasons that are not the fault of their messages, such as
+// an open circuit breaker.
 type postponing struct {
 	mu    sync.Mutex
-	since time.Time // the first refusal after a success, or after a long time without any; zero: there is none
+	since time.Time // start of the current series of refusals; zero after a success
 	last  time.Time
 }
 
@@ -143,8 +145,8 @@ func (r *postponing) noteSuccess() {
 	r.since = time.Time{}
 }
 
-// completeAll writes completions until there are no more, together with those that are waiting. If a message occurs
-// twice, because its lease was lost and it was leased again, the second one starts the next batch.
+// completeAll writes completions in batches until the channel is closed. A message can occur twice, if its lease was
+// lost and it was leased again. Its second completion then starts the next batch.
 func (s *subscription) completeAll() {
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -192,8 +194,8 @@ func (s *subscription) freeSlots(batch []completion) {
 	s.releaseSlots(slots)
 }
 
-// completeBatch writes completions, and repeats that until it succeeds. If it has not when the subscription gives up
-// waiting, the leases expire.
+// completeBatch writes completions, and retries until it succeeds. If the subscription's shutdown times out first, the
+// leases are left to expire.
 func (s *subscription) completeBatch(batch []completion) {
 	completions := make([]queue.Completion, len(batch))
 	for i, c := range batch {
@@ -225,7 +227,9 @@ func (s *subscription) completeBatch(batch []completion) {
 			return
 		}
 
-		reportStep(s, process.StepComplete, start, err, batch, func(c completion) (identity.Event, context.Context) { return c.delivery.eventAndContext() })
+		reportStep(s, process.StepComplete, start, err, batch, func(c completion) (identity.Event, context.Context) {
+			return c.delivery.eventAndContext()
+		})
 
 		if err == nil {
 			for _, c := range batch {
@@ -244,7 +248,8 @@ func (s *subscription) completeBatch(batch []completion) {
 
 		advice.CompletionFailed.Log(s.host.Logger, err, s.fields())
 
-		for i := range completions { // the encoding of the database may lack a character, which must not stop all others
+		// The database's encoding may lack a character of one error text, which must not block the whole batch.
+		for i := range completions {
 			completions[i].Err = identity.ASCII(completions[i].Err)
 		}
 
@@ -252,7 +257,8 @@ func (s *subscription) completeBatch(batch []completion) {
 	}
 }
 
-// followUp tells what has become of a message, and has the next one fetched when it is due.
+// followUp reports a written completion to the log and the hooks, and schedules the next fetch. owned is false if the
+// subscription no longer had the lease.
 func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	d := c.delivery
 	committed := c.stage == attempt.Processed || c.stage == attempt.Publishing
@@ -272,7 +278,8 @@ func (s *subscription) followUp(b *backlog, c completion, owned bool) {
 	switch c.Outcome {
 	case queue.Done:
 		switch {
-		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue): // see warnOfPoisonQueue
+		case committed, c.stage == attempt.Skipped, c.Forgets && s.calls.has(attempt.PoisonQueue):
+			// See warnOfPoisonQueue.
 		case c.Forgets:
 			s.host.Advice.WarnAlways(advice.ForgottenFailure, c.err, d.Event.LogFields())
 		default:
@@ -307,7 +314,8 @@ func (c completion) historyWrite() queue.HistoryWrite {
 
 	var records []wire.Record
 
-	if n := row.crashes.expiries; n > 0 && c.Err != "" { // the new error replaces the only other trace of these attempts
+	// The new error replaces the only other trace of these attempts.
+	if n := row.crashes.expiries; n > 0 && c.Err != "" {
 		cause := fmt.Errorf("attempts without an outcome, as when the process dies: %d", n)
 		r := queue.FailureRecord(wire.LeaseExpired, cause)
 		r.At = r.At.Add(-c.took)
@@ -329,12 +337,16 @@ func (c completion) historyWrite() queue.HistoryWrite {
 }
 
 var historyKinds = map[queue.Outcome]wire.Kind{
-	queue.Retry: wire.Failed, queue.Postponed: wire.Postponed, queue.Dead: wire.Dead, queue.Rejected: wire.Dead, queue.Exhausted: wire.Dead,
+	queue.Retry:         wire.Failed,
+	queue.Postponed:     wire.Postponed,
+	queue.Dead:          wire.Dead,
+	queue.Rejected:      wire.Dead,
+	queue.Exhausted:     wire.Dead,
 	queue.Undeliverable: wire.Dead,
 }
 
-// pendingRefusal returns why a message was refused on arrival, or nil once that has made it a dead letter. See
-// [queue.Arrival].DiesInTurn.
+// pendingRefusal returns why a message was refused on arrival, if the message has yet to become a dead letter for that
+// reason. Otherwise it returns nil. See [queue.Arrival].DiesInTurn.
 func pendingRefusal(history []wire.Record) error {
 	if len(history) != 1 || history[0].Kind != wire.Refused {
 		return nil
@@ -343,8 +355,8 @@ func pendingRefusal(history []wire.Record) error {
 	return errors.New(history[0].Error)
 }
 
-// republish publishes the kept messages of a processed event, without its handler. Only returned messages need the
-// router, so the delivery is dispatched afterwards if the event has any.
+// republish publishes the stored outputs of a processed event, without calling its handler. Only the router can publish
+// the messages that the handler returned, so the delivery is dispatched afterwards if it has such messages.
 func (s *subscription) republish(d *delivery) {
 	var (
 		outputs wire.Outputs
@@ -381,5 +393,10 @@ func (s *subscription) republish(d *delivery) {
 
 func (s *subscription) completePublishing(d *delivery, outcome queue.Outcome, err error) {
 	d.cancel(errCompleted)
-	s.complete(completion{Completion: queue.Completion{Outcome: outcome}, delivery: d, stage: attempt.Publishing, err: err})
+	s.complete(completion{
+		Completion: queue.Completion{Outcome: outcome},
+		delivery:   d,
+		stage:      attempt.Publishing,
+		err:        err,
+	})
 }

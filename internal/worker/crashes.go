@@ -32,7 +32,7 @@ var errSuspect = errors.New("inbox: suspected of crashing its process, so it run
 // crashRecord is the part of a message's last error that tells about crashes.
 type crashRecord struct {
 	expiries int  // leases that have expired since the last recorded outcome
-	marked   bool // as a suspect, before those leases began
+	marked   bool // the message was marked as a suspect before those leases began
 }
 
 func parseCrashRecord(lastError string) (r crashRecord) {
@@ -68,7 +68,9 @@ func judgeAttempt(l queue.Leased, maxAttempts int) (suspect bool, exhausted erro
 	case l.Processed: // only its outputs remain to be published
 		return false, nil
 	case crashedAlone && l.Attempts > maxAttempts:
-		return false, fmt.Errorf("inbox: out of attempts after %d: the process died, or lost its lease, while it handled this message alone", l.Attempts-1)
+		return false, fmt.Errorf(
+			"inbox: out of attempts after %d: the process died, or lost its lease, while it handled this message alone",
+			l.Attempts-1)
 	case r.marked, r.expiries >= suspectAfter, crashedNearLimit:
 		return true, nil
 	case l.Attempts > maxAttempts:
@@ -97,7 +99,7 @@ type isolation struct {
 // takeSlots reserves up to n slots, and none during an isolation.
 func (s *subscription) takeSlots(n int) int {
 	n = s.slots.take(n)
-	if s.workers.isolation.exclusive.Load() { // in this order, so that an isolation sees the slots in use
+	if s.workers.isolation.exclusive.Load() { // checked after taking the slots, so that an isolation sees them in use
 		s.slots.give(n)
 
 		return 0
@@ -140,7 +142,8 @@ func (s *subscription) setAside(d *delivery, end queue.Completion) {
 	s.completeUnhandled(d, end, mark)
 }
 
-// dispatchFetched makes fetched messages ready. If a suspect is among them, it runs them one at a time instead.
+// dispatchFetched queues fetched messages for dispatching. If a suspect is among them, it runs them one at a time
+// instead.
 func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isolated bool) {
 	hasSuspect := slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.row.suspect })
 	if hasSuspect && s.workers.isolation.taken.CompareAndSwap(false, true) {
@@ -164,7 +167,8 @@ func (s *subscription) dispatchFetched(b *backlog, deliveries []*delivery) (isol
 // count against them. The caller has set isolation.taken.
 func (s *subscription) isolate(b *backlog, deliveries []*delivery) {
 	s.workers.isolation.exclusive.Store(true)
-	advice.CrashSuspects.Log(s.host.Logger, errSuspect, s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
+	advice.CrashSuspects.Log(s.host.Logger, errSuspect,
+		s.fields().Add(watermill.LogFields{"messages": len(deliveries)}))
 
 	for _, d := range deliveries {
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})
@@ -210,7 +214,7 @@ func (s *subscription) dispatchOne(b *backlog) *delivery {
 	}
 
 	d := deliveries[0]
-	if d.row.suspect && !d.row.crashes.marked { // without the mark, a crash would not convict it
+	if d.row.suspect && !d.row.crashes.marked { // a crash is blamed only on a marked message, so mark it first
 		s.setAside(d, queue.Completion{Outcome: queue.Returned})
 	} else {
 		s.ready <- d
@@ -219,7 +223,8 @@ func (s *subscription) dispatchOne(b *backlog) *delivery {
 	return d
 }
 
-// awaitDuringIsolation waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole inbox.
+// awaitDuringIsolation waits for a condition for a limited time, so that a slow or hung handler cannot stop the whole
+// inbox.
 func (s *subscription) awaitDuringIsolation(condition func() bool) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.IsolationWait)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 // answer is how the router has ended an attempt, and in which circumstances.
 type answer struct {
 	Acked       bool
-	Timeout     error // set if the handler has used up its time, which overrides all that it has said
+	Timeout     error // set if the handler has timed out, which overrides its ack, error and verdict
 	Interrupted bool  // the message's context had ended before the answer
 	TakenBack   bool  // the subscription is ending, or the broker's subscriber wants the message back
 	Excused     bool  // the infrastructure has caused the error
@@ -110,7 +110,7 @@ func chooseAction(s attempt.State, outcome queue.Outcome, a answer) action {
 		return nackBroker
 	case outcome == queue.Postponed && store.IsBreakerOpen(s.Err) && !s.Call.Verdict.Postpone:
 		return awaitBreaker
-	default: // also after the broker's ack deadline, which the next delivery would overrun too
+	default: // also after the broker's ack deadline, which the next delivery would miss too
 		return storeFailed
 	}
 }

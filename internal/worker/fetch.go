@@ -38,7 +38,7 @@ func (s *subscription) fetchAll(b *backlog) {
 		case <-b.wake:
 		}
 
-		// From now on, new messages go through the table, until no older ones are due there.
+		// New messages now go through the table, so that they do not overtake older messages that are due.
 		b.behind.Store(true)
 
 		for b.behind.Load() && !s.life.isEnding() {
@@ -61,7 +61,7 @@ func (s *subscription) fetchAll(b *backlog) {
 
 			isolated := s.dispatchFetched(b, deliveries)
 			if isolated {
-				cursor.rewind() // returned messages are before its position
+				cursor.rewind() // the returned messages lie before the cursor
 			}
 
 			if s.life.isEnding() || b.shard.IsRetired() {
@@ -77,7 +77,7 @@ func (s *subscription) fetchAll(b *backlog) {
 			}
 
 			if slots == 0 {
-				break // freeing a slot wakes it up again, and so does the watch
+				break // a freed slot or the next poll wakes this loop again
 			}
 
 			pause = store.RetryPause
@@ -96,7 +96,9 @@ func (s *subscription) fetchLimit() int {
 }
 
 // fetch leases up to n messages, for which slots are reserved, and returns the deliveries that need a handler.
-func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n int) (deliveries []*delivery, err error) {
+func (s *subscription) fetch(
+	ctx context.Context, b *backlog, cursor *cursor, n int,
+) (deliveries []*delivery, err error) {
 	from := cursor.next(time.Now())
 
 	var (
@@ -136,7 +138,7 @@ func (s *subscription) fetch(ctx context.Context, b *backlog, cursor *cursor, n 
 
 	b.behind.Store(false)
 
-	if from != (queue.Cursor{}) { // the cursor may have skipped some
+	if from != (queue.Cursor{}) { // the cursor may have skipped due messages
 		b.wakeIn(cursor.untilWider(time.Now()))
 	}
 
@@ -165,7 +167,8 @@ func (s *subscription) admit(l queue.Leased, start time.Time) *delivery {
 	case processed:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Done}, nil)
 	case err != nil:
-		s.completeUnhandled(d, queue.Completion{Outcome: queue.Dead}, fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
+		s.completeUnhandled(d, queue.Completion{Outcome: queue.Dead},
+			fmt.Errorf("inbox: stored message %s: %w", l.Key, err))
 	case refusal != nil:
 		s.completeUnhandled(d, queue.Completion{Outcome: queue.Rejected}, refusal)
 	case exhausted != nil:
@@ -195,8 +198,8 @@ func (s *subscription) completeUnhandled(d *delivery, end queue.Completion, err 
 // backlog is what a subscription knows about the messages in the table of one shard.
 type backlog struct {
 	shard  *store.DB
-	behind atomic.Bool   // some may be due
-	wake   chan struct{} // has a token when they are to be fetched
+	behind atomic.Bool   // the table may have due messages
+	wake   chan struct{} // signals fetchAll to fetch
 
 	mu      sync.Mutex // guards the timer
 	timer   *time.Timer
@@ -207,11 +210,12 @@ type backlog struct {
 func (b *backlog) wakeUp() {
 	select {
 	case b.wake <- struct{}{}:
-	default: // it is already going to
+	default: // a wake-up is already pending
 	}
 }
 
-// wakeIn is wakeUp after a pause. Only the earliest one counts: the watch finds what becomes due later.
+// wakeIn calls wakeUp after a pause. Only the earliest wake-up is kept: polling finds the messages that become due
+// later.
 func (b *backlog) wakeIn(pause time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -302,7 +306,7 @@ func (bs *backlogs) wakeBehind(except *backlog) {
 	}
 }
 
-// awaitFetches returns when the fetches of a subscription that is ending have ended.
+// awaitFetches waits for the fetching goroutines. The subscription must already be ending.
 func (bs *backlogs) awaitFetches() {
 	bs.all() // waits for a call of backlogOf that has not seen the ending
 	bs.fetching.Wait()
@@ -314,9 +318,9 @@ func (bs *backlogs) stopTimers() {
 	}
 }
 
-// A message becomes due at the time when a transaction began, but is only visible after its commit. Nearly all
-// transactions take less than lateCommit, and most take less than soonCommit. So a fetch that starts this much before
-// the last position misses hardly any, or few, messages.
+// A message's due time is the start of its transaction, but the message is visible only after the commit. So a fetch
+// starts a little before the last position. Going back by soonCommit covers most transactions, and going back by
+// lateCommit covers nearly all.
 const (
 	lateCommit = time.Second
 	soonCommit = 100 * time.Millisecond
@@ -337,7 +341,7 @@ const (
 type cursor struct {
 	poll            time.Duration
 	near, back      queue.Cursor
-	backAt, wholeAt time.Time // when to start at back again, and when at the beginning
+	backAt, wholeAt time.Time // when the next fetch from back, and from the beginning, is due
 	widerAt         time.Time // when to start further back than the last time
 }
 
@@ -361,7 +365,7 @@ func (c *cursor) next(now time.Time) queue.Cursor {
 // rewind makes the next fetch start at the beginning.
 func (c *cursor) rewind() { *c = cursor{poll: c.poll} }
 
-// untilWider returns how long there will be no fetch that starts further back than the last one.
+// untilWider returns the time until a fetch will start further back than the last fetch did.
 func (c *cursor) untilWider(now time.Time) time.Duration { return max(0, c.widerAt.Sub(now)) }
 
 // advance records a fetch of up to limit messages that has just ended. If it has failed, the positions stay the same.

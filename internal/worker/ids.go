@@ -177,7 +177,8 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return s.store(&lease, []queue.Arrival{a})
 	}
 
-	// Only a requeued dead letter goes before the messages that wait for this delivery.
+	// The replacement must go before the messages that wait behind this delivery. Only a requeued dead letter does, so
+	// store the replacement as a dead letter and requeue it.
 	a.Refused = errReidentified
 	a.DiesInTurn = false
 	if _, err := s.storeDead(a); err != nil {

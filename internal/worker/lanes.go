@@ -63,7 +63,8 @@ func (l *lanes[T]) submit(ctx context.Context, items []T) {
 	}
 }
 
-// locate returns the shard of each item. If that fails, the items share a queue, and work meets and reports the cause.
+// locate returns the shard of each item. If the lookup fails, all items go to one queue, where work runs into the same
+// error and reports it.
 func (l *lanes[T]) locate(ctx context.Context, items []T) (shards []*store.DB) {
 	err := l.db.Outages.Hold(ctx, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, l.db.Timing.Statement)

@@ -21,10 +21,11 @@ import (
 
 // With WithStoreOnFailure, the order of a key rests on two rules:
 //
-//  1. A message has its turn when the previous message of its key has been acked, and so is committed or stored. A ticket (see
-//     package ordering) may replace this rule, because it makes the message wait for the same event inside the inbox.
-//  2. In its turn, a message is handled unless the database says that its key is held (see [store.HeldKeys]). Otherwise it is
-//     stored, and the queue keeps its order.
+//  1. A message has its turn when the previous message of its key has been acked, and so is committed or stored.
+//     A ticket (see package ordering) may replace this rule, because it makes the message wait for its predecessor
+//     inside the inbox.
+//  2. In its turn, a message is handled unless the database says that its key is held (see [store.HeldKeys]).
+//     Otherwise it is stored, and the queue keeps its order.
 
 // turns has the last message that has arrived for each ordering key. Only the goroutine of storeAll uses it.
 type turns struct {
@@ -43,8 +44,8 @@ func (t turn) precedes(next *ordering.Ticket) bool {
 	return t.ticket != nil && t.ticket != ordering.Unordered && t.ticket.Outcome() == next.Predecessor()
 }
 
-// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that is
-// over.
+// join makes msg the last message of its key. It returns the turn of the previous message, or the zero turn if that
+// message has been answered.
 func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous turn) {
 	const smallestSweep = 256
 
@@ -66,8 +67,8 @@ func (ts *turns) join(key store.OrderingKey, msg *message.Message) (previous tur
 	return previous
 }
 
-// takeInTurn takes a message that has just arrived (WithStoreOnFailure). It returns false if the caller has to store
-// the message now.
+// takeInTurn dispatches or stores an arriving message after the earlier messages of its ordering key
+// (WithStoreOnFailure). It returns false if the caller has to store the message now.
 func (s *subscription) takeInTurn(arrived *message.Message) bool {
 	a := s.identify(arrived)
 	if a.OrderingKey == 0 {
@@ -142,8 +143,8 @@ func (s *subscription) needsLookup(a queue.Arrival) bool {
 	return !s.wrapped && !s.underMiddleware.Load() && !isRedelivered(a.Message)
 }
 
-// mayBeHeld looks an ordering key up. It returns true after an error: storing is always in order, and it handles
-// outages.
+// mayBeHeld asks the database whether an ordering key is held. After an error it returns true, because storing the
+// message always keeps the order, and waits out an outage.
 func (s *subscription) mayBeHeld(a queue.Arrival) bool {
 	ctx, cancel := context.WithTimeout(s.life.receiving, s.host.DB.Timing.Statement)
 	defer cancel()
@@ -176,7 +177,8 @@ func (s *subscription) storeAlone(a queue.Arrival) (err error) {
 	return err
 }
 
-// storeHeld stores a message whose claim has found its key held. The next message of its ticket's line waits for that.
+// storeHeld stores a message whose claim found its ordering key held. The message with the next ticket waits for the
+// outcome.
 func (s *subscription) storeHeld(d *delivery) {
 	ticket := ticketOf(d.arrived)
 
@@ -216,8 +218,8 @@ const sequenceKey = "\x00sequence"
 var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
 	"must be the shard key, or begin with the shard key and a slash")
 
-// orderingKeyOf returns the ordering key of a message that has just arrived: that of WithOrderingKey or, with
-// WithStoreOnFailure, that of the broker's subscriber.
+// orderingKeyOf returns the ordering key of a message that has just arrived. The key comes from WithOrderingKey or,
+// with WithStoreOnFailure, from the broker's subscriber.
 func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardKey) (store.OrderingKey, error) {
 	var (
 		ticket = ticketOf(msg)
@@ -238,11 +240,13 @@ func (s *subscription) orderingKeyOf(msg *message.Message, shardKey store.ShardK
 		key = sequenceKey
 	}
 
-	if key != "" && key != ticket.Key() { // a failure in the ticket's line would return the message to the broker, out of its order
+	// A failure in the ticket's line would return the message to the broker, out of its order.
+	if key != "" && key != ticket.Key() {
 		ordering.FromContext(msg.Context()).KeepNext()
 	}
 
-	if !staysOnShard(key, shardKey) { // the user has not asked for this key, so it orders only the messages of one shard key
+	// The user has not asked for this key, so it orders only the messages of one shard key.
+	if !staysOnShard(key, shardKey) {
 		key = fmt.Sprint(shardKey, "/", key)
 	}
 

@@ -30,7 +30,9 @@ func (s *subscription) newPoisonCopy(dead store.Event, msg *message.Message, cau
 	relay.Stamp(&outputs)
 
 	row := relay.Row(outputs)
-	if s.sizeLimit.bytes > 0 && len(row.Encoded) > s.sizeLimit.bytes { // the dead letter's transaction would fail for ever
+
+	// The dead letter's transaction would fail for ever.
+	if s.sizeLimit.bytes > 0 && len(row.Encoded) > s.sizeLimit.bytes {
 		err := fmt.Errorf("%d bytes exceed the server's %s", len(row.Encoded), s.sizeLimit.setting)
 		advice.OversizePoisonCopy.Log(s.host.Logger, err, dead.LogFields())
 
@@ -63,7 +65,8 @@ func (s *subscription) markPoisoned(key identity.Key, msg *message.Message, caus
 // maxQueuedCopies limits the poison copies that wait in memory for a slow publisher.
 const maxQueuedCopies = 256
 
-// startPoisonSender returns a function that waits for the queued copies, but not for a publisher that hangs.
+// startPoisonSender starts the goroutine that publishes poison copies. stop waits for the queued copies, but not for a
+// publisher that hangs.
 func (s *subscription) startPoisonSender() (stop func()) {
 	if s.settings.PoisonPublisher == nil {
 		return func() {}

@@ -12,7 +12,7 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// Limits of one transaction that stores messages. Messages that arrive meanwhile wait for the next one.
+// Limits of one transaction that stores messages. Further messages wait for the next transaction.
 const (
 	maxBatch      = 512
 	maxBatchBytes = 8 << 20
@@ -24,10 +24,10 @@ type receiver struct {
 	routed    context.Context // has the values that a router would set
 	receiving sync.WaitGroup
 	storing   sync.WaitGroup
-	failures  atomic.Int64 // of storing, in a row
+	failures  atomic.Int64 // consecutive batches that could not be stored
 }
 
-// receiveFromBroker subscribes to the broker as often as WithIngest says.
+// receiveFromBroker opens the number of broker subscriptions that WithIngest sets.
 func (s *subscription) receiveFromBroker(broker message.Subscriber) (err error) {
 	r := &s.receiver
 	r.arrivals = make(chan *message.Message, maxBatch)
@@ -40,7 +40,7 @@ func (s *subscription) receiveFromBroker(broker message.Subscriber) (err error) 
 	for range s.settings.Ingest {
 		messages, err := broker.Subscribe(s.life.receiving, s.topic)
 		if err != nil {
-			s.life.endReceiving(err) // which ends the subscriptions made so far
+			s.life.endReceiving(err) // this ends the subscriptions made so far
 			s.life.endWorking(err)
 
 			return err
@@ -52,7 +52,7 @@ func (s *subscription) receiveFromBroker(broker message.Subscriber) (err error) 
 	return nil
 }
 
-// receive receives the messages of one subscription to the broker.
+// receive forwards the messages of one broker subscription to the channel of arrivals.
 func (s *subscription) receive(messages <-chan *message.Message) {
 	for {
 		select {
@@ -78,7 +78,9 @@ func (s *subscription) receive(messages <-chan *message.Message) {
 func (s *subscription) awaitBroker() {
 	s.receiver.receiving.Wait()
 	close(s.receiver.arrivals)
-	store.Sleep(s.life.receiving, time.Second) // in a clean shutdown, the broker may only be first
+
+	// In a clean shutdown, the broker may close just before the subscription does. That is not an error.
+	store.Sleep(s.life.receiving, time.Second)
 	s.life.endReceiving(errBrokerEnded)
 }
 
@@ -106,8 +108,8 @@ func (p pace) after(size int, took time.Duration) pace {
 	return pace{size: max(size, p.size*7/8), wait: min(took/share, longest)}
 }
 
-// nextBatch waits for a message, adds those that are already there, and waits a moment for more if they are likely to
-// come.
+// nextBatch waits for a message, and adds the messages that have already arrived. It waits a moment for more if the
+// pace predicts a larger batch.
 func (s *subscription) nextBatch(p pace) (batch []*message.Message) {
 	arrivals := s.receiver.arrivals
 

@@ -24,8 +24,9 @@ import (
 var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has replaced the " +
 	"message's context; derive the new context from msg.Context()")
 
-// unanswered has the stored messages that await an ack or a nack, as a *delivery by *message.Message and by
-// eventInTables. It covers the process, because the middleware may belong to another inbox on the same tables.
+// unanswered holds the *delivery of each stored message that awaits an ack or a nack, under two keys: its
+// *message.Message and its eventInTables. The map is global, because the middleware may belong to another inbox on the
+// same tables.
 var unanswered sync.Map
 
 // eventInTables finds the delivery if a decorator has replaced the whole message.
@@ -53,7 +54,8 @@ func NoteSkipped(a *attempt.Attempt, msg *message.Message) {
 	}
 }
 
-// watchForStray precedes the offer of a message to the reader. The caller must call stopWatchingForStray.
+// watchForStray lets NoteSkipped find the delivery. Call it before offering the message to the reader, and call
+// stopWatchingForStray afterwards.
 func (d *delivery) watchForStray() {
 	if d.claim().IsLeased() {
 		unanswered.Store(d.Message, d)
@@ -68,8 +70,8 @@ func (d *delivery) stopWatchingForStray() {
 	}
 }
 
-// refuseStrayAck follows an ack. It reports whether the attempt has failed instead, because the middleware has skipped
-// the handler.
+// refuseStrayAck is called after an ack. If the middleware has skipped the handler, it fails the attempt and returns
+// true.
 func (d *delivery) refuseStrayAck() bool {
 	if !d.skipped.Load() {
 		return false

@@ -15,7 +15,7 @@ import (
 // and needs twice the size of a message to read it.
 const MaxStoredBytes = 256 << 20
 
-// sizeLimit is the size that the server allows for a message; 0: any.
+// sizeLimit is the server's limit for a message, with the name of its setting. Zero bytes means no limit.
 type sizeLimit struct {
 	bytes   int
 	setting string
@@ -35,7 +35,8 @@ func (l sizeLimit) check(msg *message.Message) error {
 		return nil
 	}
 
-	return oversizeError{fmt.Errorf("inbox: message %q has %d bytes of payload and metadata, more than the %d that can be stored%s",
+	return oversizeError{fmt.Errorf(
+		"inbox: message %q has %d bytes of payload and metadata, more than the %d that can be stored%s",
 		identity.Printable(msg.UUID), size, most, reason)}
 }
 
@@ -76,7 +77,7 @@ func (u *unstorable) count(id unstorableID) int {
 func (s *subscription) noteUnstorable(arrived *message.Message, cause error) time.Duration {
 	// Copy shares the payload, which may be huge.
 	ev := s.identifyQuietly(s.routedContext(arrived.Context()), arrived.Copy())
-	ev.Time = time.Time{} // which == cannot compare
+	ev.Time = time.Time{} // times cannot be compared with ==, as a map key needs
 
 	earlier := s.unstorable.count(unstorableID{ev, sizeOf(arrived)})
 	isOversize := errors.As(cause, new(oversizeError))

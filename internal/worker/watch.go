@@ -14,9 +14,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// watch looks for consumers that are paused, and for due messages of all subscriptions that have nothing to do. One
-// look for all of them costs the database the same whether there are one or a hundred. While a look is slow, it rests
-// like the fetches, see cursor.
+// watch polls for paused consumers, and for due messages of idle subscriptions. One poll covers all subscriptions, so
+// its cost does not depend on their number. Slow polls are spaced out like slow fetches; see cursor.
 func (w *Workers) watch(ctx context.Context) {
 	if db := w.host.DB; !db.IsSharded() {
 		w.watchShard(ctx, db)
@@ -51,7 +50,7 @@ func (w *Workers) watchShard(ctx context.Context, shard *store.DB) {
 	}
 
 	if shard.IsRetired() {
-		w.Wake() // which ends the shard's fetches
+		w.Wake() // this ends the shard's fetching goroutines
 	}
 }
 
@@ -61,7 +60,7 @@ func (w *Workers) restAfterPoll(ctx context.Context, took time.Duration) {
 	store.Sleep(ctx, max(poll/2+rand.N(poll/2), min(restAfterFetch*took, longestRest)))
 }
 
-// wakeBusy wakes subscriptions that know of due messages, and returns the queues of the others.
+// wakeBusy wakes the subscriptions that know of due messages, and returns the queues of the idle subscriptions.
 func (w *Workers) wakeBusy(shard *store.DB) (idle []identity.Key) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,7 +82,7 @@ func (w *Workers) poll(ctx context.Context, db *store.DB, idle []identity.Key) (
 	var (
 		due       store.Keys
 		paused    []string
-		hasPauses = db == w.host.DB // and not one of its shards
+		hasPauses = db == w.host.DB // pauses are not read from single shards
 	)
 
 	err := db.Outages.Hold(ctx, func() (err error) {

@@ -17,7 +17,7 @@ type Workers struct {
 	mu            sync.Mutex
 	subscribers   map[*subscriber]int // with the number of running subscriptions
 	subscriptions map[*subscription]struct{}
-	endWatch      func() // returns when it has ended; nil without subscriptions
+	endWatch      func() // stops the watch and waits for it; nil without subscriptions
 }
 
 // New returns Workers without any subscriber.
@@ -31,7 +31,9 @@ func New(host Host) *Workers {
 
 // Subscriber adds a subscriber. All subscribers of a consumer must have the same settings. wrapped says that the
 // handler opens its own transaction, behind the router's middlewares.
-func (w *Workers) Subscriber(consumer string, broker message.Subscriber, settings Settings, wrapped bool) (message.Subscriber, error) {
+func (w *Workers) Subscriber(
+	consumer string, broker message.Subscriber, settings Settings, wrapped bool,
+) (message.Subscriber, error) {
 	s := &subscriber{host: w.host, workers: w, consumer: consumer, broker: broker, settings: settings, wrapped: wrapped}
 	s.open, s.close = context.WithCancel(context.Background())
 
@@ -49,7 +51,9 @@ func (w *Workers) register(s *subscriber, subscriptions int) error {
 
 	for other := range w.subscribers {
 		if other.consumer == s.consumer && !other.settings.same(s.settings) {
-			return fmt.Errorf("consumer %q has a subscriber with other settings: all subscribers of a consumer need the same options", s.consumer)
+			return fmt.Errorf(
+				"consumer %q has a subscriber with other settings: all subscribers of a consumer need the same options",
+				s.consumer)
 		}
 	}
 
@@ -134,7 +138,7 @@ func (w *Workers) start(s *subscription) (shared bool) {
 	return shared
 }
 
-// stop removes a subscription. With the last one, the watch ends.
+// stop removes a subscription. The watch ends with the last subscription.
 func (w *Workers) stop(s *subscription) {
 	w.mu.Lock()
 	delete(w.subscriptions, s)

@@ -14,7 +14,8 @@ import (
 
 var _ store.LockInspector = Engine{}
 
-// BackendID returns the connection's id, except on Vitess, whose connections are not those of the servers.
+// BackendID returns the connection's id. On Vitess it returns 0, because a connection to vtgate is not a server's
+// connection.
 func (Engine) BackendID(ctx context.Context, tx *store.Tx, conn *sql.Conn) (id int64, err error) {
 	if !isVitess(tx) {
 		err = conn.QueryRowContext(ctx, `SELECT CONNECTION_ID()`).Scan(&id)
@@ -71,9 +72,12 @@ func (Engine) FindBlocker(ctx context.Context, conn store.IdleConn, id int64) (s
 	return store.NoBlocker, err
 }
 
-// FindWaiters asks for the waits for row locks. Without the privilege for that, it returns the user's own long
-// statements if anybody waits. It finds nothing on Vitess, which limits the time of transactions.
-func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, minWait time.Duration) (statements []string, err error) {
+// FindWaiters returns the statements that wait for the transaction's row locks. Without the privilege to see locks, it
+// returns the user's own long statements, provided that any statement waits. It finds nothing on Vitess, which limits
+// the time of transactions.
+func (Engine) FindWaiters(
+	ctx context.Context, conn store.IdleConn, minWait time.Duration,
+) (statements []string, err error) {
 	if isVitess(conn.Tx) {
 		return nil, nil
 	}
@@ -115,7 +119,8 @@ func readLockWaits(ctx context.Context, conn store.IdleConn) (waits [][]string, 
 
 // hasLockWaits reports whether any statement on the server waits for a row lock. It needs no privilege.
 func hasLockWaits(ctx context.Context, conn store.IdleConn) (bool, error) {
-	waiting, err := conn.Query(ctx, `SHOW GLOBAL STATUS WHERE Variable_name = 'Innodb_row_lock_current_waits' AND Value <> '0'`)
+	waiting, err := conn.Query(ctx,
+		`SHOW GLOBAL STATUS WHERE Variable_name = 'Innodb_row_lock_current_waits' AND Value <> '0'`)
 
 	return len(waiting) > 0, err
 }
@@ -130,8 +135,8 @@ func isBlockedByTx(wait []string, txBackend int64) bool {
 	return wait[1] == strconv.FormatInt(txBackend, 10)
 }
 
-// followWaits follows the rows of lockWaits from a connection to all that it waits for. For txBackend, see
-// [store.IdleConn].
+// followWaits finds who blocks a connection, directly or through a chain of waits. waits has the rows of lockWaits. For
+// txBackend, see [store.IdleConn].
 func followWaits(waits [][]string, id string, txBackend int64) store.Blocker {
 	found := store.NoBlocker
 	reached := []string{id}

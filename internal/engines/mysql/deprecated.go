@@ -15,7 +15,9 @@ import (
 func (Engine) LimitLockWait(ctx context.Context, tx *store.Tx, d time.Duration, fn func() error) error {
 	const setTimeout = `SET @inbox_claim_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = %.0f`
 
-	return withSetting(ctx, tx, fmt.Sprintf(setTimeout, math.Ceil(d.Seconds())), `SET @@innodb_lock_wait_timeout = @inbox_claim_wait`, fn)
+	return withSetting(ctx, tx, fmt.Sprintf(setTimeout, math.Ceil(d.Seconds())),
+		`SET @@innodb_lock_wait_timeout = @inbox_claim_wait`,
+		fn)
 }
 
 // DeleteSteps deletes an event's steps whose names match a LIKE pattern.
@@ -25,5 +27,6 @@ func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, p
 
 // MarkExhausted records that a dead letter ran out of attempts.
 func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET attempts = ?, rejected = false WHERE "key" = ? AND dead_at IS NOT NULL`, attempts, key[:])
+	return tx.Run(ctx, `UPDATE {payloads} SET attempts = ?, rejected = false WHERE "key" = ? AND dead_at IS NOT NULL`,
+		attempts, key[:])
 }

@@ -11,7 +11,8 @@ import (
 
 // Numbers of errors, see https://mariadb.com/kb/en/mariadb-error-code-reference/.
 var meanings = map[store.Meaning][]uint64{
-	store.Conflict:      {1020, 1213, 3101},             // changed since the last read; a deadlock, also as Galera's refusal; group replication's
+	// A row changed since it was read; a deadlock or a conflict in Galera; a conflict in group replication.
+	store.Conflict:      {1020, 1213, 3101},
 	store.Locked:        {1205, 3572},                   // only the statement was rolled back
 	store.Missing:       {1046, 1049, 1054, 1146, 1176}, // database, column, table or index
 	store.Forbidden:     {1142, 1143},                   // a table or a column
@@ -41,7 +42,7 @@ func (e Engine) ClassifyError(err error) store.Meaning {
 	return store.Other
 }
 
-// Interrupter returns nil: the driver does not give its socket away.
+// Interrupter returns nil: the driver does not expose its socket.
 func (Engine) Interrupter(any) io.Closer { return nil }
 
 const goSQLDriver = "github.com/go-sql-driver/mysql"
@@ -60,8 +61,8 @@ var _ store.IdleLimiter = Engine{}
 // may.
 func (Engine) Ping(ctx context.Context, conn store.IdleConn) error { return conn.Ping(ctx) }
 
-// LiftIdleLimit changes the session, so the connection is closed afterwards. Only MariaDB runs the comment. The limits
-// of Vitess are not those of a session.
+// LiftIdleLimit raises the session's idle timeouts, so the connection is closed afterwards. Only MariaDB runs the part
+// in /*M! */. On Vitess it does nothing, because a session cannot change the limits there.
 func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 	if isVitess(tx) {
 		return nil
@@ -92,15 +93,16 @@ func (Engine) CheckDriver(driverConn any) string {
 	return ""
 }
 
-// LacksCode relies on the server's errors being the only errors for which the driver declares a type.
+// LacksCode reports whether err is a server's error whose number cannot be read. The driver declares a type only for
+// the server's errors.
 func (Engine) LacksCode(err error) bool {
 	_, ok := readNumber(err)
 
 	return !ok && store.PackageOf(err) == goSQLDriver
 }
 
-// errorNumber returns the number of a server's error, or 0. The driver has it in the field Number of its own type, which is
-// found by reflection, so that this package does not depend on the driver.
+// errorNumber returns the number of a server's error, or 0. The driver has it in the field Number of its own type,
+// which is found by reflection, so that this package does not depend on the driver.
 func errorNumber(err error) uint64 {
 	return store.FindCode(err, func(err error) uint64 {
 		n, _ := readNumber(err)

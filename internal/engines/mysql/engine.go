@@ -35,15 +35,16 @@ func (Engine) Name() string { return "mysql" }
 // DefaultSchema returns "", for the database that the connection uses.
 func (Engine) DefaultSchema() string { return "" }
 
-// shorthands expand to:
-//   - the time of the statement, in UTC whatever the session's time zone is;
-//   - tables r of an argument that is a JSON array, see list. STRAIGHT_JOIN reads such a table first, in the order of the list.
-//     Without it, the optimizer may read a whole table instead. So it may for EXISTS, which is why there are subqueries that
-//     return a value;
-//   - messages p that are in a list of tokens, or of rows.
+// shorthands are the placeholders that statements may use:
+//   - {now} is the time of the statement, in UTC whatever the session's time zone is.
+//   - {keys}, {numbers} and {events} turn an argument that is a JSON array (see list) into a table r.
+//   - {rows} and {owned} join such a list, of row ids or of lease tokens, with the stored messages p.
 //
-// A join with a list needs FORCE INDEX. The optimizer reads a table with a few rows whole, or a table that had few when
-// it last counted them, and the statement would wait for every event that is being handled there.
+// STRAIGHT_JOIN reads the list first, in its order. Without it, the optimizer may scan a whole table. EXISTS has the
+// same risk, so statements use scalar subqueries instead.
+//
+// A join with a list also needs FORCE INDEX. The optimizer scans a table that is small, or was small when its rows were
+// last counted. The statement would then wait for every event that is being handled.
 var shorthands = strings.NewReplacer(
 	"{now}", "UTC_TIMESTAMP(6)",
 	"{keys}", listTable(`k CHAR(32) PATH '$[0]'`),
@@ -54,7 +55,8 @@ var shorthands = strings.NewReplacer(
 		consumer VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[1]', source VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[2]',
 		id VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[3]', type VARCHAR(255) CHARACTER SET utf8mb4 PATH '$[4]',
 		fingerprint INT PATH '$[5]'[[, shard_key VARCHAR(510) PATH '$[6]']]`),
-	"{owned}", listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
+	"{owned}",
+	listTable(`k CHAR(32) PATH '$[0]', o CHAR(32) PATH '$[1]', n BIGINT PATH '$[2]', outcome VARCHAR(20) PATH '$[3]',
 		delay BIGINT PATH '$[4]', error VARCHAR(2000) CHARACTER SET utf8mb4 PATH '$[5]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) AND p.owner = UNHEX(r.o) AND p.lease = r.n`,
 )
@@ -66,8 +68,8 @@ func listTable(columns string) string {
 	return `(SELECT * FROM JSON_TABLE(?, '$[*]' COLUMNS (` + columns + `)) AS j) AS r`
 }
 
-// Fill replaces shorthands and the names of tables, and quotes names with backticks, which every sql_mode understands.
-// So the statements here have names in double quotes where these are reserved words, and texts in single ones.
+// Fill replaces shorthands and the names of tables. It also turns double quotes into backticks, which every sql_mode
+// understands. So statements put reserved words in double quotes, and must put strings in single quotes.
 func (Engine) Fill(t store.Tables, statement string) string { return fill(t, statement, "") }
 
 // shardedPart matches a part of a statement that only [Sharded] keeps, such as [[, shard_key]].
@@ -82,8 +84,10 @@ func fill(t store.Tables, statement, shardedPartTemplate string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, duplicates, known, record, storeOutputs, deleteMessages,
-		onRecord, storeEvents, unfinished, storeMessages, findDue, lockDue, leaseFetched, paused, due, lockFree, renew, owned, recordFinished, deletePublished,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, lockUnprocessed, duplicates, known, record, storeOutputs,
+		deleteMessages,
+		onRecord, storeEvents, unfinished, storeMessages, findDue, lockDue, leaseFetched, paused, due, lockFree, renew,
+		owned, recordFinished, deletePublished,
 		release, lockOrder, serverRun, hasDue, makeDue, lastSeq, clock, stampOf,
 	}
 }
@@ -96,13 +100,13 @@ func (Engine) Supports(level sql.IsolationLevel) bool { return store.IsStandard(
 // OneWriter returns false.
 func (Engine) OneWriter() bool { return false }
 
-// withShortLockWait runs statements that wait for a lock for a second at most.
+// withShortLockWait runs fn with a lock timeout of one second.
 func withShortLockWait(ctx context.Context, tx *store.Tx, fn func() error) error {
 	return withSetting(ctx, tx, `SET @inbox_lock_wait = @@innodb_lock_wait_timeout, @@innodb_lock_wait_timeout = 1`,
 		`SET @@innodb_lock_wait_timeout = @inbox_lock_wait`, fn)
 }
 
-// withSetting changes the session for fn. If the session cannot be restored, the connection is given up.
+// withSetting changes the session while fn runs. If the session cannot be restored, the connection is discarded.
 func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func() error) error {
 	tx.Leftovers.Add(1)
 
@@ -123,8 +127,10 @@ func withSetting(ctx context.Context, tx *store.Tx, set, restore string, fn func
 // Unlimit does nothing. Limits for statements are rare, and belong to the connection.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
 
-// lockAndRun runs a statement that finds and locks rows, and then others with the keys that it has found.
-func lockAndRun(ctx context.Context, tx *store.Tx, find string, args []any, then ...string) (found store.Keys, err error) {
+// lockAndRun runs the locking query find, and then runs further statements with the keys that it found.
+func lockAndRun(
+	ctx context.Context, tx *store.Tx, find string, args []any, then ...string,
+) (found store.Keys, err error) {
 	found, err = tx.Keys(ctx, find, args...)
 	if err == nil {
 		err = runWithKeys(ctx, tx, found, then...)
@@ -133,7 +139,7 @@ func lockAndRun(ctx context.Context, tx *store.Tx, find string, args []any, then
 	return found, err
 }
 
-// runWithKeys runs statements whose only argument are keys, if there are any.
+// runWithKeys runs statements whose only argument is a list of keys. It does nothing without keys.
 func runWithKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements ...string) error {
 	if len(found) == 0 {
 		return nil
@@ -142,7 +148,7 @@ func runWithKeys(ctx context.Context, tx *store.Tx, found store.Keys, statements
 	return tx.ExecEach(ctx, statements, sortedKeyList(found))
 }
 
-// list returns rows as an argument, a JSON array of arrays.
+// list encodes rows as a single argument: a JSON array of arrays.
 func list[T any](rows []T, row func(T) []any) string {
 	values := make([][]any, len(rows))
 	for i, r := range rows {
@@ -173,14 +179,13 @@ func keyList(keys []identity.Key) string {
 	return list(keys, func(key identity.Key) []any { return []any{key.Hex()} })
 }
 
-// sortedKeyList is keyList for those that a statement has found.
+// sortedKeyList returns the argument for {keys} from a set of keys.
 func sortedKeyList(found store.Keys) string {
 	return keyList(slices.SortedFunc(maps.Keys(found), identity.Key.Compare))
 }
 
-// micros returns a time as microseconds since 1970, and moment is such a number, which is an argument, as a time.
-// Nothing here reads or writes a time in another form, so neither the driver's settings for times nor the session's
-// matter.
+// micros returns SQL that converts a time to microseconds since 1970; moment converts such an argument back. Times are
+// never read or written in another form, so the time settings of the driver and of the session do not matter.
 func micros(t string) string { return `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', ` + t + `)` }
 
 const moment = `(TIMESTAMP '1970-01-01 00:00:00' + INTERVAL ? MICROSECOND)`

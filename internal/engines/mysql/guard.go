@@ -25,7 +25,9 @@ const (
 	stampOf = `SELECT COALESCE(l.batch, 0) FROM {ledger} AS l WHERE l.key = ?[[ AND l.shard_key = ?]]`
 )
 
-var errRolledBack = fmt.Errorf("the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w", sql.ErrTxDone)
+var errRolledBack = fmt.Errorf(
+	"the handler rolled back, or ignored an error that causes a rollback, such as a deadlock: %w",
+	sql.ErrTxDone)
 
 // guard implements [store.Guard].
 type guard struct {
@@ -80,7 +82,7 @@ func (g *guard) Engage(ctx context.Context) (err error) {
 		err = g.changeSession(ctx, autocommits)
 	}
 
-	if err == nil && hasEnded(g.tx) { // an error has no flags, but the answer to SET has
+	if err == nil && hasEnded(g.tx) { // an error carries no status flags, but the answer to SET does
 		err = rollbackError(g.tx)
 	}
 
@@ -151,8 +153,8 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, th
 	return err == nil, err
 }
 
-// isBatchOpen also detects a commit. The batch must stop then: a later failure would roll back the writes of further
-// handlers, but not their claims.
+// isBatchOpen tests whether the batch's savepoint still exists, which detects a commit as well as a rollback. After a
+// commit the batch must stop: a later failure would roll back the writes of further handlers, but not their claims.
 func isBatchOpen(ctx context.Context, tx *store.Tx, claimed identity.Key) (bool, error) {
 	err := tx.Run(ctx, releaseMark)
 	if err == nil {

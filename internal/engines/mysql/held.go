@@ -21,7 +21,8 @@ const (
 
 // isHeld returns a condition: the ordering key is held.
 func isHeld(key string) string {
-	return `COALESCE((SELECT true ` + unfinishedOf + key + ` LIMIT 1), (SELECT true ` + blockingOf + key + ` LIMIT 1), false)`
+	return `COALESCE((SELECT true ` + unfinishedOf + key + ` LIMIT 1), (SELECT true ` + blockingOf + key +
+		` LIMIT 1), false)`
 }
 
 // claimOneUnlessHeld is a compound statement of MariaDB, and takes one round trip. It reads in the empty transaction,
@@ -52,7 +53,8 @@ func (Engine) ClaimUnlessHeld(conn store.Connection) string {
 func (Engine) HeldQuery(order []store.OrderingKey, shardKey store.ShardKey) (string, error) {
 	keys := store.JoinOrderingKeys(order)
 	if len(order) > 1 {
-		return `SELECT r.n FROM JSON_TABLE('[` + keys + `]', '$[*]' COLUMNS (n BIGINT PATH '$')) AS r WHERE ` + isHeld(`r.n`), nil
+		return `SELECT r.n FROM JSON_TABLE('[` + keys + `]', '$[*]' COLUMNS (n BIGINT PATH '$')) AS r WHERE ` +
+			isHeld(`r.n`), nil
 	}
 
 	if shardKey != nil {

@@ -20,8 +20,7 @@ const (
 		VALUES (?, ?, ?, ?, ?, ?, {now}, ?[[, ?]])`
 	claimMany = `INSERT INTO {ledger} ("key", consumer, source, event_id, event_type, fingerprint, processed_at, batch[[, shard_key]])
 		SELECT UNHEX(r.k), r.consumer, r.source, r.id, r.type, r.fingerprint, {now}, CAST(? AS SIGNED)[[, UNHEX(r.shard_key)]] FROM {events}`
-	// recorded also sees what was committed after the transaction's first look, which a plain SELECT does not at
-	// REPEATABLE READ.
+	// recorded is a locking read, so it sees current rows even at REPEATABLE READ.
 	recorded = onRecord + ` LOCK IN SHARE MODE`
 )
 
@@ -71,7 +70,11 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 
 func eventColumns(e store.Event) []any {
 	return []any{
-		e.Key.Hex(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
+		e.Key.Hex(),
+		identity.Printable(e.Consumer),
+		identity.Printable(e.Source),
+		identity.Printable(e.ID),
+		identity.Printable(e.Type),
 		int64(e.Fingerprint),
 	}
 }
@@ -87,9 +90,11 @@ func eventList(events []store.Event) string {
 	})
 }
 
-// insertEvents runs a statement that inserts events, and fails if one of them is on record, without those that the
-// other statement finds. It returns the keys of those that were inserted.
-func insertEvents(ctx context.Context, tx *store.Tx, events []store.Event, find, insert string, args ...any) (store.Keys, error) {
+// insertEvents inserts the events that are not on record, and returns their keys. After a duplicate key, it looks the
+// known events up with find, and tries again without them.
+func insertEvents(
+	ctx context.Context, tx *store.Tx, events []store.Event, find, insert string, args ...any,
+) (store.Keys, error) {
 	added := make(store.Keys)
 
 	for len(events) > 0 {
@@ -119,7 +124,7 @@ func withoutKnown(events []store.Event, known store.Keys) []store.Event {
 	return slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return known[e.Key] })
 }
 
-// stamp returns a number that a transaction writes to the rows which it claims.
+// stamp returns the transaction's random number, which marks the rows that the transaction claims.
 func stamp(tx *store.Tx) string {
 	if tx.Stamp == "" {
 		tx.Stamp = strconv.FormatInt(rand.Int64(), 10)
@@ -129,14 +134,14 @@ func stamp(tx *store.Tx) string {
 }
 
 const (
-	// claimOneLeased changes nothing of the message, but locks it, because it names it among what it sets.
+	// Setting p.owner to itself locks the message's row.
 	claimOneLeased = `UPDATE {payloads} AS p STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET l.processed_at = {now}, l.batch = ?, p.owner = p.owner
 		WHERE p.key = ? AND p.owner = ? AND p.lease = ? AND l.processed_at IS NULL`
 	lockUnprocessed = `SELECT l.key FROM {owned} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key WHERE l.processed_at IS NULL FOR UPDATE`
 	claimManyLeased = `UPDATE {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = {now}, l.batch = ?`
 )
 
-// ClaimLeased records events as processed whose messages are leased with these tokens.
+// ClaimLeased records events as processed if their messages are still leased with these tokens.
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	if !tx.Batch {
 		t := tokens[0]
@@ -155,21 +160,24 @@ func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Toke
 
 // ClaimOrphan records an unprocessed event as processed if it has no message.
 func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
-	return runClaim(ctx, tx, `UPDATE {ledger} AS l SET l.processed_at = {now}, l.batch = ? WHERE l.key = ? AND l.processed_at IS NULL
+	return runClaim(ctx, tx,
+		`UPDATE {ledger} AS l SET l.processed_at = {now}, l.batch = ? WHERE l.key = ? AND l.processed_at IS NULL
 		AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL`, stamp(tx), key[:])
 }
 
-// Unclaim recognises the rows of the transaction by its stamp. Normally there are none. It looks for them without a
-// lock, since an UPDATE would also wait for those that another process handles by now.
+// Unclaim marks the events with this stamp as unprocessed. Normally there are none. It first looks for them without a
+// lock, because an UPDATE would also wait for events that another process is handling by now.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	found, err := tx.Keys(ctx, `SELECT l.key FROM {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.batch = ?`, keyList(claimed), stamp)
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE l.batch = ?`,
+		keyList(claimed), stamp)
 	if err != nil || len(found) == 0 {
 		return err
 	}
 
 	return tx.Run(ctx, `UPDATE {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`, sortedKeyList(found), stamp)
+		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) SET l.processed_at = NULL WHERE l.batch = ?`,
+		sortedKeyList(found), stamp)
 }
 
 const processed = `SELECT l.key, COALESCE(l.fingerprint, 0), l.processed_at IS NOT NULL FROM {keys}
@@ -193,8 +201,8 @@ const (
 	record = `SELECT l.processed_at IS NOT NULL, COALESCE(l.fingerprint, 0), (SELECT o.messages FROM {outputs} AS o WHERE o.key = l.key) FROM {ledger} AS l WHERE l.key = ?`
 )
 
-// Record reads both tables at once. In a transaction that has waited for another one in its claim, this is the first
-// statement that reads, and so it sees what the other has committed.
+// Record reads the ledger and the outputs in one statement. It is the transaction's first read, so it sees the commit
+// of any transaction for which the claim has waited.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
 	if outputs {
 		return tx.Record(ctx, record, key[:])

@@ -27,8 +27,8 @@ const (
 		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`
 )
 
-// StoreEvents writes events that are not on record. It looks first, because an INSERT would wait for a transaction that
-// is processing one of the others.
+// StoreEvents inserts the events that are not on record. It filters out known events first, because an INSERT would
+// wait for a transaction that is processing such an event.
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (fresh store.Keys, err error) {
 	known, err := tx.Keys(ctx, onRecord, eventList(events))
 	if err != nil || len(known) == len(events) {
@@ -49,8 +49,8 @@ func (Engine) Unfinished(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return tx.Sightings(ctx, unfinished, keyList(keys))
 }
 
-// storeMessages takes the texts from the list and the messages from one binary value. With CAST instead of CONVERT,
-// MariaDB counts characters of an argument, and not bytes. The list has its rows in order.
+// storeMessages cuts the messages out of one binary argument, and takes the other columns from a list, whose rows are
+// in order. It needs CONVERT: with CAST, MariaDB would count the argument's characters instead of its bytes.
 const storeMessages = `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, owner, lease, attempts, dead_at, rejected, last_error, not_before, message[[, shard_key]])
 	SELECT UNHEX(r.k), CAST(? AS BINARY(16)), NULLIF(r.ordering_key, 0),
 		CASE WHEN r.leased THEN {now} + INTERVAL ? MICROSECOND WHEN r.ordering_key = 0 AND r.refused = '' THEN {now} + INTERVAL r.delay MICROSECOND END,
@@ -68,9 +68,11 @@ const maxStatementBytes = 1 << 19
 
 const lastSeq = `SELECT COALESCE(MAX(seq), 0) FROM {payloads}`
 
-// StoreMessages stores the messages of a queue. It returns 0 if no message has an ordering key, since only bounds need
-// the last seq.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (int64, error) {
+// StoreMessages stores the messages of a queue, and returns the highest seq. Only the bounds of ordering keys need that
+// number, so it returns 0 if no message has an ordering key.
+func (Engine) StoreMessages(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
+) (int64, error) {
 	err := insertMessages(ctx, tx, queueName, l, data, messages)
 	if err != nil || !slices.ContainsFunc(messages, func(m queue.Message) bool { return m.OrderingKey != 0 }) {
 		return 0, err
@@ -86,7 +88,9 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 	return err
 }
 
-func insertMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) error {
+func insertMessages(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
+) error {
 	if half := len(messages) / 2; half > 0 && len(data) > maxStatementBytes {
 		start := messages[half].Start - messages[0].Start
 
@@ -98,7 +102,15 @@ func insertMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 	}
 
 	rows := list(messages, func(m queue.Message) []any {
-		return []any{m.Key.Hex(), m.OrderingKey, m.Leased, m.Delay.Microseconds(), m.Refused, m.Start - messages[0].Start, m.Size}
+		return []any{
+			m.Key.Hex(),
+			m.OrderingKey,
+			m.Leased,
+			m.Delay.Microseconds(),
+			m.Refused,
+			m.Start - messages[0].Start,
+			m.Size,
+		}
 	})
 
 	return tx.Run(ctx, storeMessages, queueName[:], l.Duration.Microseconds(), l.Owner[:], l.Number, data, rows)
@@ -146,9 +158,9 @@ const (
 )
 
 var (
-	// findDue takes no locks. A locking scan only stops at a row that exists, and beside an old snapshot it would read
-	// a page for the index entry of each recent lease on its way there. Reading a column outside the index makes InnoDB
-	// check the range itself.
+	// findDue takes no locks. A locking scan stops only at a row that exists. While an old snapshot is open, it would
+	// read a page for the obsolete index entry of each recent lease on its way. Reading a column outside the index
+	// makes InnoDB check the range itself.
 	findDue = `SELECT ` + micros("p.due_at") + `, p.seq, p.key FROM {payloads} AS p FORCE INDEX (due)
 		WHERE p.queue = ? AND p.due_at <= {now} AND (p.due_at > ` + moment + ` OR p.due_at = ` + moment + ` AND p.seq > ?)
 		ORDER BY p.due_at, p.seq LIMIT ?`
@@ -161,7 +173,9 @@ var (
 )
 
 // Fetch leases messages that are due. If other workers take some of the messages that it has found, it looks further.
-func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (f queue.Fetched, err error) {
+func (e Engine) Fetch(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
+) (f queue.Fetched, err error) {
 	var (
 		outage = l.Outage.Microseconds()
 		locked []rowID
@@ -169,7 +183,8 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 
 	scan := func(rows *sql.Rows) error {
 		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
+		err := rows.Scan(&m.Key, &f.Last.Seq, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt,
+			&m.Processed, &m.Outputs, &f.Last.Due, &f.Now)
 		f.Messages = append(f.Messages, m)
 		locked = append(locked, rowID{f.Last.Seq, m.Key})
 
@@ -177,7 +192,8 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 	}
 
 	for size := limit; len(locked) < limit; size *= 2 {
-		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queueName[:], int64(from.Due), int64(from.Due), from.Seq, size)
+		found, err := store.Rows(ctx, tx, store.ScanPosition, findDue, queueName[:], int64(from.Due), int64(from.Due),
+			from.Seq, size)
 		if err != nil {
 			return f, err
 		}
@@ -221,7 +237,7 @@ func (e Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key,
 
 const due = `SELECT UNHEX(r.k) FROM {keys} WHERE (SELECT true FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = UNHEX(r.k) AND p.due_at <= {now} LIMIT 1)`
 
-// Due returns those of the queues that have a message which is due.
+// Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, due, keyList(queues))
 }
@@ -253,9 +269,9 @@ func (Engine) Owned(ctx context.Context, tx *store.Tx, tokens []store.Token) (st
 	return tx.Keys(ctx, owned, tokenList(tokens))
 }
 
-// Lock locks messages that are leased with these tokens, and returns their keys. InnoDB locks a row before it compares
-// the owner. So without a look it would wait for other workers that have taken a message over, and handle it in a long
-// transaction.
+// Lock locks the messages that are leased with these tokens, and returns their keys. It checks the owner before it
+// waits for a lock, because InnoDB locks a row before it tests the condition. Otherwise Lock would wait for the long
+// transaction of a worker that has taken a message over.
 func (e Engine) Lock(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	free, err := tx.Keys(ctx, lockFree, tokenList(tokens))
 	if err != nil || len(free) == len(tokens) {
@@ -279,7 +295,9 @@ const (
 )
 
 // Finish deletes messages and records their events as processed.
-func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key) (store.Keys, error) {
+func (e Engine) Finish(
+	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
+) (store.Keys, error) {
 	gone, err := e.Lock(ctx, tx, tokens)
 	if err == nil {
 		err = runWithKeys(ctx, tx, gone, deleteMessages, recordFinished)
@@ -293,9 +311,9 @@ func (e Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, 
 	return gone, err
 }
 
-// release tries messages again whose event is processed, unless they are [queue.Undeliverable]: their outputs are not
-// published. due_at comes last, and each column is only read before it is set, because MySQL sets them one after
-// another.
+// release ends leases. A message whose event is processed still has unpublished outputs, so it is retried unless it is
+// [queue.Undeliverable]. MySQL assigns columns from left to right, so no column is read after it is set, and due_at
+// comes last.
 const (
 	outcome = `CASE WHEN r.outcome = 'undeliverable' THEN 'dead' WHEN l.processed_at IS NULL THEN r.outcome ELSE 'retry' END`
 	release = `UPDATE {owned} LEFT JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = p.key SET p.owner = NULL,
@@ -318,7 +336,9 @@ func (e Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.C
 		return released, err
 	}
 
-	completions = slices.DeleteFunc(slices.Clone(completions), func(c queue.Completion) bool { return !released[c.Key] })
+	completions = slices.DeleteFunc(slices.Clone(completions), func(c queue.Completion) bool {
+		return !released[c.Key]
+	})
 
 	return released, tx.Run(ctx, release, list(completions, func(c queue.Completion) []any {
 		return append(tokenColumns(c.Token), string(c.Outcome), c.Delay.Microseconds(), c.Err)

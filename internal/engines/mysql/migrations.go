@@ -16,12 +16,15 @@ import (
 //go:embed migrations/*.sql
 var files embed.FS
 
-// Migrations returns those in the files. Each statement is committed at once and can be repeated, so a process may be
-// killed between any two.
+// Migrations returns the embedded migrations. Each statement commits at once and can be repeated, so a process may be
+// killed between any two statements.
 func (e Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
-	migrations, err := schema.ReadMigrations(files, func(text string) string { return e.Fill(t, catalogNames(t).Replace(text)) })
+	migrations, err := schema.ReadMigrations(files, func(text string) string {
+		return e.Fill(t, catalogNames(t).Replace(text))
+	})
 	if err == nil && t.Ledger.Schema != "" {
-		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0, e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
+		migrations[0].Statements = slices.Insert(migrations[0].Statements, 0,
+			e.Fill(t, `CREATE DATABASE IF NOT EXISTS {schema}`))
 	}
 
 	return migrations, err
@@ -47,7 +50,8 @@ const (
 
 // ApplyStatement accepts that a concurrent migration has just added the same column or index.
 func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string) error {
-	if _, err := tx.SQL.ExecContext(ctx, statement); errorNumber(err) != indexExists && errorNumber(err) != columnExists {
+	if _, err := tx.SQL.ExecContext(ctx,
+		statement); errorNumber(err) != indexExists && errorNumber(err) != columnExists {
 		return err
 	}
 
@@ -93,7 +97,8 @@ func (Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 		return nil
 	}
 
-	engines, err := store.Get[int](ctx, tx, `SELECT COUNT(*) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$')) AS r
+	engines, err := store.Get[int](ctx, tx,
+		`SELECT COUNT(*) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$')) AS r
 		JOIN information_schema.ENGINES AS e ON e.SUPPORT IN ('YES', 'DEFAULT') WHERE e.ENGINE = 'InnoDB'`)
 	if err != nil || engines == 0 {
 		err = errors.Join(errUnsupported, err)
@@ -142,7 +147,9 @@ func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) 
 		indexes = "PRIMARY, message_key, key_order, blocking"
 	}
 
-	err := tx.Run(ctx, fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`, strings.Join(columns, `", "`), shape.Name, indexes))
+	err := tx.Run(ctx,
+		fmt.Sprintf(`SELECT "%s" FROM {%s} FORCE INDEX (%s) LIMIT 0`,
+			strings.Join(columns, `", "`), shape.Name, indexes))
 	if errorNumber(err) == indexMissing && !errors.Is(err, store.ErrNotMigrated) {
 		return fmt.Errorf("%w: %w", store.ErrNotMigrated, err)
 	}
@@ -180,7 +187,7 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	return errors.Join(denied...)
 }
 
-// Inboxes looks for tables with a side table for the upkeep.
+// Inboxes lists the tables that have a matching upkeep table.
 func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
 	return store.Rows(ctx, tx, store.ScanValue[string],
 		`SELECT CONCAT(CASE WHEN t.TABLE_SCHEMA = DATABASE() THEN '' ELSE CONCAT(t.TABLE_SCHEMA, '.') END, t.TABLE_NAME)

@@ -18,13 +18,16 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 // LockNote creates or locks a note.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
 	return withShortLockWait(ctx, tx, func() error {
-		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner) VALUES (?, REPEAT(X'00', 16)) ON DUPLICATE KEY UPDATE ends_at = NULL`, name)
+		return tx.Run(ctx,
+			`INSERT INTO {upkeep} (duty, owner) VALUES (?, REPEAT(X'00', 16)) ON DUPLICATE KEY UPDATE ends_at = NULL`,
+			name)
 	})
 }
 
 // Notes reads a range of the primary key.
 func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.Note, error) {
-	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?`, prefix+"%")
+	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?`,
+		prefix+"%")
 }
 
 // DeleteNotes deletes one row at a time. For a list the optimizer may read the whole table, and wait for the locks of

@@ -14,14 +14,17 @@ import (
 )
 
 // OrderingKeys returns the ordering keys of stored messages.
-func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+func (Engine) OrderingKeys(
+	ctx context.Context, tx *store.Tx, keys []identity.Key,
+) (order []store.OrderingKey, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
 		`SELECT DISTINCT p.ordering_key FROM {keys}
-			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`, keyList(keys))
+			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE p.ordering_key IS NOT NULL`,
+		keyList(keys))
 }
 
-// Requeue makes messages due that are dead or wait for their next attempt. dead_at comes last, because the other
-// columns depend on it.
+// Requeue makes dead letters and waiting retries due. It assigns dead_at last, because the other assignments read its
+// old value.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return lockIdle(ctx, tx, `p.dead_at IS NOT NULL OR p.owner IS NULL AND p.due_at > {now}
 			OR p.due_at IS NULL AND p.last_error IS NOT NULL AND p.not_before > {now}`, keys, nil,
@@ -36,9 +39,12 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 	return lockIdle(ctx, tx, `p.dead_at < `+moment, keys, []any{int64(before)}, deleteMessages, recordFinished)
 }
 
-// lockIdle locks the messages that meet a condition which no leased one does, and then runs statements with their keys.
-// InnoDB locks a row before it looks at the condition. So without a look it would wait for the handlers of the others.
-func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string) (store.Keys, error) {
+// lockIdle locks the messages that meet a condition, and then runs statements with their keys. The condition must
+// exclude leased messages. InnoDB locks a row before it tests the condition, so lockIdle first filters without locks.
+// Otherwise it would wait for running handlers.
+func lockIdle(
+	ctx context.Context, tx *store.Tx, condition string, keys []identity.Key, args []any, then ...string,
+) (store.Keys, error) {
 	find := `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) WHERE ` + condition
 
 	idle, err := tx.Keys(ctx, find, append([]any{keyList(keys)}, args...)...)
@@ -49,15 +55,17 @@ func lockIdle(ctx context.Context, tx *store.Tx, condition string, keys []identi
 	return lockAndRun(ctx, tx, find+` FOR UPDATE`, append([]any{sortedKeyList(idle)}, args...), then...)
 }
 
-// Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
-// REPLACE needs the privilege to delete, without which a user could not resume the consumer.
+// Pause writes a row for the consumer to the upkeep table. The row has an owner, so Duties does not list it. REPLACE
+// needs the DELETE privilege, so a user who could not resume the consumer cannot pause it either.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
-	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`, consumer, record)
+	return tx.Run(ctx,
+		`REPLACE INTO {upkeep} (duty, owner, last_error) VALUES (CONCAT('pause ', ?), REPEAT(X'00', 16), ?)`,
+		consumer, record)
 }
 
 const paused = `SELECT SUBSTRING(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
 
-// Paused reads the table of the upkeep, which is small.
+// Paused returns the paused consumers. The upkeep table that it reads is small.
 func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }
@@ -70,7 +78,8 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (e Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`, key[:], step, result)
+	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} ("key", step, result) VALUES (?, ?, ?)`,
+		key[:], step, result)
 }
 
 // insertStep runs a statement that inserts a result. It is no error if the step already has a result.
@@ -86,7 +95,7 @@ func (e Engine) insertStep(ctx context.Context, tx *store.Tx, result []byte, ins
 	return nil
 }
 
-// Forget deletes everything about an event, its steps only if wanted.
+// Forget deletes an event's record, message and outputs, and optionally its steps.
 func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (known bool, err error) {
 	remove := func(table string) (n int64, err error) {
 		return tx.Exec(ctx, `DELETE FROM `+table+` WHERE "key" = ?`, key[:])
@@ -109,8 +118,11 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 	return n == 1, err
 }
 
-// Page reads an index from a position on. MySQL does not use an index to compare several columns at once.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+// Page returns the positions of a listing that come after the given position. The comparisons are spelled out, because
+// MySQL uses no index to compare several columns at once.
+func (Engine) Page(
+	ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int,
+) (page []store.Position, err error) {
 	switch l {
 	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.received_at")+`, 0, l.key FROM {ledger} AS l
@@ -118,35 +130,47 @@ func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after 
 				AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY l.received_at, l.key LIMIT ?`, int64(after.At), int64(after.At), after.Key[:], limit)
 	case operator.Unpublished:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
-			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ? ORDER BY l.key LIMIT ?`,
+			after.Key[:], limit)
 	case operator.BlockingDeadLetters:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p FORCE INDEX (blocking)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, p.ordering_key, p.key FROM {payloads} AS p FORCE INDEX (blocking)
 			WHERE `+isBlocking+` AND p.ordering_key > ? ORDER BY p.ordering_key LIMIT ?`, after.Seq, limit)
 	case operator.DeadLetters:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at >= `+moment+` AND (p.dead_at > `+moment+` OR p.seq > ?)
 			ORDER BY p.dead_at, p.seq LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
 	case operator.NewestDeadLetters:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT `+micros("p.dead_at")+`, p.seq, p.key FROM {payloads} AS p
 			WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, int64(after.At), int64(after.At), after.Seq, limit)
 	default:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {ledger} AS l WHERE l.key > ? ORDER BY l.key LIMIT ?`, after.Key[:], limit)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, 0, l.key FROM {ledger} AS l WHERE l.key > ? ORDER BY l.key LIMIT ?`,
+			after.Key[:], limit)
 	}
 }
 
-// Search reads all rows between the keys.
-func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+// Search finds events by id. It reads all rows between the two keys.
+func (Engine) Search(
+	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+) (found []identity.Key, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT l.key FROM {ledger} AS l WHERE l.event_id IN (?, ?, ?) AND l.key BETWEEN ? AND ?`, ids[0], ids[1], ids[2], lowest[:], highest[:])
+		`SELECT l.key FROM {ledger} AS l WHERE l.event_id IN (?, ?, ?) AND l.key BETWEEN ? AND ?`,
+		ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
 // attempted holds for a message p that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+func (Engine) Entries(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
+) (entries []operator.Entry, err error) {
 	err = withStreaming(ctx, tx, func() (err error) {
 		entries, err = readEntries(ctx, tx, keys, messages)
 
@@ -163,7 +187,8 @@ func readEntries(ctx context.Context, tx *store.Tx, keys []identity.Key, message
 			`+micros("CASE WHEN p.owner IS NULL THEN p.due_at END")+`, `+micros("p.dead_at")+`, COALESCE(p.attempts, 0), COALESCE(p.rejected, false),
 			COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN ? THEN p.message END
-		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`, messages, keyList(keys))
+		FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) LEFT JOIN {payloads} AS p ON p.key = l.key`,
+		messages, keyList(keys))
 }
 
 var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.key)), 12), 16, 10) AS SIGNED) * 1000
@@ -177,7 +202,9 @@ var countSpan = `SELECT ?, true, e.consumer, COUNT(*), CAST(CONV(LEFT(HEX(MAX(e.
 const spansPerStatement = 10
 
 // Counts reads the ledger, which is stored in the order of its keys, and the index of processed events.
-func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
+func (Engine) Counts(
+	ctx context.Context, tx *store.Tx, spans []operator.Span, limit int,
+) (counts []operator.Count, err error) {
 	for first := 0; first < len(spans); first += spansPerStatement {
 		chunk := spans[first:min(first+spansPerStatement, len(spans))]
 
@@ -202,22 +229,28 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 	return counts, nil
 }
 
-// countable are messages of a queue in the order of an index, so that a limit also limits what is read.
+// countable is the start of a subquery for Stats. It reads a queue's messages in index order, so that a LIMIT also
+// limits the rows that are read.
 const countable = `(SELECT p.seq, p.queue, p.due_at, p.dead_at IS NULL AND p.not_before IS NULL AS ages,
 		CASE WHEN p.dead_at IS NULL THEN p.not_before END AS delay_ends,
 		CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS NOT NULL AND p.due_at > {now} THEN 'leased'
 			WHEN ` + attempted + ` THEN 'waiting' ELSE 'received' END AS state
 	FROM {payloads} AS p FORCE INDEX (due) WHERE p.queue = ? AND p.due_at `
 
-// Stats counts the messages of each queue that are due, those that are leased or wait for their next attempt, and the
-// others, which are dead or wait for their turn, each up to the queue's share of the overall limit. For the consumer's
-// name and the age it looks up the message that was stored first. A delayed message ages from the end of its delay. It
-// finds the queues one after another: DISTINCT may read the whole index.
-func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
+// Stats counts three groups of messages in each queue: due; leased or waiting for a retry; dead or waiting for their
+// turn. Each count stops at the queue's share of the overall limit.
+//
+// The consumer's name and the age come from the message that was stored first. A delayed message ages from the end of
+// its delay. The queues are found one after another, because DISTINCT may read the whole index.
+func (Engine) Stats(
+	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
+) (counted []operator.ConsumerStats, err error) {
 	var queues [][]byte
 
 	for last := []byte{}; ; last = queues[len(queues)-1] {
-		next, err := store.Get[[]byte](ctx, tx, `SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`, last, last)
+		next, err := store.Get[[]byte](ctx, tx,
+			`SELECT COALESCE(MIN(p.queue), ?) FROM {payloads} AS p WHERE p.queue > ?`,
+			last, last)
 		if err != nil {
 			return nil, err
 		}
@@ -246,7 +279,8 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) 
 		}
 	}
 
-	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
+	return store.Rows(ctx, tx, operator.ScanConsumer,
+		`SELECT l.consumer, SUM(c.received), SUM(c.leased), SUM(c.waiting), SUM(c.dead),
 			GREATEST(0, COALESCE(MAX(CASE WHEN c.oldest IS NOT NULL THEN TIMESTAMPDIFF(MICROSECOND, l.received_at, {now}) END), 0),
 				COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(c.delay_ends), {now}), 0)) DIV 1000, MAX(c.cut)
 		FROM (SELECT m.queue, COUNT(CASE WHEN m.state = 'received' THEN 1 END) AS received, COUNT(CASE WHEN m.state = 'leased' THEN 1 END) AS leased,
@@ -267,7 +301,8 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 		t.Ledger.Schema = ""
 	}
 
-	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT CAST(COALESCE(SUM(t.DATA_LENGTH + t.INDEX_LENGTH), 0) AS SIGNED) FROM information_schema.TABLES AS t
+	s.Bytes, err = store.Get[int64](ctx, tx,
+		`SELECT CAST(COALESCE(SUM(t.DATA_LENGTH + t.INDEX_LENGTH), 0) AS SIGNED) FROM information_schema.TABLES AS t
 		WHERE t.TABLE_SCHEMA = COALESCE(NULLIF(?, ''), DATABASE()) AND t.TABLE_NAME IN (?, ?, ?, ?)`,
 		t.Ledger.Schema, t.Ledger.Name, t.Side("outputs").Name, t.Side("payloads").Name, t.Side("steps").Name)
 
@@ -281,12 +316,16 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 	return store.Get[store.Time](ctx, tx, clock)
 }
 
-// Lead writes one row, which the others wait for. Its columns are set one after another.
-func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (leads bool, err error) {
+// Lead takes or extends a lease, and reports whether owner has it. Competing processes wait for the lease's row. MySQL
+// assigns columns from left to right, so ends_at sees the new owner.
+func (Engine) Lead(
+	ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration,
+) (leads bool, err error) {
 	err = withShortLockWait(ctx, tx, func() error {
 		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
 			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
-				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`, lease, owner[:], d.Microseconds())
+				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`,
+			lease, owner[:], d.Microseconds())
 	})
 	if err != nil {
 		return false, err
@@ -300,13 +339,15 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
 		VALUES (?, CASE WHEN ? = '' THEN {now} END, CASE WHEN ? <> '' THEN {now} END, NULLIF(?, ''))
 		ON DUPLICATE KEY UPDATE succeeded_at = COALESCE(VALUES(succeeded_at), succeeded_at),
-			failed_at = COALESCE(VALUES(failed_at), failed_at), last_error = COALESCE(VALUES(last_error), last_error)`, duty, failure, failure, failure)
+			failed_at = COALESCE(VALUES(failed_at), failed_at), last_error = COALESCE(VALUES(last_error), last_error)`,
+		duty, failure, failure, failure)
 }
 
-// Duties returns them ordered by duty.
+// Duties returns the last success and failure of each duty, ordered by name.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
-		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
+		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+
+			`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
 }
 
 // purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
@@ -329,10 +370,12 @@ func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
 	// The seq of a position is the time at which the event was received, because the index has that before the key.
-	return store.Rows(ctx, tx, store.ScanPosition, `SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
+	return store.Rows(ctx, tx, store.ScanPosition,
+		`SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
 		WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+`
 		AND (l.processed_at, l.received_at, l.key) > (`+moment+`, `+moment+`, ?)
-		ORDER BY l.processed_at, l.received_at, l.key LIMIT ?`, int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
+		ORDER BY l.processed_at, l.received_at, l.key LIMIT ?`,
+		int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
 }
 
 // Purge skips rows that other transactions have locked.
@@ -347,19 +390,22 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 
 // PurgeSteps reads the oldest steps first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
-	return tx.Exec(ctx, `DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
+	return tx.Exec(ctx,
+		`DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
 		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
 
-// NewestUnfinished reads the beginning of the index of dead letters, which has the other messages in the order of the
-// primary key.
+// NewestUnfinished reads the index of dead letters. Its entries without dead_at are the unfinished messages, in the
+// order of the primary key.
 func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, limit int) ([]store.Position, error) {
 	return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.seq, p.key FROM {payloads} AS p FORCE INDEX (dead)
 		WHERE p.dead_at IS NULL AND p.seq < ? ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`, before, limit)
 }
 
-// ScanMessages reads the index of keys.
-func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+// ScanMessages tests whether the messages with these keys contain a text.
+func (Engine) ScanMessages(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+) ([]operator.Candidate, error) {
 	test := `0, true`
 	args := []any{keyList(keys)}
 	if len(text) > 0 {
@@ -371,7 +417,7 @@ func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Ke
 		FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, args...)
 }
 
-// ScanResults reads the primary key backwards.
+// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
 func (Engine) ScanResults(
 	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
 ) ([]operator.Candidate, error) {
@@ -382,18 +428,24 @@ func (Engine) ScanResults(
 		data = "t.result"
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, t.key, '', LENGTH(`+data+`), INSTR(`+data+`, UNHEX(?)) > 0
-		FROM `+table+` AS t FORCE INDEX (PRIMARY) WHERE t.key < ? ORDER BY t.key DESC LIMIT ?`, hex.EncodeToString(text), before[:], limit)
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT 0, 0, t.key, '', LENGTH(`+data+`), INSTR(`+data+`, UNHEX(?)) > 0
+		FROM `+table+` AS t FORCE INDEX (PRIMARY) WHERE t.key < ? ORDER BY t.key DESC LIMIT ?`,
+		hex.EncodeToString(text), before[:], limit)
 }
 
-// Heads reads the index of keys.
+// Heads returns the first size bytes of each message.
 func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
 	return store.Rows(ctx, tx, operator.ScanHead,
-		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, size, keyList(keys))
+		`SELECT p.key, LEFT(p.message, ?) FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
+		size, keyList(keys))
 }
 
-// CountBehind has a query for each ordering key, because a derived table with a limit cannot refer to an outer row.
-func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
+// CountBehind counts the unfinished messages of each message's ordering key. It needs a query per key, because a
+// derived table with a limit cannot refer to an outer row.
+func (Engine) CountBehind(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, limit int,
+) ([]operator.Blockage, error) {
 	blockages, err := store.Rows(ctx, tx, operator.ScanBlockage,
 		`SELECT p.key, COALESCE(p.ordering_key, 0), 0 FROM {keys}
 			STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`, keyList(keys))
@@ -419,7 +471,7 @@ func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key
 	}, count+strings.Repeat(" UNION ALL "+count, len(blockages)-1), args...)
 }
 
-// CopyStatements returns what copies a part to another database, or from there.
+// CopyStatements returns the statements that read and write a part of the inbox when it is copied between databases.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
 	c.Ends = []string{` ON DUPLICATE KEY UPDATE "key" = "key"`}
@@ -432,10 +484,15 @@ const (
 	asEvent     = `(?, ` + moment + `, ` + moment + `, ?, ?, ?, ?)`
 )
 
-var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.processed_at") + `, l.consumer, l.source, l.event_id, l.event_type FROM {ledger} AS l `
+var readEvents = `SELECT l.key, ` + micros("l.received_at") + `, ` + micros("l.processed_at") +
+	`, l.consumer, l.source, l.event_id, l.event_type FROM {ledger} AS l `
 
 var copying = map[operator.Part]operator.CopyStatements{
-	operator.ProcessedEvents:  {Read: readEvents + `WHERE l.processed_at IS NOT NULL`, Write: writeEvents, Row: asEvent},
+	operator.ProcessedEvents: {
+		Read:  readEvents + `WHERE l.processed_at IS NOT NULL`,
+		Write: writeEvents,
+		Row:   asEvent,
+	},
 	operator.UnfinishedEvents: {Read: readEvents + `WHERE l.processed_at IS NULL`, Write: writeEvents, Row: asEvent},
 	operator.Outputs: {
 		Read:  `SELECT o.key, o.messages, o.stamp, ` + micros("o.waits_since") + `, o.last_error FROM {outputs} AS o`,
@@ -447,9 +504,10 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} ("key", step, result, made_at) VALUES `,
 		Row:   `(?, ?, ?, ` + moment + `)`,
 	},
-	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
-		Read: `SELECT p.key, p.queue, p.ordering_key, ` + micros("p.due_at") + `, p.attempts, ` + micros("p.dead_at") + `, p.last_error,
+		Read: `SELECT p.key, p.queue, p.ordering_key, ` + micros("p.due_at") + `, p.attempts, ` +
+			micros("p.dead_at") + `, p.last_error,
 			` + micros("p.not_before") + `, p.rejected, p.message
 			FROM {payloads} AS p ORDER BY p.due_at IS NULL, NOT p.requeued, p.seq`,
 		Write: `INSERT INTO {payloads} ("key", queue, ordering_key, due_at, attempts, dead_at, last_error, not_before, rejected, message) VALUES `,

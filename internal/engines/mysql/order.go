@@ -11,14 +11,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// lockOrder writes a row for each lock that nobody has used yet, and locks those that are there.
+// lockOrder locks one row of the upkeep table per lock number, and creates the row on first use.
 const lockOrder = `INSERT INTO {upkeep} (duty, owner) SELECT CONCAT('order ', r.n), '' FROM {numbers} ON DUPLICATE KEY UPDATE ends_at = NULL`
 
 // serverRun changes when the server restarts or another server takes over. Above a counter of 24 bits, UUID_SHORT has
 // the server's id and start time. An overflow of the counter only resets the bounds.
 const serverRun = `SELECT CONCAT(@@hostname, ':', @@port, ' ', UUID_SHORT() >> 24)`
 
-// LockOrder locks rows. The lock functions of MySQL belong to the session and not to the transaction.
+// LockOrder uses row locks, because MySQL's named locks last for the session instead of the transaction. It returns
+// serverRun.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (string, error) {
 	if err := tx.Run(ctx, lockOrder, numberList(locks)); err != nil {
 		return "", err
@@ -78,7 +79,9 @@ const (
 
 // MakeDue makes the first message of each ordering key due, unless the key has a due message. It returns the keys' new
 // bounds.
-func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error) {
+func (Engine) MakeDue(
+	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64,
+) (map[store.OrderingKey]int64, error) {
 	heads, err := findHeads(ctx, tx, keys, bounds)
 	if err != nil {
 		return nil, err
@@ -121,15 +124,17 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	return newBounds, err
 }
 
-// MakeNotDue makes messages wait again that are due and not leased. It looks for them before it locks any: the others
-// may be locked by their handlers' transactions. A message keeps the rest of its pause.
+// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. It finds them without
+// locks first, because handlers may have locked the leased messages. A message keeps the rest of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
-	found, err := tx.Keys(ctx, `SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
+	found, err := tx.Keys(ctx,
+		`SELECT p.key FROM {numbers} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (turn) ON p.ordering_key = r.n AND p.dead_at IS NULL AND p.due_at IS NOT NULL
 		WHERE p.owner IS NULL`, numberList(keys))
 	if err != nil {
 		return err
 	}
 
-	return runWithKeys(ctx, tx, found, `UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+	return runWithKeys(ctx, tx, found,
+		`UPDATE {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		SET p.not_before = CASE WHEN p.due_at > {now} THEN p.due_at ELSE p.not_before END, p.due_at = NULL WHERE p.owner IS NULL`)
 }

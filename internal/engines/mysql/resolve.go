@@ -12,12 +12,16 @@ import (
 
 // This file has the statements that record why messages fail, and that let operators resolve them.
 
-// WriteHistories leaves room for the other columns, so that the row still fits into a packet.
+// WriteHistories writes history records to the end of stored messages. It skips a message whose row, with its other
+// columns, would no longer fit into a packet.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	return tx.Run(ctx, `UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
+	return tx.Run(ctx,
+		`UPDATE `+listTable(`k CHAR(32) PATH '$[0]', keep INT PATH '$[1]', records MEDIUMTEXT PATH '$[2]'`)+`
 		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.message = CONCAT(LEFT(p.message, r.keep), UNHEX(r.records))
 		WHERE LEAST(LENGTH(p.message), r.keep) + LENGTH(r.records) + 16384 < @@max_allowed_packet`,
-		list(writes, func(w queue.HistoryWrite) []any { return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)} }))
+		list(writes, func(w queue.HistoryWrite) []any {
+			return []any{w.Key.Hex(), w.Keep, hex.EncodeToString(w.Records)}
+		}))
 }
 
 const (
@@ -27,15 +31,17 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block marks dead letters.
+// Block makes dead letters block their ordering keys.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {keys}
-		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`, keyList(keys))
+		STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k) SET p.not_before = `+never+` WHERE p.dead_at IS NOT NULL`,
+		keyList(keys))
 }
 
-// LockUnleased does not wait for handlers.
+// LockUnleased locks the messages that have no running lease. It does not wait for handlers.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, `SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
+	return tx.Keys(ctx,
+		`SELECT p.key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)
 		WHERE p.owner IS NULL OR p.due_at <= {now} FOR UPDATE SKIP LOCKED`, keyList(keys))
 }
 
@@ -71,7 +77,9 @@ func (e Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.K
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+func (Engine) ScanDeadLetters(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+) ([]operator.Candidate, error) {
 	test := `0, true`
 	args := []any{}
 	if len(text) > 0 {
@@ -79,7 +87,8 @@ func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Pos
 		args = []any{hex.EncodeToString(text)}
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT `+micros("p.dead_at")+`, p.seq, p.key, COALESCE(p.last_error, ''), `+test+`
 		FROM {payloads} AS p FORCE INDEX (dead) WHERE p.dead_at <= `+moment+` AND (p.dead_at < `+moment+` OR p.seq < ?)
 		ORDER BY p.dead_at DESC, p.seq DESC LIMIT ?`,
 		append(args, int64(after.At), int64(after.At), after.Seq, limit)...)
@@ -97,8 +106,10 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 		}))
 }
 
-// StepsWithPrefix reads the primary key.
-func (Engine) StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]operator.EventStep, error) {
+// StepsWithPrefix returns the events' steps whose names begin with prefix.
+func (Engine) StepsWithPrefix(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
+) ([]operator.EventStep, error) {
 	return store.Rows(ctx, tx, operator.ScanEventStep, `SELECT s.key, s.step, s.result
 		FROM {keys} STRAIGHT_JOIN {steps} AS s FORCE INDEX (PRIMARY) ON s.key = UNHEX(r.k) WHERE INSTR(s.step, UNHEX(?)) = 1`,
 		keyList(keys), hex.EncodeToString([]byte(prefix)))

@@ -17,7 +17,8 @@ type server struct {
 
 var errUnsupported = errors.New("the dialect mysql needs MariaDB 10.6, MySQL 8.0.19 or newer, with InnoDB")
 
-// inspectServer asks MariaDB and MySQL once per inbox. It asks Vitess again after keyspaceTTL.
+// inspectServer finds out which server the inbox uses. The result is cached: for good on MariaDB and MySQL, and for
+// keyspaceTTL on Vitess.
 func inspectServer(ctx context.Context, conn store.Connection) (found server, err error) {
 	found, known := conn.Server.Load().(server)
 	if known && (found.keyspace == nil || time.Since(found.keyspace.readAt) < keyspaceTTL) {
@@ -36,7 +37,8 @@ func inspectServer(ctx context.Context, conn store.Connection) (found server, er
 
 	found = server{} // without the expired keyspace
 
-	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") { // vtgate's version can be configured
+	// vtgate's version can be configured.
+	if strings.Contains(version, "Vitess") || strings.Contains(comment, "(Git revision ") {
 		found.keyspace, err = inspectKeyspace(ctx, conn)
 		if err != nil {
 			return found, err

@@ -15,9 +15,10 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store/queue"
 )
 
-// Sharded is the engine for tables with the column shard_key. Pinned transactions run the statements of [Engine].
-// Routed transactions have one event and run the statements in this file, which name the shard key and which vtgate can
-// plan.
+// Sharded is the engine for tables with the column shard_key. It has two kinds of transactions:
+//   - A pinned transaction is bound to one shard, and runs the statements of [Engine].
+//   - A routed transaction has one event, and runs the statements in this file. They name the shard key, so that vtgate
+//     can plan them and find the shard.
 type Sharded struct {
 	Engine
 
@@ -69,7 +70,8 @@ const (
 		FROM {ledger} AS l LEFT JOIN {outputs} AS o ON o.key = l.key AND o.shard_key = l.shard_key WHERE l.key = ? AND l.shard_key = ?`
 	// routedOutputs names the columns of migration 9 only in its list. In an expression, vtgate would refuse them until
 	// it has noticed the migration.
-	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` + nowIfWaiting + `, ?)`
+	routedOutputs = `INSERT INTO {outputs} ("key", messages, stamp, waits_since, shard_key) VALUES (?, ?, ?, ` +
+		nowIfWaiting + `, ?)`
 )
 
 // Prepared returns the frequent writes of routed transactions. For queries, see inlineArguments.
@@ -92,7 +94,8 @@ func (Sharded) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Tok
 // ClaimOrphan records an unprocessed event as processed if it has no message. A message that is stored meanwhile finds
 // its event processed.
 func (Sharded) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (bool, error) {
-	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`, routedArgs(tx, key[:])...)
+	stored, err := tx.Keys(ctx, `SELECT "key" FROM {payloads} WHERE "key" = ? AND shard_key = ?`,
+		routedArgs(tx, key[:])...)
 	if err != nil || stored[key] {
 		return false, err
 	}
@@ -155,7 +158,9 @@ func (e Sharded) Steps(ctx context.Context, tx *store.Tx, key identity.Key) ([]s
 		return e.Engine.Steps(ctx, tx, key)
 	}
 
-	return store.Rows(ctx, tx, store.ScanStep, `SELECT step, result FROM {steps} WHERE "key" = ? AND shard_key = ? ORDER BY made_at`, routedArgs(tx, key[:])...)
+	return store.Rows(ctx, tx, store.ScanStep,
+		`SELECT step, result FROM {steps} WHERE "key" = ? AND shard_key = ? ORDER BY made_at`,
+		routedArgs(tx, key[:])...)
 }
 
 // KeepStep keeps the first result of a step. A pinned transaction takes the shard key from the event's record.
@@ -165,11 +170,14 @@ func (e Sharded) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, s
 		values = `SELECT ?, CONVERT(? USING binary), l.key, l.shard_key FROM {ledger} AS l WHERE l.key = ?`
 	}
 
-	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} (step, result, "key", shard_key) `+values, routedArgs(tx, step, result, key[:])...)
+	return e.insertStep(ctx, tx, result, `INSERT INTO {steps} (step, result, "key", shard_key) `+values,
+		routedArgs(tx, step, result, key[:])...)
 }
 
 // Fetch also reads the shard keys of the messages.
-func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (queue.Fetched, error) {
+func (e Sharded) Fetch(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
+) (queue.Fetched, error) {
 	f, err := e.Engine.Fetch(ctx, tx, queueName, l, from, limit)
 	if err != nil || len(f.Messages) == 0 {
 		return f, err
@@ -190,7 +198,8 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key
 		}
 
 		return err
-	}, `SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
+	},
+		`SELECT p.key, p.shard_key FROM {keys} STRAIGHT_JOIN {payloads} AS p FORCE INDEX (message_key) ON p.key = UNHEX(r.k)`,
 		list(f.Messages, func(m queue.Leased) []any { return []any{m.Key.Hex()} }))
 
 	for i, m := range f.Messages {
@@ -200,10 +209,11 @@ func (e Sharded) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key
 	return f, err
 }
 
-// LatestKeys reads only an index.
+// LatestKeys returns the keys of the most recently processed events. It reads only an index.
 func (Sharded) LatestKeys(ctx context.Context, tx *store.Tx, limit int) ([]identity.Key, error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT ?`, limit)
+		`SELECT "key" FROM {ledger} FORCE INDEX (processed) WHERE processed_at IS NOT NULL ORDER BY processed_at DESC LIMIT ?`,
+		limit)
 }
 
 // LockOrder inserts rows and deletes them at once, which locks their names until the transaction ends. Rows that stayed
@@ -238,7 +248,9 @@ func (e Sharded) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration
 		return nil, err
 	}
 
-	return schema.ReadMigrations(folder, func(text string) string { return e.Fill(t, catalogNames(t).Replace(column.Replace(text))) })
+	return schema.ReadMigrations(folder, func(text string) string {
+		return e.Fill(t, catalogNames(t).Replace(column.Replace(text)))
+	})
 }
 
 // ApplyStatement unpins the session, so that vtgate sends DDL to all shards.
@@ -248,7 +260,9 @@ func (e Sharded) ApplyStatement(ctx context.Context, tx *store.Tx, statement str
 		return e.Engine.ApplyStatement(ctx, tx, statement)
 	}
 
-	return withSetting(ctx, tx, k.unpin(), k.pin(tx.Shard), func() error { return e.Engine.ApplyStatement(ctx, tx, statement) })
+	return withSetting(ctx, tx, k.unpin(), k.pin(tx.Shard), func() error {
+		return e.Engine.ApplyStatement(ctx, tx, statement)
+	})
 }
 
 // Columns refuses tables that were created for another kind of shard key, or for none.
@@ -259,7 +273,9 @@ func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) (
 	}
 
 	if !slices.Contains(columns, "shard_key") {
-		return nil, unsafeSetup("the table %s was created without WithShardKey, and its events have no shard keys: choose another name with WithTable", table)
+		return nil, unsafeSetup(
+			"the table %s was created without WithShardKey, and its events have no shard keys: choose another name with WithTable",
+			table)
 	}
 
 	return columns, e.checkKeyType(ctx, tx, table)
@@ -291,7 +307,8 @@ func (e Sharded) checkKeyType(ctx context.Context, tx *store.Tx, table store.Tab
 	isInteger := strings.HasSuffix(name, "INT")
 
 	if name != "" && isInteger == e.TextKeys {
-		return unsafeSetup("the column shard_key of %s is a %s, but the function of WithShardKey returns %T", table, name, e.HomeKey())
+		return unsafeSetup("the column shard_key of %s is a %s, but the function of WithShardKey returns %T",
+			table, name, e.HomeKey())
 	}
 
 	return nil

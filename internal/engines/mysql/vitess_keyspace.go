@@ -22,7 +22,7 @@ type keyspace struct {
 	sharded         bool
 	vindex          string // of all the inbox's tables; "" unless they have the same vindex on shard_key
 	readAt          time.Time
-	isolation       atomic.Pointer[string] // the sessions' default, once a shard has told it
+	isolation       atomic.Pointer[string] // the sessions' default level; nil until it has been read from a shard
 
 	appliesSettings, firstShardFailed atomic.Bool // see SetUpTx and avoidReservation
 }
@@ -42,8 +42,9 @@ func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, err
 
 	k := &keyspace{target: session[0][0], transactionMode: strings.ToLower(session[0][1]), readAt: time.Now()}
 	if strings.ContainsAny(k.target, ":[/") {
-		return nil, unsafeSetup("the database in the DSN is %q, so resharding would separate events from their records: "+
-			"name the keyspace without a shard, and use inbox.WithShardKey", k.target)
+		return nil, unsafeSetup(
+			"the database in the DSN is %q, so resharding would separate events from their records: "+
+				"name the keyspace without a shard, and use inbox.WithShardKey", k.target)
 	}
 
 	connected, _, _ := strings.Cut(k.target, "@")
@@ -55,7 +56,9 @@ func inspectKeyspace(ctx context.Context, conn store.Connection) (*keyspace, err
 	}
 
 	// If the DSN names no keyspace, the tables may be in any keyspace.
-	k.sharded = slices.ContainsFunc(all, func(row []string) bool { return (row[0] == k.name || k.name == "") && row[1] == "true" })
+	k.sharded = slices.ContainsFunc(all, func(row []string) bool {
+		return (row[0] == k.name || k.name == "") && row[1] == "true"
+	})
 	if k.sharded && k.name != "" {
 		k.vindex, err = findVindex(ctx, conn, k.name)
 	}
@@ -85,22 +88,25 @@ func findVindex(ctx context.Context, conn store.Connection, keyspace string) (vi
 func (k *keyspace) check(t store.Tables, hasShardKey bool) error {
 	switch {
 	case k.sharded && !hasShardKey:
-		return unsafeSetup("the Vitess keyspace %q is sharded, so a claim and its effect could commit on different shards: "+
-			"use inbox.WithShardKey, or --shard-key with inbox migrate", k.name)
+		return unsafeSetup(
+			"the Vitess keyspace %q is sharded, so a claim and its effect could commit on different shards: "+
+				"use inbox.WithShardKey, or --shard-key with inbox migrate", k.name)
 	case hasShardKey && (k.name == "" || strings.TrimSuffix(k.target, "@primary") != k.name):
-		return unsafeSetup("the database in the DSN is %q, but WithShardKey needs the keyspace of the inbox's tables", k.target)
+		return unsafeSetup("the database in the DSN is %q, but WithShardKey needs the keyspace of the inbox's tables",
+			k.target)
 	case k.sharded && k.transactionMode != "single":
 		return unsafeSetup("transaction_mode is %q, so a transaction could commit on only some of its shards: "+
 			"start vtgate with --transaction-mode=single, or add transaction_mode=single to the DSN", k.transactionMode)
 	case k.sharded && k.vindex == "":
-		return unsafeSetup("the VSchema of keyspace %q must give the tables %s one and the same vindex, on the column shard_key: "+
-			"add the output of inbox schema --shard-key", k.name, strings.Join(t.All(), ", "))
+		return unsafeSetup(
+			"the VSchema of keyspace %q must give the tables %s one and the same vindex, on the column shard_key: "+
+				"add the output of inbox schema --shard-key", k.name, strings.Join(t.All(), ", "))
 	default:
 		return nil
 	}
 }
 
-// checkedKeyspace returns nil if the server is not Vitess.
+// checkedKeyspace returns the keyspace, or an error if its setup is unsafe. It returns nil if the server is not Vitess.
 func checkedKeyspace(ctx context.Context, conn store.Connection, hasShardKey bool) (*keyspace, error) {
 	found, err := inspectServer(ctx, conn)
 	if err != nil || found.keyspace == nil {
@@ -147,7 +153,9 @@ func (Sharded) LocateKeys(ctx context.Context, conn store.Connection, keys []sto
 		args[i] = key
 	}
 
-	rows, err := queryTexts(ctx, conn, `SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`, args...)
+	rows, err := queryTexts(ctx, conn,
+		`SELECT id, shard FROM `+quote(k.vindex)+` WHERE id IN (?`+strings.Repeat(", ?", len(keys)-1)+`)`,
+		args...)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,9 @@ import (
 )
 
 // PrepareSession refuses a sharded keyspace.
-func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+func (Engine) PrepareSession(
+	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
+) (*sql.TxOptions, error) {
 	k, err := checkedKeyspace(ctx, tx.Connection, false)
 	if k == nil {
 		return opts, err
@@ -23,7 +25,9 @@ func (Engine) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOpti
 
 // PrepareSession pins the session to the transaction's shard, if it has one. vtgate then forwards statements without
 // planning them.
-func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+func (Sharded) PrepareSession(
+	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
+) (*sql.TxOptions, error) {
 	k, err := checkedKeyspace(ctx, tx.Connection, true)
 	if k == nil {
 		return opts, err
@@ -32,7 +36,8 @@ func (Sharded) PrepareSession(ctx context.Context, tx *store.Tx, opts *sql.TxOpt
 	tx.Inline = inlineArguments
 
 	switch {
-	case tx.ShardKey != nil: // it only reads or saves steps; setting its isolation level would need the first shard
+	case tx.ShardKey != nil:
+		// This transaction only reads or saves steps. Setting its isolation level would need the first shard.
 		return &sql.TxOptions{}, nil
 	case tx.Shard != "":
 		if err := k.avoidReservation(ctx, tx); err != nil {
@@ -53,9 +58,11 @@ func (k *keyspace) pin(shard string) string { return `USE ` + quote(k.name+":"+s
 
 func (k *keyspace) unpin() string { return `USE ` + quote(k.target) }
 
-// prepareIsolation keeps a transaction's isolation level from the pool's other users: Vitess applies it to the whole
-// session.
-func (k *keyspace) prepareIsolation(ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits) (*sql.TxOptions, error) {
+// prepareIsolation prevents a transaction's isolation level from leaking to the pool's other users: Vitess applies the
+// level to the whole session.
+func (k *keyspace) prepareIsolation(
+	ctx context.Context, tx *store.Tx, opts *sql.TxOptions, limits *store.Limits,
+) (*sql.TxOptions, error) {
 	if opts == nil || opts.Isolation == sql.LevelDefault {
 		return opts, nil
 	}
@@ -75,7 +82,8 @@ func (k *keyspace) prepareIsolation(ctx context.Context, tx *store.Tx, opts *sql
 		return nil, err
 	}
 
-	if onlyReads(limits) && (level == sql.LevelRepeatableRead || level == sql.LevelReadCommitted) { // a snapshot suits a transaction that only reads
+	// A snapshot suits a transaction that only reads.
+	if onlyReads(limits) && (level == sql.LevelRepeatableRead || level == sql.LevelReadCommitted) {
 		return &sql.TxOptions{}, nil
 	}
 
@@ -99,9 +107,11 @@ func (k *keyspace) avoidReservation(ctx context.Context, tx *store.Tx) error {
 
 	if !hasSettings.Bool && !k.firstShardFailed.Load() {
 		// vtgate ignores a setting that changes nothing, so this changes a variable and changes it back.
-		_, err := tx.Conn.ExecContext(ctx, `SET /*vt+ QUERY_TIMEOUT_MS=1000 */ innodb_lock_wait_timeout = @@innodb_lock_wait_timeout + 1`)
+		_, err := tx.Conn.ExecContext(ctx,
+			`SET /*vt+ QUERY_TIMEOUT_MS=1000 */ innodb_lock_wait_timeout = @@innodb_lock_wait_timeout + 1`)
 		if err == nil {
-			_, err = tx.Conn.ExecContext(ctx, `SET innodb_lock_wait_timeout = @@innodb_lock_wait_timeout - 1, @inbox_has_settings = 1`)
+			_, err = tx.Conn.ExecContext(ctx,
+				`SET innodb_lock_wait_timeout = @@innodb_lock_wait_timeout - 1, @inbox_has_settings = 1`)
 		}
 
 		hasSettings.Bool = err == nil
@@ -183,7 +193,8 @@ func withStreaming(ctx context.Context, tx *store.Tx, fn func() error) error {
 		defer func() { tx.Inline = nil }()
 	}
 
-	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`, `SET workload = @inbox_workload`, fn)
+	return withSetting(ctx, tx, `SET @inbox_workload = @@workload, workload = 'olap'`,
+		`SET workload = @inbox_workload`, fn)
 }
 
 // IsBackendLost has to read the text: Vitess uses the numbers 1105 and 1317 for an unavailable shard, and also for a

@@ -17,15 +17,18 @@ var _ schema.AccessControl = Engine{}
 func inboxTables(t store.Tables) string {
 	return fmt.Sprintf(`(SELECT * FROM pg_catalog.pg_class WHERE oid = ANY(ARRAY(
 		SELECT unnest(ARRAY(SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = t.oid) || t.oid) FROM pg_catalog.pg_class AS t
-		WHERE t.relnamespace = to_regnamespace('%s') AND t.relname IN ('%s')))) AS c`, store.Quote(t.Ledger.Schema), strings.Join(t.All(), "', '"))
+		WHERE t.relnamespace = to_regnamespace('%s') AND t.relname IN ('%s')))) AS c`,
+		store.Quote(t.Ledger.Schema), strings.Join(t.All(), "', '"))
 }
 
 // executeEach returns a statement that runs the statements which a query returns.
 func executeEach(query string) string {
-	return `DO $$ DECLARE command text; BEGIN FOREACH command IN ARRAY ARRAY(` + query + `) LOOP EXECUTE command; END LOOP; END $$`
+	return `DO $$ DECLARE command text; BEGIN FOREACH command IN ARRAY ARRAY(` + query +
+		`) LOOP EXECUTE command; END LOOP; END $$`
 }
 
-// The grants a of a table c to PUBLIC and to the roles of hosted HTTP APIs, and the statement that revokes one of them.
+// publicGrants selects, as a, the grants on a table c to PUBLIC and to the roles of hosted HTTP APIs. revokeGrant
+// builds the statement that revokes such a grant.
 const (
 	publicGrants = `LATERAL (SELECT DISTINCT COALESCE(r.rolname, 'public') AS grantee
 		FROM aclexplode(c.relacl) AS a LEFT JOIN pg_catalog.pg_roles AS r ON r.oid = a.grantee
@@ -36,21 +39,24 @@ const (
 // protectLike returns a statement that revokes a new table's public default privileges, and gives the table row-level
 // security if the model has it. A role that uses a partition through the ledger needs no policy on the partition.
 func protectLike(table, model string) string {
-	return executeEach(`SELECT ` + revokeGrant + ` FROM pg_catalog.pg_class AS c, ` + publicGrants + ` WHERE c.oid = '` + table + `'::regclass
+	return executeEach(`SELECT ` + revokeGrant + ` FROM pg_catalog.pg_class AS c, ` + publicGrants +
+		` WHERE c.oid = '` + table + `'::regclass
 		UNION ALL SELECT 'ALTER TABLE ` + table + ` ENABLE ROW LEVEL SECURITY' FROM pg_catalog.pg_class
 		WHERE oid = '` + model + `'::regclass AND relrowsecurity`)
 }
 
-// EnableRowSecurity only locks the tables that lack it.
+// EnableRowSecurity returns a statement that enables row-level security. It locks only the tables that need the change.
 func (Engine) EnableRowSecurity(t store.Tables) string {
-	return executeEach(`SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', c.oid::regclass) FROM ` + inboxTables(t) + `
+	return executeEach(`SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', c.oid::regclass) FROM ` +
+		inboxTables(t) + `
 		WHERE NOT c.relrowsecurity ORDER BY c.relname`)
 }
 
 // CountRowSecurity reads the catalog.
 func (Engine) CountRowSecurity(ctx context.Context, tx *store.Tx) (on, off int, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&on, &off) },
-		`SELECT count(*) FILTER (WHERE c.relrowsecurity), count(*) FILTER (WHERE NOT c.relrowsecurity) FROM `+inboxTables(tx.Tables))
+		`SELECT count(*) FILTER (WHERE c.relrowsecurity), count(*) FILTER (WHERE NOT c.relrowsecurity) FROM `+
+			inboxTables(tx.Tables))
 
 	return on, off, err
 }
@@ -81,7 +87,12 @@ func (Engine) AccessRisks(ctx context.Context, tx *store.Tx) (risks []store.Sche
 		}
 
 		if len(fixes) > 0 {
-			risks = append(risks, store.SchemaRisk{Name: check.name, Problem: check.problem, Fix: check.advice + strings.Join(fixes, "; ")})
+			risks = append(risks,
+				store.SchemaRisk{
+					Name:    check.name,
+					Problem: check.problem,
+					Fix:     check.advice + strings.Join(fixes, "; "),
+				})
 		}
 	}
 

@@ -54,7 +54,8 @@ func (Engine) FindWaiters(ctx context.Context, conn store.IdleConn, _ time.Durat
 			err = errors.Join(err, undone, released)
 		}()
 
-		if _, err := conn.Query(ctx, `SELECT pg_stat_clear_snapshot()`); err != nil { // a transaction keeps its first view
+		// A transaction keeps its first view.
+		if _, err := conn.Query(ctx, `SELECT pg_stat_clear_snapshot()`); err != nil {
 			return nil, err
 		}
 	}

@@ -36,5 +36,6 @@ func (Engine) DeleteSteps(ctx context.Context, tx *store.Tx, key identity.Key, p
 
 // MarkExhausted records that a dead letter ran out of attempts.
 func (Engine) MarkExhausted(ctx context.Context, tx *store.Tx, key identity.Key, attempts int) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET attempts = $1, rejected = false WHERE key = $2 AND dead_at IS NOT NULL`, attempts, key.String())
+	return tx.Run(ctx, `UPDATE {payloads} SET attempts = $1, rejected = false WHERE key = $2 AND dead_at IS NOT NULL`,
+		attempts, key.String())
 }

@@ -73,7 +73,9 @@ const outboxColumns = `SELECT c.oid::regclass::text, a.attname::text
 func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk, error) {
 	type column struct{ table, name string } // the server has quoted the table
 
-	columns, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *column) error { return rows.Scan(&c.table, &c.name) }, outboxColumns)
+	columns, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *column) error {
+		return rows.Scan(&c.table, &c.name)
+	}, outboxColumns)
 	if err != nil {
 		return nil, fmt.Errorf("looking for outbox tables: %w", err)
 	}
@@ -83,7 +85,8 @@ func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk
 	for _, c := range columns {
 		// ORDER BY lets a large message table use its primary key.
 		ahead, err := store.Rows(ctx, tx, store.ScanValue[bool], fmt.Sprintf(
-			`SELECT true FROM %[1]s WHERE %[2]s >= pg_snapshot_xmax(pg_current_snapshot()) ORDER BY %[2]s LIMIT 1`, c.table, c.name))
+			`SELECT true FROM %[1]s WHERE %[2]s >= pg_snapshot_xmax(pg_current_snapshot()) ORDER BY %[2]s LIMIT 1`,
+			c.table, c.name))
 		if err != nil {
 			return nil, fmt.Errorf("checking outbox table %s: %w", identity.Printable(c.table), err)
 		}

@@ -13,17 +13,21 @@ import (
 
 // SQLSTATE codes, https://www.postgresql.org/docs/current/errcodes-appendix.html.
 var meanings = map[string]store.Meaning{
-	"40001": store.Conflict,   // serialization_failure
-	"40P01": store.Conflict,   // deadlock_detected
-	"55P03": store.Locked,     // lock_not_available
-	"57014": store.Canceled,   // query_canceled
-	"23514": store.Rerouted,   // check_violation; the inbox's tables have no constraints except the bounds of partitions
-	"42501": store.Forbidden,  // insufficient_privilege
-	"42P01": store.Missing,    // undefined_table
-	"42703": store.Missing,    // undefined_column
-	"3F000": store.Missing,    // invalid_schema_name
-	"08P01": store.Other,      // protocol_violation: the statement has another number of parameters, or PgBouncer has ended the connection
-	"53400": store.Other,      // configuration_limit_exceeded: the statement itself needs too much, such as temporary files
+	"40001": store.Conflict, // serialization_failure
+	"40P01": store.Conflict, // deadlock_detected
+	"55P03": store.Locked,   // lock_not_available
+	"57014": store.Canceled, // query_canceled
+
+	// check_violation; the inbox's tables have no constraints except the bounds of partitions.
+	"23514": store.Rerouted,
+	"42501": store.Forbidden, // insufficient_privilege
+	"42P01": store.Missing,   // undefined_table
+	"42703": store.Missing,   // undefined_column
+	"3F000": store.Missing,   // invalid_schema_name
+	"08P01": store.Other,     // protocol_violation: a wrong number of parameters, or PgBouncer has ended the connection
+
+	// configuration_limit_exceeded: the statement itself needs too much, such as temporary files.
+	"53400": store.Other,
 	"53100": store.DiskFull,   // disk_full
 	"26000": store.Unprepared, // invalid_sql_statement_name
 	"42P05": store.Unprepared, // duplicate_prepared_statement
@@ -102,7 +106,8 @@ func (Engine) Interrupter(driverConn any) io.Closer {
 	return closer
 }
 
-// The statuses of a connection, see ReadyForQuery in https://www.postgresql.org/docs/current/protocol-message-formats.html.
+// The statuses of a connection. See ReadyForQuery in
+// https://www.postgresql.org/docs/current/protocol-message-formats.html.
 const (
 	unknownStatus = 0
 	idle          = 'I' // outside of a transaction
@@ -154,7 +159,7 @@ func statusOf(driverConn any) func() byte {
 	return nil
 }
 
-// pgConnOf returns pgx's connection to the server, or the zero Value if the driver is another one.
+// pgConnOf returns pgx's connection to the server, or the zero Value for any other driver.
 func pgConnOf(driverConn reflect.Value) (v reflect.Value) {
 	known, ok := pgConnGetters.Load(driverConn.Type())
 	if !ok {
@@ -219,8 +224,8 @@ func (Engine) LiftIdleLimit(ctx context.Context, tx *store.Tx) error {
 		set_config('tcp_keepalives_count', '3', true)`)
 }
 
-// HangUp closes pgx's own connection. To close the driver's may only return it to a pgxpool, which would hand it out
-// again.
+// HangUp closes pgx's underlying connection. Closing the driver's connection might only return it to a pgxpool, which
+// would hand it out again.
 func (Engine) HangUp(ctx context.Context, driverConn any) {
 	if v := callGetter(reflect.ValueOf(driverConn).MethodByName("Conn")); v.IsValid() {
 		if conn, ok := v.Interface().(interface {

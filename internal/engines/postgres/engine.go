@@ -28,16 +28,17 @@ func (Engine) Name() string { return "postgres" }
 // DefaultSchema returns "public", whatever the search_path says.
 func (Engine) DefaultSchema() string { return "public" }
 
-// shorthands expand to:
-//   - keys returned in one value, because drivers are slow with many rows;
-//   - the time of the transaction, in microseconds;
-//   - conditions, written such that the planner does not read the whole of a partial index for them;
-//   - the seq of a message p from which on others of its ordering key may be looked for, see bounds in package store;
-//   - a condition on messages p: they are in the list of tokens that is the first three arguments. The IS TRUE keeps the
-//     second half out of the index scan, which would try all pairs of both lists;
-//   - an empty text, which makes the server end the transaction when it is idle for too long. The host of its client may be
-//     gone, which the server does not notice for hours, and others wait for the locks. A limit that the server, the role or
-//     the connection already has remains.
+// shorthands are the placeholders that statements may use:
+//   - {keys} packs the keys of all rows into one value, because drivers are slow with many rows.
+//   - {clock} is the time of the transaction, in microseconds.
+//   - {unprocessed}, {is_untimed} and {is_requeued} are conditions, written so that the planner does not scan a whole
+//     partial index for them.
+//   - {bound} is the seq at which a search for messages with the ordering key of p may start; see package queue.
+//   - {owned} is true if a message p matches a lease token in the first three arguments. IS TRUE keeps the second half
+//     out of the index scan, which would try all pairs of both lists.
+//   - {limit_idle} evaluates to an empty text. As a side effect, it makes the server end the transaction if that is
+//     idle for too long. Otherwise a vanished client would keep its locks for hours. An existing limit of the server,
+//     the role or the connection is kept.
 var shorthands = strings.NewReplacer(
 	"{keys}", "string_agg(uuid_send(key), '')",
 	"{clock}", "(extract(epoch FROM now()) * 1000000)::bigint",
@@ -59,8 +60,10 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage, deleteMessages,
-		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, finished, clock, due, renew, owned, finish, release,
+		claimOne, claimMany, claimOneLeased, claimManyLeased, duplicates, known, record, storeOutputs, deleteMessage,
+		deleteMessages,
+		useIndexesOnce, isCurrent, useIndexes, paused, storeEvents, unfinished, storeMessages, fetch, finished, clock,
+		due, renew, owned, finish, release,
 		lockOrder, makeDue, claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
@@ -80,8 +83,9 @@ const useIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config
 	set_config('enable_sort', 'off', true), set_config('enable_hashjoin', 'off', true),
 	set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true), {limit_idle}`
 
-// SetUpTx has the planner use indexes, and sets limits for the upkeep. Its sessions may not stand still either, because
-// they keep the lease from others. PostgreSQL has a limit for whole transactions since version 17.
+// SetUpTx makes the planner use indexes, and sets the time limits of the upkeep. The idle time is limited too, because
+// a stalled session would keep the upkeep's lease from other processes. transaction_timeout, which exists since
+// PostgreSQL 17, is turned off.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		return nil
@@ -97,17 +101,17 @@ func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error 
 		l.Lock.Milliseconds(), l.Statement.Milliseconds())
 }
 
-// Unlimit sets those limits that the server knows.
+// Unlimit turns off the lock, statement and transaction timeouts, as far as the server's version has them.
 func (Engine) Unlimit(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `SELECT set_config(name, '0', true) FROM pg_catalog.pg_settings
 		WHERE name IN ('lock_timeout', 'statement_timeout', 'transaction_timeout')`)
 }
 
-// escaped is for a value between double quotes, https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
+// escaped escapes a quoted array element. See https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO.
 var escaped = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// columnArrays returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but not
-// text.
+// columnArrays returns an array literal for each column of a list of rows. Drivers differ in how they send arrays, but
+// all send text alike.
 func columnArrays[T any](rows []T, columns int, row func(T) []string) []any {
 	literals := make([]strings.Builder, columns)
 

@@ -43,6 +43,7 @@ func columnsWithOrderingKey(e store.Event) []string {
 
 // HeldQuery returns a statement that finds the held keys.
 func (Engine) HeldQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
-	return `SELECT k.ordering_key FROM unnest(ARRAY[` + store.JoinOrderingKeys(order) + `]::bigint[]) AS k (ordering_key)
+	return `SELECT k.ordering_key FROM unnest(ARRAY[` +
+		store.JoinOrderingKeys(order) + `]::bigint[]) AS k (ordering_key)
 		WHERE NOT (` + isFree(`k.ordering_key`) + `)`, nil
 }

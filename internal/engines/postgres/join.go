@@ -37,5 +37,6 @@ func (Engine) ClearStaging(table string, drop bool) string {
 		return `DROP TABLE IF EXISTS pg_temp.` + table + ` CASCADE`
 	}
 
-	return `DO $inbox$ BEGIN DELETE FROM pg_temp.` + table + `; EXCEPTION WHEN undefined_table OR invalid_schema_name THEN END $inbox$`
+	return `DO $inbox$ BEGIN DELETE FROM pg_temp.` + table +
+		`; EXCEPTION WHEN undefined_table OR invalid_schema_name THEN END $inbox$`
 }

@@ -19,9 +19,9 @@ const (
 	claimOne = `INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint, processed_at)
 		VALUES ($1, $2, $3, $4, $5::text || {limit_idle}, $6, now()) ON CONFLICT (key) DO NOTHING`
 
-	// limitLockWait has an INSERT wait for a second at most. After that the events are written one by one, so that the
-	// one which is being processed elsewhere does not hold up the others. The lock timeout changes before rows are
-	// written (the INSERT selects from the CTE), and restoreLockWait ends that.
+	// limitLockWait limits an INSERT's wait for locks to a second. After a timeout, the caller writes the events one by
+	// one, so that an event that is being processed elsewhere does not delay the rest. The INSERT selects from this
+	// CTE, so the limit is set before any row is written. restoreLockWait restores the previous limit.
 	limitLockWait = `before AS MATERIALIZED (
 			SELECT current_setting('lock_timeout') AS setting
 		), limited AS MATERIALIZED (
@@ -71,7 +71,11 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 
 func eventColumns(e store.Event) []string {
 	return []string{
-		e.Key.String(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
+		e.Key.String(),
+		identity.Printable(e.Consumer),
+		identity.Printable(e.Source),
+		identity.Printable(e.ID),
+		identity.Printable(e.Type),
 		strconv.Itoa(int(e.Fingerprint)),
 	}
 }
@@ -118,10 +122,10 @@ const (
 		)
 		SELECT {keys}, ` + stamp + ` || ` + restorePlanner + ` || {limit_idle}, ` + setLockTimeout + ` FROM processed`
 
-	// useIndexesOnce makes the planner use indexes for the next statement of a handlers' transaction: a plan made for a
-	// small table could read all of a large one. And it must know the keys: a plan for any keys locks all partitions
-	// until the transaction ends. The handlers' own statements must be planned as usual, so that statement restores the
-	// settings with restorePlanner.
+	// useIndexesOnce changes the planner's settings for the next statement in a handler's transaction. It forces
+	// indexes, because a plan made for a small table could scan a large table. It also forces a custom plan, because a
+	// generic plan locks all partitions until the transaction ends. The next statement must include restorePlanner, so
+	// that the handler's own statements are planned as usual.
 	useIndexesOnce = `SELECT set_config('watermill_inbox.enable_seqscan', current_setting('enable_seqscan'), true),
 		set_config('enable_seqscan', 'off', true),
 		set_config('watermill_inbox.plan_cache_mode', current_setting('plan_cache_mode'), true),
@@ -130,7 +134,7 @@ const (
 		|| set_config('plan_cache_mode', current_setting('watermill_inbox.plan_cache_mode'), true), 0)`
 )
 
-// ClaimLeased records events as processed whose messages are leased with these tokens.
+// ClaimLeased records events as processed if their messages are still leased with these tokens.
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	if !tx.Batch {
 		t := tokens[0]
@@ -171,7 +175,7 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, _ identity.Key, thorough
 	return store.Get[bool](ctx, tx, isCurrent, tx.Stamp)
 }
 
-// Unclaim recognises the rows of the transaction by their xmin.
+// Unclaim marks the events that a transaction claimed as unprocessed. It recognises their rows by xmin.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
 	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL
 		WHERE key = ANY($1::uuid[]) AND xmin::text = ($2::text::bigint % 4294967296)::text`, keyList(claimed), stamp)
@@ -206,7 +210,9 @@ func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key)
 
 	var packed []byte
 
-	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&packed, &tx.Replicated) }, duplicates, keyList(keys))
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
+		return rows.Scan(&packed, &tx.Replicated)
+	}, duplicates, keyList(keys))
 	found := make(store.Records, len(keys))
 
 	for len(packed) > 0 {
@@ -221,9 +227,10 @@ func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key)
 	return found, err
 }
 
-// Without EXISTS: with that, the planner keeps a plan for all partitions, which locks them all each time.
+// These statements avoid EXISTS, with which the planner would keep a generic plan that locks all partitions.
 const (
-	known  = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated + ` FROM {ledger} WHERE key = $1`
+	known = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), NULL::bytea, ` + isReplicated +
+		` FROM {ledger} WHERE key = $1`
 	record = `SELECT processed_at IS NOT NULL, COALESCE(fingerprint, 0), (SELECT messages FROM {outputs} WHERE key = $1), ` + isReplicated + ` FROM {ledger} WHERE key = $1`
 )
 
@@ -269,7 +276,8 @@ func keyList(keys []identity.Key) any {
 // sightings packs the key, the fingerprint and a condition of all events l into one value, because drivers are slow
 // with many rows.
 func sightings(condition string) string {
-	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition + `) IS TRUE), '')`
+	return `string_agg(uuid_send(l.key) || int4send(COALESCE(l.fingerprint, 0)) || boolsend((` + condition +
+		`) IS TRUE), '')`
 }
 
 // findOnRecord runs a statement that returns sightings and isReplicated.
@@ -278,12 +286,15 @@ func findOnRecord(ctx context.Context, tx *store.Tx, statement string, keys []id
 
 	var packed []byte
 
-	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&packed, &tx.Replicated) }, statement, keyList(keys))
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
+		return rows.Scan(&packed, &tx.Replicated)
+	}, statement, keyList(keys))
 	found := make(store.Sightings, len(keys))
 
 	for ; len(packed) >= size; packed = packed[size:] {
 		found[identity.Key(packed)] = store.Sighting{
-			Fingerprint: store.Fingerprint(binary.BigEndian.Uint32(packed[fingerprintAt:])), Matches: packed[conditionAt] != 0,
+			Fingerprint: store.Fingerprint(binary.BigEndian.Uint32(packed[fingerprintAt:])),
+			Matches:     packed[conditionAt] != 0,
 		}
 	}
 

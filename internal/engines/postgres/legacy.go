@@ -23,7 +23,8 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 		`DROP FUNCTION IF EXISTS ` + side("p_changes") + `() CASCADE`,
 		`DROP TABLE IF EXISTS ` + side("p_new") + `, ` + side("p_changes") + `, ` + side("p_move"),
 
-		`DROP INDEX IF EXISTS {unprocessed}, {requeued}, ` + side("lane") + `, ` + side("active") + `, ` + side("p_processed"),
+		`DROP INDEX IF EXISTS {unprocessed}, {requeued}, ` + side("lane") + `, ` + side("active") + `, ` +
+			side("p_processed"),
 		`DROP TABLE IF EXISTS {upkeep}, ` + side("failures"),
 		`ALTER TABLE {payloads} RENAME COLUMN lane TO ordering_key`,
 		`ALTER TABLE {payloads} ADD COLUMN IF NOT EXISTS requeued boolean NOT NULL DEFAULT false,
@@ -32,7 +33,8 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 			AND (attempts = 0 OR attempts = 1 AND owner IS NOT NULL)`,
 	}
 	after = []string{
-		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`, // marks the tables as converted
+		// Marks the tables as converted.
+		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`,
 		shareAccess,
 		// Each period gets the index of processedIndex.
 		executeEach(`SELECT format('CREATE INDEX IF NOT EXISTS %I ON %s USING brin (processed_at) WITH (pages_per_range = 32)',
@@ -84,13 +86,16 @@ func (Engine) ChangeKeys(ctx context.Context, tx *store.Tx, changes []store.KeyC
 	return tx.Run(ctx, `WITH free AS MATERIALIZED (
 			SELECT c.key FROM unnest($1::uuid[], $2::uuid[]) AS c (key, target) WHERE (SELECT true FROM {ledger} AS l WHERE l.key = c.target) IS NULL
 		), outputs AS (UPDATE {outputs}`+change+`), payloads AS (UPDATE {payloads}`+change+`)
-		UPDATE {ledger}`+change, columnArrays(changes, 2, func(c store.KeyChange) []string { return []string{c.Old.String(), c.New.String()} })...)
+		UPDATE {ledger}`+change, columnArrays(changes, 2, func(c store.KeyChange) []string {
+		return []string{c.Old.String(), c.New.String()}
+	})...)
 }
 
 // FenceLegacyKeys adds a constraint to the table that receives such keys. Only a claim writes a row whose two times are
 // equal, so a stored event that has kept its legacy key can still be completed.
 func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
-	table, err := store.Get[string](ctx, tx, `SELECT COALESCE(to_regclass($1::text), '{ledger}'::regclass)::text`, tx.Tables.Default().String())
+	table, err := store.Get[string](ctx, tx, `SELECT COALESCE(to_regclass($1::text), '{ledger}'::regclass)::text`,
+		tx.Tables.Default().String())
 	if err != nil {
 		return err
 	}

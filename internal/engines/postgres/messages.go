@@ -20,7 +20,8 @@ func tokenList(tokens []store.Token) []any {
 }
 
 const (
-	// storeEvents leaves out events on record, because ON CONFLICT would wait for a transaction that is processing one.
+	// storeEvents filters out known events, because ON CONFLICT would wait for a transaction that is processing such an
+	// event.
 	storeEvents = `WITH ` + limitLockWait + `, new AS (
 			INSERT INTO {ledger} (key, consumer, source, event_id, event_type, fingerprint)
 			SELECT e.key, e.consumer, e.source, e.id, e.type, e.fingerprint
@@ -40,7 +41,9 @@ var unfinished = `SELECT ` + sightings(`(SELECT true FROM {payloads} AS p WHERE 
 func (Engine) StoreEvents(ctx context.Context, tx *store.Tx, events []store.Event) (store.Keys, error) {
 	var keys, restored []byte
 
-	err := tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&keys, &restored) }, storeEvents, columnArrays(events, 6, eventColumns)...)
+	err := tx.Each(ctx, func(rows *sql.Rows) error {
+		return rows.Scan(&keys, &restored)
+	}, storeEvents, columnArrays(events, 6, eventColumns)...)
 	if err != nil {
 		return nil, err
 	}
@@ -68,11 +71,18 @@ const storeMessages = `WITH stored AS (INSERT INTO {payloads}
 	SELECT COALESCE(max(seq), 0) FROM stored`
 
 // StoreMessages stores the messages of a queue.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (last int64, err error) {
+func (Engine) StoreMessages(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
+) (last int64, err error) {
 	args := columnArrays(messages, 7, func(m queue.Message) []string {
 		return []string{
-			m.Key.String(), strconv.FormatInt(int64(m.OrderingKey), 10), strconv.FormatBool(m.Leased), strconv.FormatInt(m.Delay.Milliseconds(), 10),
-			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
+			m.Key.String(),
+			strconv.FormatInt(int64(m.OrderingKey), 10),
+			strconv.FormatBool(m.Leased),
+			strconv.FormatInt(m.Delay.Milliseconds(), 10),
+			m.Refused,
+			strconv.Itoa(m.Start),
+			strconv.Itoa(m.Size),
 		}
 	})
 
@@ -88,12 +98,14 @@ func (e Engine) StoreProbeMessage(ctx context.Context, tx *store.Tx, key identit
 	return err
 }
 
-// RepairNumbering needs the privilege to change the sequence, which only the owner has by default.
+// RepairNumbering advances the sequence past the stored messages. By default, only the owner has the privilege for
+// that.
 func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 	const goOn = `SELECT setval(pg_get_serial_sequence('{payloads}', 'seq'), max(seq)) FROM {payloads}`
 
 	if err := tx.Run(ctx, goOn); err != nil {
-		return fmt.Errorf("the sequence of stored messages was reset, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
+		return fmt.Errorf(
+			"the sequence of stored messages was reset, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
 			tx.Tables.Fill(goOn), err)
 	}
 
@@ -104,8 +116,9 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 func (Engine) MaxMessageSize(context.Context, *store.Tx) (int, string, error) { return 0, "", nil }
 
 const (
-	// MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins now, and not with the
-	// transaction: a worker that stood still since then would believe in a lease that has ended.
+	// fetch needs MATERIALIZED, because a subquery that runs twice locks twice as many rows. A lease begins at
+	// clock_timestamp(), not at the start of the transaction: a worker that has stalled since then would rely on an
+	// expired lease.
 	fetch = `WITH due AS MATERIALIZED (
 			SELECT key, due_at, seq FROM {payloads} WHERE queue = $1 AND due_at <= now()
 			AND (due_at, seq) > (timestamptz 'epoch' + $6::bigint * interval '1 microsecond', $7::bigint)
@@ -126,16 +139,20 @@ const (
 	clock    = `SELECT {clock}`
 )
 
-// Fetch leases messages that are due. Their events are looked up by a statement whose arguments are the keys. One that
-// finds the keys itself would lock all partitions.
-func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int) (f queue.Fetched, err error) {
+// Fetch leases messages that are due. A second statement looks their events up, with the keys as arguments. A join with
+// the ledger would lock all partitions.
+func (Engine) Fetch(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, from queue.Cursor, limit int,
+) (f queue.Fetched, err error) {
 	err = tx.Each(ctx, func(rows *sql.Rows) error {
 		m := queue.Leased{Token: store.Token{Owner: l.Owner, Number: l.Number}}
-		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due, &f.Last.Seq, &f.Now)
+		err := rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.Outputs, &f.Last.Due,
+			&f.Last.Seq, &f.Now)
 		f.Messages = append(f.Messages, m)
 
 		return err
-	}, fetch, queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due), from.Seq, l.Outage.Milliseconds())
+	}, fetch, queueName.String(), l.Owner.String(), l.Number, l.Duration.Milliseconds(), limit, int64(from.Due),
+		from.Seq, l.Outage.Milliseconds())
 	if err != nil {
 		return f, err
 	}
@@ -166,7 +183,7 @@ func readRecords(ctx context.Context, tx *store.Tx, messages []queue.Leased) err
 const due = `SELECT string_agg(uuid_send(q.name), '') FROM unnest($1::uuid[]) AS q (name)
 	WHERE (SELECT true FROM {payloads} AS p WHERE p.queue = q.name AND p.due_at <= now() ORDER BY p.due_at, p.seq LIMIT 1)`
 
-// Due returns those of the queues that have a message which is due.
+// Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, due, keyList(queues))
 }
@@ -216,7 +233,9 @@ const finish = `WITH gone AS (
 	SELECT {keys} FROM gone`
 
 // Finish deletes messages and records their events as processed.
-func (Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key) (store.Keys, error) {
+func (Engine) Finish(
+	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
+) (store.Keys, error) {
 	return tx.Keys(ctx, finish, append(tokenList(tokens), keyList(published))...)
 }
 
@@ -243,17 +262,22 @@ const release = `WITH known AS MATERIALIZED (
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, columnArrays(completions, 6, func(c queue.Completion) []string {
 		return []string{
-			c.Key.String(), c.Owner.String(), strconv.FormatInt(c.Number, 10), string(c.Outcome), strconv.FormatInt(c.Delay.Milliseconds(), 10), c.Err,
+			c.Key.String(),
+			c.Owner.String(),
+			strconv.FormatInt(c.Number, 10),
+			string(c.Outcome),
+			strconv.FormatInt(c.Delay.Milliseconds(), 10),
+			c.Err,
 		}
 	})...)
 }
 
-// lockOrder has a number of its own for each inbox, so that no two wait for each other.
+// lockOrder includes the ledger's name in each lock, so that inboxes do not wait for each other.
 const lockOrder = `SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint::text
 		|| left(count(pg_advisory_xact_lock(hashtext('{schema}.{:ledger}'), l.lock))::text, 0)
 	FROM unnest($1::int[]) AS l (lock)`
 
-// LockOrder takes advisory locks.
+// LockOrder takes advisory locks. It returns the server's start time, which reveals a restart or a failover.
 func (Engine) LockOrder(ctx context.Context, tx *store.Tx, locks []int) (server string, err error) {
 	return store.Get[string](ctx, tx, lockOrder, numberList(locks)...)
 }
@@ -271,8 +295,8 @@ var makeDue = `WITH looked AS MATERIALIZED (
 	)
 	SELECT ordering_key, active FROM looked WHERE active IS NOT NULL UNION ALL SELECT ordering_key, bound FROM made_due`
 
-// activeMessageValue returns a value of the message of ordering key l.ordering_key that is due or leased: the one from l.bound on,
-// or a requeued one.
+// activeMessageValue returns SQL that evaluates value for the due or leased message p of l.ordering_key. It searches
+// from l.bound on, and then among the requeued messages.
 func activeMessageValue(value string) string {
 	return `COALESCE(
 			(SELECT ` + value + ` FROM {payloads} AS p WHERE p.ordering_key = l.ordering_key AND p.due_at IS NOT NULL AND p.seq >= l.bound ORDER BY p.seq LIMIT 1),
@@ -289,7 +313,9 @@ func numberList[N ~int | ~int64](numbers []N) []any {
 }
 
 // MakeDue makes the first message of each ordering key due.
-func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) (map[store.OrderingKey]int64, error) {
+func (Engine) MakeDue(
+	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64,
+) (map[store.OrderingKey]int64, error) {
 	found := make(map[store.OrderingKey]int64)
 
 	return found, tx.Each(ctx, func(rows *sql.Rows) error {
@@ -305,9 +331,12 @@ func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKe
 	}, makeDue, orderingKeyList(keys, bounds)...)
 }
 
-// MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
+// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. A message keeps the rest
+// of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, bounds []int64) error {
-	return tx.Run(ctx, `UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
+	return tx.Run(ctx,
+		`UPDATE {payloads} AS w SET due_at = NULL, not_before = CASE WHEN w.due_at > now() THEN w.due_at ELSE w.not_before END
 		WHERE w.owner IS NULL AND w.ordering_key = ANY($1::bigint[]) AND w.due_at IS NOT NULL
-		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`, orderingKeyList(keys, bounds)...)
+		AND w.seq = ANY(ARRAY(SELECT `+activeMessageValue("p.seq")+` FROM unnest($1::bigint[], $2::bigint[]) AS l (ordering_key, bound)))`,
+		orderingKeyList(keys, bounds)...)
 }

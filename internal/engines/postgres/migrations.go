@@ -32,7 +32,9 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 
 	// Migration 1 was released with row-level security, which is now an option. A later migration could not switch it
 	// off, since SQL cannot tell a new database from a database whose owner relies on it.
-	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool { return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY") })
+	first := slices.DeleteFunc(migrations[0].Statements, func(s string) bool {
+		return strings.HasSuffix(s, "ENABLE ROW LEVEL SECURITY")
+	})
 
 	if t.Ledger.Schema != e.DefaultSchema() { // IF NOT EXISTS alone needs a privilege even if the schema exists
 		first = slices.Insert(first, 0, t.Fill(`DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN `+
@@ -40,10 +42,13 @@ func (e Engine) Migrations(t store.Tables, layout schema.Layout) ([]schema.Migra
 	}
 
 	if layout.Period > 0 {
-		first = append(first, fillRange(t, store.Range{}, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
+		first = append(first,
+			fillRange(t, store.Range{}, `CREATE TABLE IF NOT EXISTS {default} PARTITION OF {ledger} DEFAULT`))
 
 		for _, r := range t.RangesAround(time.Now(), layout.Period) {
-			first = append(first, fillRange(t, r, `CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
+			first = append(first,
+				fillRange(t, r,
+					`CREATE TABLE IF NOT EXISTS {partition} PARTITION OF {ledger} FOR VALUES FROM ('{from}') TO ('{to}')`),
 				fillRange(t, r, processedIndex))
 		}
 	}
@@ -81,9 +86,10 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
 }
 
-// ProbeTable has an insertion planned that names all columns and the key.
+// ProbeTable checks a table's columns and unique key by running EXPLAIN on an INSERT that names them.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
-	err := tx.Run(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
+	err := tx.Run(ctx,
+		fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE false
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
 
 	var coded interface{ SQLState() string }
@@ -99,9 +105,10 @@ func (Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	return tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL::uuid WHERE false`)
 }
 
-// Inboxes looks for tables with a side table for the upkeep. Names of inboxes contain no spaces.
+// Inboxes lists the tables that have a matching upkeep table. Names of inboxes contain no spaces.
 func (e Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
-	names, err := store.Get[string](ctx, tx, `SELECT COALESCE(string_agg(CASE n.nspname WHEN $1::text THEN '' ELSE n.nspname || '.' END || c.relname, ' '
+	names, err := store.Get[string](ctx, tx,
+		`SELECT COALESCE(string_agg(CASE n.nspname WHEN $1::text THEN '' ELSE n.nspname || '.' END || c.relname, ' '
 			ORDER BY n.nspname <> $1, n.nspname, c.relname), '')
 		FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
 		WHERE c.relkind IN ('r', 'p') AND EXISTS (SELECT FROM pg_catalog.pg_class AS s

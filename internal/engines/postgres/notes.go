@@ -16,13 +16,16 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 
 // LockNote relies on the transaction's lock timeout.
 func (Engine) LockNote(ctx context.Context, tx *store.Tx, name string) error {
-	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')
+	return tx.Run(ctx,
+		`INSERT INTO {upkeep} (duty, owner, last_error) VALUES ($1::text, '00000000-0000-0000-0000-000000000000', '')
 		ON CONFLICT (duty) DO UPDATE SET ends_at = NULL`, name)
 }
 
-// Notes reads the table of the upkeep, which is small.
+// Notes returns the notes whose names begin with prefix. The upkeep table that it reads is small.
 func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.Note, error) {
-	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE $1::text`, prefix+"%")
+	return store.Rows(ctx, tx, store.ScanNote,
+		`SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE $1::text`,
+		prefix+"%")
 }
 
 // DeleteNotes deletes notes.

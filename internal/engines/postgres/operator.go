@@ -13,12 +13,15 @@ import (
 )
 
 // OrderingKeys returns the ordering keys of stored messages.
-func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+func (Engine) OrderingKeys(
+	ctx context.Context, tx *store.Tx, keys []identity.Key,
+) (order []store.OrderingKey, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
-		`SELECT DISTINCT ordering_key FROM {payloads} WHERE key = ANY($1::uuid[]) AND ordering_key IS NOT NULL`, keyList(keys))
+		`SELECT DISTINCT ordering_key FROM {payloads} WHERE key = ANY($1::uuid[]) AND ordering_key IS NOT NULL`,
+		keyList(keys))
 }
 
-// Requeue makes messages due that are dead or wait for their next attempt.
+// Requeue makes dead letters and waiting retries due.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `WITH requeued AS (
 			UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
@@ -42,7 +45,7 @@ func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, be
 		SELECT {keys} FROM gone`, keyList(keys), int64(before))
 }
 
-// timeFromMicros returns a time that is an argument.
+// timeFromMicros returns SQL that converts microseconds since 1970 to a timestamp.
 func timeFromMicros(arg string) string {
 	return `(timestamptz 'epoch' + ` + arg + `::bigint * interval '1 microsecond')`
 }
@@ -55,7 +58,8 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`, key.String(), step, result)
+	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result) VALUES ($1, $2, $3) ON CONFLICT (key, step) DO NOTHING`,
+		key.String(), step, result)
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
@@ -67,56 +71,71 @@ func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) 
 	}
 
 	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error)
-		VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`, consumer, record)
+		VALUES ('pause ' || $1::text, '00000000-0000-0000-0000-000000000000', $2) ON CONFLICT (duty) DO NOTHING`,
+		consumer, record)
 }
 
-// Paused reads the table of the upkeep, which is small.
+// Paused returns the paused consumers. The upkeep table that it reads is small.
 func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }
 
 const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
 
-// Forget deletes everything about an event, its steps only if wanted.
+// Forget deletes an event's record, message and outputs, and optionally its steps.
 func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (bool, error) {
-	n, err := tx.Exec(ctx, `WITH message AS (DELETE FROM {payloads} WHERE key = $1) DELETE FROM {ledger} WHERE key = $1`, key.String())
-	if err == nil { // a statement of its own, to see what a handler has committed for which that one waited
-		err = tx.Run(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
+	n, err := tx.Exec(ctx,
+		`WITH message AS (DELETE FROM {payloads} WHERE key = $1) DELETE FROM {ledger} WHERE key = $1`,
+		key.String())
+
+	// The first statement may have waited for a handler. Only a separate statement sees that handler's commit.
+	if err == nil {
+		err = tx.Run(ctx,
+			`WITH steps AS (DELETE FROM {steps} WHERE key = $1 AND $2) DELETE FROM {outputs} WHERE key = $1 AND $3`,
 			key.String(), steps, n == 1)
 	}
 
 	return n == 1, err
 }
 
-// Page reads an index from a position on. ORDER BY needs the table's name: a bare one would mean the number of the same
-// name in the result.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+// Page returns the positions of a listing that come after the given position. ORDER BY qualifies its columns, because a
+// bare name would refer to the result column of that name.
+func (Engine) Page(
+	ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int,
+) (page []store.Position, err error) {
 	switch l {
 	case operator.Unprocessed:
 		return store.Rows(ctx, tx, store.ScanPosition, unprocessed, int64(after.At), after.Key.String(), limit)
 	case operator.Unpublished:
-		return store.Rows(ctx, tx, store.ScanPosition, `WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`WITH due AS MATERIALIZED (SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL
 				UNION ALL SELECT p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND p.due_at IS NULL)
 			SELECT 0, 0, due.key FROM due WHERE due.key > $1::uuid
-				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $2`, after.Key.String(), limit)
+				AND (SELECT l.processed_at FROM {ledger} AS l WHERE l.key = due.key) IS NOT NULL ORDER BY due.key LIMIT $2`,
+			after.Key.String(), limit)
 	case operator.BlockingDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p
 			WHERE `+isBlocking+` AND p.ordering_key > $1::bigint ORDER BY p.ordering_key LIMIT $2`, after.Seq, limit)
 	case operator.DeadLetters:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (`+timeFromMicros("$1")+`, $2::bigint)
 			ORDER BY p.dead_at, p.seq LIMIT $3`, int64(after.At), after.Seq, limit)
 	case operator.NewestDeadLetters:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key FROM {payloads} AS p
 			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint)
 			ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`, int64(after.At), after.Seq, limit)
 	default:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, key FROM {ledger} AS l WHERE key > $1::uuid ORDER BY l.key LIMIT $2`, after.Key.String(), limit)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, 0, key FROM {ledger} AS l WHERE key > $1::uuid ORDER BY l.key LIMIT $2`,
+			after.Key.String(), limit)
 	}
 }
 
-// unprocessed reads the index of unprocessed events, unless that has more than 5,000 dead letters, which may all come
-// first. Then it finds up to 5,000 messages by the indexes that have no dead letters, and sorts them.
+// unprocessed lists unprocessed events, except dead letters. It normally reads the index of unprocessed events, in
+// which all dead letters may come first. So with over 5,000 dead letters and at most 5,000 other messages, it finds
+// these messages in the indexes without dead letters, and sorts them.
 var unprocessed = `WITH unfinished AS MATERIALIZED (
 		(SELECT p.key FROM {payloads} AS p WHERE p.due_at IS NOT NULL ORDER BY p.queue, p.due_at, p.seq LIMIT 5001)
 		UNION ALL
@@ -136,31 +155,37 @@ func unprocessedIn(table string) string {
 			AND (SELECT sorts FROM plan) = ` + strconv.FormatBool(table == "found") + ` ORDER BY l.received_at, l.key LIMIT $3`
 }
 
-// Search reads the table in whatever way the planner likes: it may be most of it.
-func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+// Search finds events by id. It allows a sequential scan, because the range of keys may cover most of the table.
+func (Engine) Search(
+	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+) (found []identity.Key, err error) {
 	if err := tx.Run(ctx, `SELECT set_config('enable_seqscan', 'on', true)`); err != nil {
 		return nil, err
 	}
 
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`, ids[0], ids[1], ids[2], lowest.String(), highest.String())
+		`SELECT key FROM {ledger} WHERE event_id IN ($1, $2, $3) AND key BETWEEN $4 AND $5`,
+		ids[0], ids[1], ids[2], lowest.String(), highest.String())
 }
 
 // attempted holds for a message that has failed, or that pauses after an attempt that did not count.
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > now())`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+func (Engine) Entries(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
+) (entries []operator.Entry, err error) {
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > now()) IS TRUE, `+attempted+` IS TRUE,
 			(extract(epoch FROM l.received_at) * 1000000)::bigint, (extract(epoch FROM l.processed_at) * 1000000)::bigint,
 			(extract(epoch FROM CASE WHEN p.owner IS NULL THEN p.due_at END) * 1000000)::bigint,
 			(extract(epoch FROM p.dead_at) * 1000000)::bigint, COALESCE(p.attempts, 0), COALESCE(p.rejected, false), COALESCE(p.last_error, ''),
 			COALESCE(`+isBlocking+`, false), p.key IS NOT NULL, CASE WHEN $2 THEN p.message END
-		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`, keyList(keys), messages)
+		FROM {ledger} AS l LEFT JOIN {payloads} AS p ON p.key = l.key WHERE l.key = ANY($1::uuid[])`,
+		keyList(keys), messages)
 }
 
-// Counts reads the primary key, which begins with the time, and the index of events without one.
+// Counts reads the primary key for events whose keys begin with a time, and a separate index for the other events.
 func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) ([]operator.Count, error) {
 	args := columnArrays(spans, 4, func(s operator.Span) []string {
 		return []string{
@@ -227,7 +252,9 @@ func countOf(kind string) string {
 }
 
 // Stats counts unfinished messages and dead letters by consumer.
-func (Engine) Stats(ctx context.Context, tx *store.Tx, limit, leastOfQueue int) (counted []operator.ConsumerStats, err error) {
+func (Engine) Stats(
+	ctx context.Context, tx *store.Tx, limit, leastOfQueue int,
+) (counted []operator.ConsumerStats, err error) {
 	var counts, keys string
 
 	err = tx.Each(ctx, func(rows *sql.Rows) error { return rows.Scan(&counts, &keys) }, stats, limit, leastOfQueue)
@@ -259,18 +286,21 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 			SELECT p.seq, p.key FROM {payloads} AS p WHERE p.ordering_key IS NOT NULL AND p.dead_at IS NULL AND (p.due_at IS NULL) IS TRUE
 			ORDER BY p.ordering_key, p.seq
 		)
-		SELECT 0, m.seq, m.key FROM (TABLE due UNION ALL TABLE behind) AS m WHERE m.seq < $1::bigint ORDER BY m.seq DESC LIMIT $2`, before, limit)
+		SELECT 0, m.seq, m.key FROM (TABLE due UNION ALL TABLE behind) AS m WHERE m.seq < $1::bigint ORDER BY m.seq DESC LIMIT $2`,
+		before, limit)
 }
 
-// ScanMessages reads the primary key.
-func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+// ScanMessages tests whether the messages with these keys contain a text.
+func (Engine) ScanMessages(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+) ([]operator.Candidate, error) {
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
 			CASE WHEN $2::text = '' THEN 0 ELSE octet_length(message) END,
 			CASE WHEN $2::text = '' THEN true ELSE position(decode($2::text, 'hex') IN message) > 0 END
 		FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), hex.EncodeToString(text))
 }
 
-// ScanResults reads the primary key backwards.
+// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
 func (Engine) ScanResults(
 	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
 ) ([]operator.Candidate, error) {
@@ -281,24 +311,29 @@ func (Engine) ScanResults(
 		data = "result"
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, '', octet_length(`+data+`), position(decode($3::text, 'hex') IN `+data+`) > 0
-		FROM `+table+` WHERE key < $1::uuid ORDER BY key DESC LIMIT $2`, before.String(), limit, hex.EncodeToString(text))
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT 0, 0, key, '', octet_length(`+data+`), position(decode($3::text, 'hex') IN `+data+`) > 0
+		FROM `+table+` WHERE key < $1::uuid ORDER BY key DESC LIMIT $2`,
+		before.String(), limit, hex.EncodeToString(text))
 }
 
-// Heads reads only the first chunks of a large value.
+// Heads returns the first size bytes of each message. The server reads only the first chunks of a large value.
 func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
 	return store.Rows(ctx, tx, operator.ScanHead,
 		`SELECT key, substring(message FOR $2::int) FROM {payloads} WHERE key = ANY($1::uuid[])`, keyList(keys), size)
 }
 
-// CountBehind reads the index of ordering keys.
-func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
-	return store.Rows(ctx, tx, operator.ScanBlockage, `SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
+// CountBehind counts the unfinished messages of each message's ordering key, up to limit.
+func (Engine) CountBehind(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, limit int,
+) ([]operator.Blockage, error) {
+	return store.Rows(ctx, tx, operator.ScanBlockage,
+		`SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
 			SELECT FROM {payloads} AS p WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL ORDER BY p.seq LIMIT $2) AS behind)
 		FROM {payloads} AS d WHERE d.key = ANY($1::uuid[])`, keyList(keys), limit)
 }
 
-// CopyStatements returns what copies a part to another database, or from there.
+// CopyStatements returns the statements that read and write a part of the inbox when it is copied between databases.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
 	c.Ends = []string{` ON CONFLICT DO NOTHING`}
@@ -311,13 +346,14 @@ const (
 		consumer, source, event_id, event_type FROM {ledger} `
 	writeEvents = `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type) VALUES `
 
-	asKey = `encode(?::bytea, 'hex')::uuid` // drivers differ in what a uuid is
+	asKey = `encode(?::bytea, 'hex')::uuid` // drivers differ in how they send a uuid
 )
 
 var (
 	asTime   = timeFromMicros("?")
 	asEvent  = `(` + asKey + `, ` + asTime + `, ` + asTime + `, ?::text, ?::text, ?::text, ?::text)`
-	asStored = `(` + asKey + `, ` + asKey + `, ?::bigint, ` + asTime + `, ?::bigint, ` + asTime + `, ?::text, ` + asTime + `, ?::bigint <> 0, ?::bytea)`
+	asStored = `(` + asKey + `, ` + asKey + `, ?::bigint, ` + asTime + `, ?::bigint, ` + asTime +
+		`, ?::text, ` + asTime + `, ?::bigint <> 0, ?::bytea)`
 )
 
 var copying = map[operator.Part]operator.CopyStatements{
@@ -333,7 +369,7 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
 		Row:   `(` + asKey + `, ?::text, ?::bytea, ` + asTime + `)`,
 	},
-	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
 		Read: `SELECT uuid_send(key), uuid_send(queue), ordering_key, (extract(epoch FROM due_at) * 1000000)::bigint, attempts,
 			(extract(epoch FROM dead_at) * 1000000)::bigint, last_error, (extract(epoch FROM not_before) * 1000000)::bigint, rejected::int, message

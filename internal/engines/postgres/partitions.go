@@ -12,12 +12,15 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The statements below are chosen for what they lock. ATTACH PARTITION lets consumers use the ledger, but keeps them
-// out of the default partition, which it reads unless a constraint tells that it has no rows of the period. CREATE
-// TABLE ... PARTITION OF, DETACH and DROP lock the whole ledger exclusively, and DETACH ... CONCURRENTLY does not work
-// with a default partition. TRUNCATE locks only one partition, and nobody uses an old one, so it is what frees the
-// space. https://www.postgresql.org/docs/current/sql-altertable.html,
-// https://www.postgresql.org/docs/current/explicit-locking.html
+// The statements in this file are chosen for their locks:
+//   - ATTACH PARTITION lets consumers use the ledger, but locks the default partition. It also scans that partition,
+//     unless a constraint proves that it has no rows of the period.
+//   - CREATE TABLE ... PARTITION OF, DETACH and DROP lock the whole ledger exclusively.
+//   - DETACH ... CONCURRENTLY does not work with a default partition.
+//   - TRUNCATE locks only one partition. Nobody uses an old partition, so TRUNCATE is used to free its space.
+//
+// See https://www.postgresql.org/docs/current/sql-altertable.html and
+// https://www.postgresql.org/docs/current/explicit-locking.html.
 
 // lockTime limits statements that wait for a lock or hold it while others need it. In PostgreSQL, everybody queues
 // behind a transaction that waits for a lock.
@@ -51,7 +54,7 @@ func fillRange(t store.Tables, r store.Range, statement string) string {
 	).Replace(statement))
 }
 
-// execOnRange runs statements about a partition.
+// execOnRange runs statements after filling in the placeholders of a partition.
 func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ...string) error {
 	for _, statement := range statements {
 		if err := tx.Run(ctx, fillRange(tx.Tables, r, statement)); err != nil {
@@ -62,7 +65,7 @@ func execOnRange(ctx context.Context, tx *store.Tx, r store.Range, statements ..
 	return nil
 }
 
-// askAboutRange asks a question about a partition.
+// askAboutRange runs a boolean query after filling in the placeholders of a partition.
 func askAboutRange(ctx context.Context, tx *store.Tx, r store.Range, question string, args ...any) (bool, error) {
 	return store.Get[bool](ctx, tx, fillRange(tx.Tables, r, question), args...)
 }
@@ -83,7 +86,8 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, 
 		}
 
 		return err
-	}, `SELECT c.relname, substring(b.bound FROM 'FROM [(]''([^'']*)''[)]'), substring(b.bound FROM 'TO [(]''([^'']*)''[)]'),
+	},
+		`SELECT c.relname, substring(b.bound FROM 'FROM [(]''([^'']*)''[)]'), substring(b.bound FROM 'TO [(]''([^'']*)''[)]'),
 			GREATEST(c.reltuples, 0)::bigint, COALESCE(pg_catalog.pg_total_relation_size(c.oid), 0)
 		FROM pg_catalog.pg_inherits AS i JOIN pg_catalog.pg_class AS c ON c.oid = i.inhrelid,
 			LATERAL (SELECT pg_catalog.pg_get_expr(c.relpartbound, c.oid) AS bound) AS b
@@ -91,9 +95,12 @@ func (Engine) Partitions(ctx context.Context, tx *store.Tx) ([]store.Partition, 
 		ORDER BY b.bound = 'DEFAULT', b.bound`)
 }
 
-// Describe reads a partition through the ledger, since only the owner may read it directly. For a period, it uses the
-// small index. The default partition has none, and no answer.
-func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all []store.Partition) (unprocessed bool, newest store.Time, err error) {
+// Describe reports whether a partition has unprocessed events, and when its last event was processed. It reads through
+// the ledger, since only the owner may read a partition directly. The time comes from processedIndex; the default
+// partition has no such index, so its time is 0.
+func (Engine) Describe(
+	ctx context.Context, tx *store.Tx, p store.Partition, all []store.Partition,
+) (unprocessed bool, newest store.Time, err error) {
 	within := inRange
 
 	if !p.Bounded {
@@ -105,11 +112,13 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 			}
 		}
 
-		within = outsideRanges(periods) + ` AND tableoid = '{partition}'::regclass` // a converted legacy ledger has two such partitions
+		// A converted legacy ledger has two such partitions.
+		within = outsideRanges(periods) + ` AND tableoid = '{partition}'::regclass`
 	}
 
-	// In this order, it can only read the index of unprocessed events.
-	unprocessed, err = askAboutRange(ctx, tx, p.Range, `SELECT true FROM {ledger} WHERE `+within+` AND processed_at IS NULL ORDER BY received_at, key LIMIT 1`)
+	// The ORDER BY forces the index of unprocessed events.
+	unprocessed, err = askAboutRange(ctx, tx, p.Range,
+		`SELECT true FROM {ledger} WHERE `+within+` AND processed_at IS NULL ORDER BY received_at, key LIMIT 1`)
 	if err != nil || !p.Bounded {
 		return unprocessed, 0, err
 	}
@@ -118,7 +127,7 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 		return unprocessed, 0, err
 	}
 
-	// The rows on the last pages are among the newest. The index finds the ones that are newer still.
+	// The rows on the last pages are among the newest. The index finds any newer rows.
 	newest, err = store.Get[store.Time](ctx, tx, fillRange(tx.Tables, p.Range, `WITH size AS (
 			SELECT pg_catalog.pg_relation_size('{partition}') / current_setting('block_size')::bigint AS pages
 		), last AS MATERIALIZED (
@@ -134,15 +143,17 @@ func (Engine) Describe(ctx context.Context, tx *store.Tx, p store.Partition, all
 
 // useBRIN makes other indexes too expensive. Without statistics, the planner would read all keys of a period.
 func useBRIN(ctx context.Context, tx *store.Tx) error {
-	return tx.Run(ctx, `SELECT set_config('enable_bitmapscan', 'on', true), set_config('cpu_index_tuple_cost', '1000', true)`)
+	return tx.Run(ctx,
+		`SELECT set_config('enable_bitmapscan', 'on', true), set_config('cpu_index_tuple_cost', '1000', true)`)
 }
 
-// Attach takes milliseconds, whatever the size of the ledger. Prepared statements find the new table by themselves.
+// Attach turns a plain ledger into the default partition of a new, partitioned ledger. It takes milliseconds, whatever
+// the size of the ledger. Prepared statements find the new table by themselves.
 func (Engine) Attach(ctx context.Context, run store.Run) error {
 	return run(ctx, longStatements, func(tx *store.Tx) error {
 		const isPartitioned = `SELECT relkind = 'p' FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass`
 
-		// Without a lock first, so that nobody waits if there is nothing to do.
+		// Check without a lock first, so that nobody waits if there is nothing to do.
 		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
 			return err
 		}
@@ -155,11 +166,12 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 			return err
 		}
 
-		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned { // by another process
+		// Another process may have partitioned the ledger meanwhile.
+		if partitioned, err := askAboutRange(ctx, tx, store.Range{}, isPartitioned); err != nil || partitioned {
 			return err
 		}
 
-		// These would stay with the default partition.
+		// Views, triggers and foreign keys would stay with the old table, which becomes the default partition.
 		user, err := store.Get[sql.NullString](ctx, tx, `SELECT (
 			SELECT 'the view ' || r.ev_class::regclass FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_rewrite AS r ON r.oid = d.objid
 			WHERE d.refobjid = '{ledger}'::regclass AND d.classid = 'pg_rewrite'::regclass
@@ -172,7 +184,8 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 		}
 
 		if user.Valid {
-			return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md", user.String)
+			return fmt.Errorf("WithPartitioning: %s would miss new events: drop it first, see docs/partitions.md",
+				user.String)
 		}
 
 		rights, err := copyRightsStatements(ctx, tx)
@@ -208,8 +221,8 @@ func (Engine) Attach(ctx context.Context, run store.Run) error {
 	})
 }
 
-// copyRightsStatements returns statements that give a new ledger the owner, the privileges, the publications and the policies of
-// the present one.
+// copyRightsStatements returns statements that give a new ledger the owner, privileges, publications and policies of
+// the current ledger.
 func copyRightsStatements(ctx context.Context, tx *store.Tx) (rights []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string],
 		`SELECT format('ALTER TABLE {ledger} OWNER TO %I', pg_get_userbyid(relowner)) FROM pg_catalog.pg_class WHERE oid = '{ledger}'::regclass
@@ -231,13 +244,14 @@ func copyRightsStatements(ctx context.Context, tx *store.Tx) (rights []string, e
 			WHERE c.oid = '{ledger}'::regclass)`)
 }
 
-// MakePartitions makes partitions in steps, with a transaction for each. PostgreSQL would read the whole default
-// partition while nobody can use it, to see whether it has events of the period. A constraint that was validated
-// before, while everybody works, spares it that (8 ms instead of a second for 10 million rows). There is one for all
-// partitions, so that the default one is read once.
+// MakePartitions creates partitions in steps, with a transaction for each step. To attach a partition, PostgreSQL would
+// lock the default partition and scan it for events of the period. A constraint that excludes the period avoids the
+// scan (8 ms instead of a second for 10 million rows), and can be validated while consumers work. One constraint covers
+// all new partitions, so the default partition is read once.
 //
-// Until its partition is there, the constraint refuses every event of a period. So it is dropped if this fails, also
-// because ctx has ended. If that fails too, the error says how to do it. If the process dies, the next one continues.
+// The constraint refuses every event of a period until the period's partition exists. So it is dropped after a failure,
+// even if ctx has ended. If that fails too, the error says how to drop it. If the process dies, the next process
+// continues.
 func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []store.Range) (err error) {
 	var open string
 
@@ -254,22 +268,26 @@ func (e Engine) MakePartitions(ctx context.Context, run store.Run, ranges []stor
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // the lease of the upkeep lasts for longer
+	// The timeout is shorter than the upkeep's lease.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 
-	failed := e.MakePartitions(ctx, run, nil) // which only drops the constraint
+	failed := e.MakePartitions(ctx, run, nil) // without ranges, this only drops the constraint
 	if failed != nil {
-		failed = fmt.Errorf("events may be refused from the next period on, unless Migrate succeeds before or you run %s: %w", open, failed)
+		failed = fmt.Errorf(
+			"events may be refused from the next period on, unless Migrate succeeds before or you run %s: %w",
+			open, failed)
 	}
 
 	return errors.Join(err, failed)
 }
 
-// runNextStep does the next step. It looks for that without a lock first, so that nobody waits if there is nothing to do.
-// If another process has done the step meanwhile, there is another next one.
+// runNextStep runs the next step of MakePartitions. It plans the step without locks first, so that nobody waits if
+// there is nothing to do. If the plan differs once it has the locks, another process has run the step, and the caller
+// tries again.
 func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done bool, err error) {
-	// Reading locks the default partition, and whoever has the lock below may need it exclusively. So that is given
-	// back first.
+	// Planning takes a shared lock on the default partition, which the holder of the maintenance lock may need
+	// exclusively. Rolling back to the savepoint releases the shared lock before the wait.
 	if err := execOnRange(ctx, tx, store.Range{}, `SAVEPOINT look`); err != nil {
 		return false, err
 	}
@@ -283,13 +301,14 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 		return false, err
 	}
 
-	// The ledger comes before its partitions, as claims take them.
+	// Lock the ledger before its partitions, in the same order as claims do.
 	if err := lockAgainstMaintenance(ctx, tx, `ONLY {ledger}, ONLY {default}`); err != nil {
 		return false, err
 	}
 
-	if planned.name == "close" { // No event of the periods may arrive after the look at them.
-		if err := execOnRange(ctx, tx, store.Range{}, `LOCK TABLE ONLY {default} IN ACCESS EXCLUSIVE MODE`); err != nil {
+	if planned.name == "close" { // no event of the periods may arrive between the check and the constraint
+		if err := execOnRange(ctx, tx, store.Range{},
+			`LOCK TABLE ONLY {default} IN ACCESS EXCLUSIVE MODE`); err != nil {
 			return false, err
 		}
 	}
@@ -302,14 +321,15 @@ func runNextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (done 
 	return false, err
 }
 
-// step is one on the way to partitions.
+// step is one transaction of MakePartitions. The order is close (add the constraint), validate, attach (once per
+// partition) and open (drop the constraint).
 type step struct {
 	name       string // "" if there is nothing to do
 	partition  store.Range
 	statements []string
 }
 
-// nextStep asks the catalog how far the partitions are. The comment on the constraint has their names.
+// nextStep derives the next step from the catalog. The constraint's comment lists the partitions that it covers.
 func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next step, err error) {
 	missing, err := missingRanges(ctx, tx, ranges)
 	if err != nil {
@@ -334,8 +354,8 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	case len(missing) == 0:
 		return step{"open", store.Range{}, []string{openDefault}}, nil
 	case !strings.Contains(names, missing[0].Name) || (!validated && names < ranges[0].Name):
-		// There is no constraint, or a process that has died left one for other periods, which may have begun. A
-		// validated one is kept, since what remains takes no time.
+		// The constraint is missing, or a dead process has left a constraint for other periods, which may have begun. A
+		// validated constraint is kept, because the remaining steps are quick.
 		names = ""
 		for _, r := range missing {
 			names += r.Name + " "
@@ -361,15 +381,18 @@ func nextStep(ctx context.Context, tx *store.Tx, ranges []store.Range) (next ste
 	}
 }
 
-// missingRanges returns the ranges that need a partition. A range gets none if the default partition has an event of it,
-// which came from the future.
+// missingRanges returns the ranges that need a partition. It skips a range if the default partition already has an
+// event in it, that is, an event dated in the future.
 func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (missing []store.Range, err error) {
 	args := columnArrays(ranges, 3, func(r store.Range) []string {
 		return []string{tx.Tables.Partition(r.Name).String(), r.From.String(), r.To.String()}
 	})
 
-	// Only the owner may read the default partition, and others need not if there is nothing to do.
-	made, err := store.Get[bool](ctx, tx, `SELECT COALESCE(bool_and(to_regclass(r.name) IS NOT NULL), true) FROM unnest($1::text[]) AS r (name)`, args[0])
+	// Check the catalog first: only the owner may read the default partition, and other roles must not fail if all
+	// partitions exist.
+	made, err := store.Get[bool](ctx, tx,
+		`SELECT COALESCE(bool_and(to_regclass(r.name) IS NOT NULL), true) FROM unnest($1::text[]) AS r (name)`,
+		args[0])
 	if err != nil || made {
 		return nil, err
 	}
@@ -389,7 +412,8 @@ func missingRanges(ctx context.Context, tx *store.Tx, ranges []store.Range) (mis
 	return missing, nil
 }
 
-// outsideRanges is the condition that a key is in none of these ranges, which are in order. Adjacent ones are joined.
+// outsideRanges returns the condition that a key is in none of the ranges, which must be sorted. It merges adjacent
+// ranges.
 func outsideRanges(ranges []store.Range) string {
 	conditions := []string{"true"}
 
@@ -406,9 +430,9 @@ func outsideRanges(ranges []store.Range) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// lockAgainstMaintenance keeps others from changing, attaching or vacuuming tables, and consumers from nothing, not even while it
-// waits. An exclusive lock after it waits for consumers only, and so gets along with short limits. PostgreSQL cancels
-// an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
+// lockAgainstMaintenance keeps other sessions from altering, attaching or vacuuming tables. It never blocks consumers,
+// even while it waits. A later exclusive lock then waits only for consumers, so a short timeout suffices. PostgreSQL
+// cancels an autovacuum that is in the way, but only after deadlock_timeout, a second by default.
 func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) error {
 	var lock, statement string
 
@@ -420,7 +444,8 @@ func lockAgainstMaintenance(ctx context.Context, tx *store.Tx, tables string) er
 
 	const limit = `SELECT set_config('lock_timeout', '%s', true), set_config('statement_timeout', '%s', true)`
 
-	return execOnRange(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"), `LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
+	return execOnRange(ctx, tx, store.Range{}, fmt.Sprintf(limit, "1min", "0"),
+		`LOCK TABLE `+tables+` IN SHARE UPDATE EXCLUSIVE MODE`,
 		fmt.Sprintf(limit, lock, statement))
 }
 
@@ -429,10 +454,15 @@ const (
 	lockPartition = `LOCK TABLE ONLY {partition} IN ACCESS EXCLUSIVE MODE`
 )
 
-// runIfDue runs a statement if the partition is due for it. It looks at it twice: without locks, so that nobody waits
-// for nothing, and then with them, which must not take long.
+// runIfDue runs a statement on a partition if isDue returns true. It calls isDue twice: first without locks, so that
+// nobody waits needlessly, and then under the locks, with a short timeout.
 func runIfDue(
-	ctx context.Context, run store.Run, r store.Range, isDue func(tx *store.Tx) (bool, error), statement string, locks ...string,
+	ctx context.Context,
+	run store.Run,
+	r store.Range,
+	isDue func(tx *store.Tx) (bool, error),
+	statement string,
+	locks ...string,
 ) (due bool, err error) {
 	look := func(tx *store.Tx) (err error) {
 		due, err = isDue(tx)

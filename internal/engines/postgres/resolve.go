@@ -16,7 +16,8 @@ import (
 // WriteHistories finds each message's arguments by the position of its key. Before version 14, substring allocates the
 // requested length for a compressed value, however short the value is.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
+	return tx.Run(ctx,
+		`UPDATE {payloads} SET message = substring(message FOR LEAST(($2::int[])[array_position($1::uuid[], key)], octet_length(message)))
 			|| decode(($3::text[])[array_position($1::uuid[], key)], 'hex') WHERE key = ANY($1::uuid[])`,
 		columnArrays(writes, 3, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.String(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
@@ -30,12 +31,14 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block marks dead letters.
+// Block makes dead letters block their ordering keys.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`, keyList(keys))
+	return tx.Run(ctx,
+		`UPDATE {payloads} SET not_before = `+never+` WHERE key = ANY($1::uuid[]) AND (dead_at IS NOT NULL) IS TRUE`,
+		keyList(keys))
 }
 
-// LockUnleased does not wait for handlers.
+// LockUnleased locks the messages that have no running lease. It does not wait for handlers.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, `SELECT uuid_send(key) FROM {payloads}
 		WHERE key = ANY($1::uuid[]) AND (owner IS NULL OR due_at <= now()) FOR UPDATE SKIP LOCKED`, keyList(keys))
@@ -59,7 +62,9 @@ func (Engine) Abandon(ctx context.Context, tx *store.Tx, keys []identity.Key) er
 
 // DeleteResults deletes outputs and steps.
 func (Engine) DeleteResults(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, `WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`, keyList(keys))
+	return tx.Run(ctx,
+		`WITH steps AS (DELETE FROM {steps} WHERE key = ANY($1::uuid[])) DELETE FROM {outputs} WHERE key = ANY($1::uuid[])`,
+		keyList(keys))
 }
 
 // ReplaceMessage replaces the encoding of a message.
@@ -68,8 +73,11 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
-	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
+func (Engine) ScanDeadLetters(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+) ([]operator.Candidate, error) {
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT (extract(epoch FROM dead_at) * 1000000)::bigint, seq, key, COALESCE(last_error, ''),
 			CASE WHEN $4::text = '' THEN 0 ELSE octet_length(message) END,
 			CASE WHEN $4::text = '' THEN true ELSE position(decode($4::text, 'hex') IN message) > 0 END
 		FROM {payloads} AS p WHERE dead_at IS NOT NULL AND (dead_at, seq) < (`+timeFromMicros("$1")+`, $2::bigint) ORDER BY p.dead_at DESC, p.seq DESC LIMIT $3`,
@@ -86,8 +94,11 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 		})...)
 }
 
-// StepsWithPrefix reads the primary key.
-func (Engine) StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]operator.EventStep, error) {
+// StepsWithPrefix returns the events' steps whose names begin with prefix.
+func (Engine) StepsWithPrefix(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
+) ([]operator.EventStep, error) {
 	return store.Rows(ctx, tx, operator.ScanEventStep,
-		`SELECT key, step, result FROM {steps} WHERE key = ANY($1::uuid[]) AND (step LIKE $2::text) IS TRUE`, keyList(keys), prefix+"%")
+		`SELECT key, step, result FROM {steps} WHERE key = ANY($1::uuid[]) AND (step LIKE $2::text) IS TRUE`,
+		keyList(keys), prefix+"%")
 }

@@ -16,9 +16,10 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 	return store.Get[store.Time](ctx, tx, clock)
 }
 
-// Lead writes one row, which the others wait for.
+// Lead takes or extends a lease, and reports whether owner has it. Competing processes wait for the lease's row.
 func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (bool, error) {
-	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ($3::text, $1::uuid, now() + $2::bigint * interval '1 ms')
+	n, err := tx.Exec(ctx,
+		`INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES ($3::text, $1::uuid, now() + $2::bigint * interval '1 ms')
 		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
 		WHERE u.owner = excluded.owner OR u.ends_at <= now()`, owner.String(), d.Milliseconds(), lease)
 
@@ -30,10 +31,11 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES ($1::text, CASE WHEN $2::text = '' THEN now() END, CASE WHEN $2::text <> '' THEN now() END, NULLIF($2::text, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
-			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`, duty, failure)
+			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`,
+		duty, failure)
 }
 
-// Duties returns them ordered by duty.
+// Duties returns the last success and failure of each duty, ordered by name.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
 		`SELECT duty, (extract(epoch FROM succeeded_at) * 1000000)::bigint, (extract(epoch FROM failed_at) * 1000000)::bigint,
@@ -52,18 +54,22 @@ func (Engine) ScanExpiredByKey(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after identity.Key, limit int,
 ) ([]store.Expiry, error) {
 	return store.Rows(ctx, tx, store.ScanExpiry,
-		fmt.Sprintf(`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`, purgeable("$1"), table),
+		fmt.Sprintf(
+			`SELECT l.key, COALESCE(%s, false) FROM %s AS l WHERE l.key > $2::uuid AND l.key < $3::uuid ORDER BY l.key LIMIT $4`,
+			purgeable("$1"), table),
 		int64(before), after.String(), identity.FirstUntimed.String(), limit)
 }
 
-// ScanExpiredByTime needs an index on processed_at, which has only these events: it makes their inserts up to 15 %
-// slower, and costs the others nothing.
+// ScanExpiredByTime finds expired events whose keys contain no time. Its index on processed_at covers only such events:
+// it makes their inserts up to 15 % slower, and costs other events nothing.
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, table store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
-	return store.Rows(ctx, tx, store.ScanPosition, fmt.Sprintf(`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key FROM %s AS l
+	return store.Rows(ctx, tx, store.ScanPosition,
+		fmt.Sprintf(`SELECT (extract(epoch FROM l.processed_at) * 1000000)::bigint, 0, l.key FROM %s AS l
 		WHERE {is_untimed} AND l.processed_at < %s AND (l.processed_at, l.key) > (%s, $3::uuid)
-		ORDER BY l.processed_at, l.key LIMIT $4`, table, timeFromMicros("$1"), timeFromMicros("$2")), int64(before), int64(after.At), after.Key.String(), limit)
+		ORDER BY l.processed_at, l.key LIMIT $4`, table, timeFromMicros("$1"), timeFromMicros("$2")),
+		int64(before), int64(after.At), after.Key.String(), limit)
 }
 
 // Purge skips rows that other transactions have locked.
@@ -75,19 +81,23 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 		), steps AS (
 			DELETE FROM {steps} WHERE key = ANY(ARRAY(SELECT key FROM old))
 		)
-		DELETE FROM {ledger} WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM old)) IS TRUE`, keyList(keys), int64(before))
+		DELETE FROM {ledger} WHERE key = ANY($1::uuid[]) AND (key IN (SELECT key FROM old)) IS TRUE`,
+		keyList(keys), int64(before))
 }
 
-// PurgeSteps reads the oldest steps first. Those of events on record have nearly all left with them.
+// PurgeSteps deletes old steps whose events are not on record, oldest first. Nearly all other old steps have been
+// purged with their events.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE (key, step) IN (
 		SELECT s.key, s.step FROM {steps} AS s WHERE s.made_at < `+timeFromMicros("$1")+` AND (SELECT true FROM {ledger} AS l WHERE l.key = s.key) IS NULL
 		ORDER BY s.made_at LIMIT $2)`, int64(before), limit)
 }
 
-// EmptyPartition looks for events that were processed lately with an index, which has to know the last pages. Otherwise
-// only VACUUM tells it.
-func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partition, before store.Time) (emptied bool, err error) {
+// EmptyPartition truncates a partition if all its events may be forgotten. It first adds the newest pages to the BRIN
+// index, which finds recently processed events. Otherwise only VACUUM would add them.
+func (Engine) EmptyPartition(
+	ctx context.Context, run store.Run, p store.Partition, before store.Time,
+) (emptied bool, err error) {
 	var empty bool
 
 	emptied, err = runIfDue(ctx, run, p.Range, func(tx *store.Tx) (due bool, err error) {
@@ -109,9 +119,11 @@ func (Engine) EmptyPartition(ctx context.Context, run store.Run, p store.Partiti
 	return emptied, deleteLeftOver(ctx, run, p.Range)
 }
 
-// DropPartition needs a moment in which the ledger can be locked.
+// DropPartition drops a partition if it is empty. It briefly needs an exclusive lock on the ledger.
 func (Engine) DropPartition(ctx context.Context, run store.Run, p store.Partition) error {
-	_, err := runIfDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) { return askAboutRange(ctx, tx, p.Range, isEmpty) },
+	_, err := runIfDue(ctx, run, p.Range, func(tx *store.Tx) (bool, error) {
+		return askAboutRange(ctx, tx, p.Range, isEmpty)
+	},
 		`DROP TABLE {partition}`, `LOCK TABLE ONLY {ledger} IN ACCESS EXCLUSIVE MODE`, lockPartition)
 
 	return err
@@ -131,14 +143,16 @@ func isForgettable(ctx context.Context, tx *store.Tx, r store.Range, before stor
 		return false, err
 	}
 
-	keeps, err = askAboutRange(ctx, tx, r, `SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+timeFromMicros("$1")+`)`, int64(before))
+	keeps, err = askAboutRange(ctx, tx, r,
+		`SELECT EXISTS (SELECT FROM {partition} WHERE processed_at >= `+timeFromMicros("$1")+`)`,
+		int64(before))
 
 	return err == nil && !keeps, err
 }
 
-// deleteLeftOver deletes outputs of events that are no longer on record. If an event was processed again meanwhile it
-// is on record, and its new row stays. A transaction deletes those that are adjacent in the index, so that whole pages
-// become empty and can be reused. [Engine.PurgeSteps] deletes what is left of steps.
+// deleteLeftOver deletes the outputs of events that are no longer on record. An event that was processed again
+// meanwhile is on record, and keeps its new outputs. Each transaction deletes rows that are adjacent in the index, so
+// that whole pages become empty and can be reused. [Engine.PurgeSteps] deletes the remaining steps.
 func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 	const batch = 1000
 
@@ -146,7 +160,8 @@ func deleteLeftOver(ctx context.Context, run store.Run, r store.Range) error {
 
 	for done := false; !done; {
 		err := run(ctx, longStatements, func(tx *store.Tx) error {
-			found, err := tx.Keys(ctx, fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
+			found, err := tx.Keys(ctx,
+				fillRange(tx.Tables, r, `SELECT {keys} FROM (SELECT key FROM {outputs} WHERE `+inRange+` AND key > $1
 				ORDER BY key LIMIT $2 FOR UPDATE SKIP LOCKED) AS r`), cursor.String(), batch)
 			done = len(found) == 0
 			if err != nil || done {

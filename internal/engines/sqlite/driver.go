@@ -37,7 +37,8 @@ func (Engine) CheckDriver(driverConn any) string {
 	return ""
 }
 
-// LacksCode relies on SQLite's errors being the only structs among the drivers' errors.
+// LacksCode reports whether err is an error of SQLite whose code cannot be read. Among the drivers' errors, only
+// SQLite's are structs.
 func (Engine) LacksCode(err error) bool {
 	pkg := store.PackageOf(err)
 
@@ -65,8 +66,8 @@ func resultCode(err error) uint64 {
 	return 0
 }
 
-// ClassifyError goes by the primary result code, https://www.sqlite.org/rescode.html. There is none for a missing
-// table, which is the only reason why a statement of the inbox could be wrong.
+// ClassifyError uses the primary result code, https://www.sqlite.org/rescode.html. A missing table has no code of its
+// own, but it is the only reason for a statement of the inbox to cause SQLITE_ERROR.
 func (Engine) ClassifyError(err error) store.Meaning {
 	switch store.FindCode(err, resultCode) & 0xff {
 	case 1: // SQLITE_ERROR
@@ -97,7 +98,7 @@ func refuseCommits(driverConn any, mayCommit *atomic.Bool) {
 	}
 }
 
-// commitGuard points to the permission of a connection's latest transaction.
+// commitGuard points to the mayCommit flag of a connection's latest transaction.
 type commitGuard = atomic.Pointer[atomic.Bool]
 
 // guards maps connections of mattn/go-sqlite3 to weak pointers to their guards. That driver keeps every hook until the

@@ -28,11 +28,17 @@ func (Engine) Name() string { return "sqlite" }
 // DefaultSchema returns "main".
 func (Engine) DefaultSchema() string { return "main" }
 
-// shorthands expand to the columns of a row r of a list, which is the first argument; to times in milliseconds; and to
-// a condition on messages p. SQLite before 3.42 returns milliseconds only as text. 'now' is the same everywhere in a
-// statement.
+// shorthands are the placeholders that statements may use:
+//   - {0} to {6} are the columns of a row r of the list in the first argument; see list.
+//   - {in_list} tests whether a key is in that list.
+//   - {owned} is true if a message p matches the lease token in r.
+//   - {now} and {ms:...} are times in milliseconds, which SQLite before 3.42 returns only as text.
+//   - {stamp} is the current time in the ledger's text format.
+//
+// 'now' has the same value everywhere in a statement.
 var shorthands = strings.NewReplacer(
-	"{0}", "r.value->>0", "{1}", "r.value->>1", "{2}", "r.value->>2", "{3}", "r.value->>3", "{4}", "r.value->>4", "{5}", "r.value->>5", "{6}", "r.value->>6",
+	"{0}", "r.value->>0", "{1}", "r.value->>1", "{2}", "r.value->>2", "{3}", "r.value->>3", "{4}", "r.value->>4", "{5}",
+	"r.value->>5", "{6}", "r.value->>6",
 	"{in_list}", "IN (SELECT unhex(r.value->>0) FROM json_each(?1) AS r)",
 	"{owned}", "p.key = unhex(r.value->>0) AND p.owner = unhex(r.value->>1) AND p.lease = CAST(r.value->>2 AS INTEGER)",
 	"{now}", milliseconds("'now'"),
@@ -53,8 +59,10 @@ func (Engine) Fill(t store.Tables, statement string) string {
 // Prepared returns the statements of handlers and workers.
 func (Engine) Prepared() []string {
 	return []string{
-		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record, storeOutputs, storeWaiting, deleteMessages,
-		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished, release, makeDue,
+		claimOne, claimMany, claimLeased, storeOneFingerprint, storeManyFingerprints, isProcessed, known, record,
+		storeOutputs, storeWaiting, deleteMessages,
+		storeEvents, unfinished, storeMessages, fetch, due, paused, renew, finish, recordFinished, deletePublished,
+		release, makeDue,
 		claimOneUnlessHeld, claimManyUnlessHeld,
 	}
 }
@@ -70,9 +78,9 @@ func (Engine) OneWriter() bool { return true }
 // defaultBusyTimeout, in milliseconds, is also the default of mattn/go-sqlite3 and Python's sqlite3 module.
 const defaultBusyTimeout = 5000
 
-// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer. It
-// also lets a transaction wait for another writer only if it begins with a write. If it has read before, it fails, and
-// under load it would fail every time.
+// SetUpTx makes sure that there is a busy_timeout, without which SQLite fails at once if there is another writer.
+// SQLite waits only if a transaction begins with a write. A transaction that has read first would fail, under load
+// every time. So the inbox's own writing transactions begin with an empty DELETE.
 func (Engine) SetUpTx(ctx context.Context, tx *store.Tx, l *store.Limits) error {
 	if l == nil {
 		err := tx.OnConn(func(driverConn any) error {
@@ -112,7 +120,7 @@ func setBusyTimeout(ctx context.Context, tx *store.Tx, milliseconds int64) error
 // Unlimit does nothing, since there are no limits.
 func (Engine) Unlimit(context.Context, *store.Tx) error { return nil }
 
-// list returns rows as an argument, a JSON array.
+// list encodes rows as a single argument: a JSON array of arrays.
 func list[T any](rows []T, row func(T) []string) any {
 	values := make([][]string, len(rows))
 	for i, r := range rows {

@@ -19,7 +19,9 @@ const (
 // storeFingerprints stores the fingerprints of the events that were just recorded. A trigger deletes them with the
 // records.
 func storeFingerprints(ctx context.Context, tx *store.Tx, events []store.Event, fresh store.Keys) (err error) {
-	events = slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool { return !fresh[e.Key] || e.Fingerprint == 0 })
+	events = slices.DeleteFunc(slices.Clone(events), func(e store.Event) bool {
+		return !fresh[e.Key] || e.Fingerprint == 0
+	})
 
 	switch len(events) {
 	case 0:

@@ -26,5 +26,6 @@ func columnsWithOrderingKey(e store.Event) []string {
 
 // HeldQuery returns a statement that finds the held keys.
 func (Engine) HeldQuery(order []store.OrderingKey, _ store.ShardKey) (string, error) {
-	return `SELECT r.value FROM json_each('[` + store.JoinOrderingKeys(order) + `]') AS r WHERE NOT (` + isFree(`r.value`) + `)`, nil
+	return `SELECT r.value FROM json_each('[` + store.JoinOrderingKeys(order) + `]') AS r WHERE NOT (` +
+		isFree(`r.value`) + `)`, nil
 }

@@ -44,7 +44,8 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 		row = columnsWithOrderingKey
 	}
 
-	fresh, err := runClaim(ctx, tx, statement, list(events, row), tx.Stamp) // an earlier ClaimLeased may have set the stamp
+	// An earlier ClaimLeased may have set the stamp.
+	fresh, err := runClaim(ctx, tx, statement, list(events, row), tx.Stamp)
 	if err != nil {
 		return nil, err
 	}
@@ -54,12 +55,16 @@ func (Engine) ClaimBatch(ctx context.Context, tx *store.Tx, events []store.Event
 
 func columns(e store.Event) []string {
 	return []string{
-		e.Key.Hex(), identity.Printable(e.Consumer), identity.Printable(e.Source), identity.Printable(e.ID), identity.Printable(e.Type),
+		e.Key.Hex(),
+		identity.Printable(e.Consumer),
+		identity.Printable(e.Source),
+		identity.Printable(e.ID),
+		identity.Printable(e.Type),
 	}
 }
 
-// runClaim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows were
-// written.
+// runClaim runs a statement that returns keys and the stamp of the transaction, which is the time at which their rows
+// were written.
 func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) (store.Keys, error) {
 	return store.ByKey(ctx, tx, func(rows *sql.Rows, key *identity.Key, claimed *bool) error {
 		*claimed = true
@@ -71,7 +76,7 @@ func runClaim(ctx context.Context, tx *store.Tx, statement string, args ...any) 
 const claimLeased = `UPDATE {ledger} SET processed_at = {stamp}
 	WHERE key IN (SELECT p.key FROM json_each(?1) AS r JOIN {payloads} AS p ON {owned}) AND processed_at IS NULL RETURNING key, processed_at || ''`
 
-// ClaimLeased records events as processed whose messages are leased with these tokens.
+// ClaimLeased records events as processed if their messages are still leased with these tokens.
 func (Engine) ClaimLeased(ctx context.Context, tx *store.Tx, tokens []store.Token) (store.Keys, error) {
 	return runClaim(ctx, tx, claimLeased, tokenList(tokens))
 }
@@ -86,8 +91,9 @@ func (Engine) ClaimOrphan(ctx context.Context, tx *store.Tx, key identity.Key) (
 
 const isProcessed = `SELECT processed_at IS NOT NULL FROM {ledger} WHERE key = ?1`
 
-// IsOpen reads the event's row back. In a batch, it also tries to begin one, which only works if none is
-// open: otherwise the next event's handler would write outside of it. For one event, the commit fails in that case.
+// IsOpen checks that the claim still stands by reading the event's row. In a batch it also tries BEGIN, which succeeds
+// only if the transaction has ended. Without that test, the next handler would write outside the transaction. A single
+// event needs no test, because its commit would fail.
 func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ bool) (bool, error) {
 	processed, err := store.Get[bool](ctx, tx, isProcessed, claimed[:])
 	if err != nil || !processed || !tx.Batch {
@@ -96,34 +102,39 @@ func (Engine) IsOpen(ctx context.Context, tx *store.Tx, claimed identity.Key, _ 
 
 	_, nested := tx.SQL.ExecContext(ctx, `BEGIN`)
 	if nested == nil {
-		_, err = tx.SQL.ExecContext(ctx, `ROLLBACK`) // of the transaction that it began
+		_, err = tx.SQL.ExecContext(ctx, `ROLLBACK`) // ends the transaction that the test began
 	}
 
 	return nested != nil, err
 }
 
-// Unclaim recognises the rows of the transaction by their time.
+// Unclaim marks the events that a transaction claimed as unprocessed. It recognises their rows by processed_at.
 func (Engine) Unclaim(ctx context.Context, tx *store.Tx, stamp string, claimed []identity.Key) error {
-	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE key {in_list} AND processed_at = ?2`, keyList(claimed), stamp)
+	return tx.Run(ctx, `UPDATE {ledger} SET processed_at = NULL WHERE key {in_list} AND processed_at = ?2`,
+		keyList(claimed), stamp)
 }
 
 // Processed tests whether events are processed.
 func (Engine) Processed(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Sightings, error) {
-	return tx.Sightings(ctx, `SELECT key, `+fingerprint+`, processed_at IS NOT NULL FROM {ledger} AS l WHERE key {in_list}`, keyList(keys))
+	return tx.Sightings(ctx,
+		`SELECT key, `+fingerprint+`, processed_at IS NOT NULL FROM {ledger} AS l WHERE key {in_list}`,
+		keyList(keys))
 }
 
 // Duplicates returns the records of processed events.
 func (Engine) Duplicates(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Records, error) {
-	return tx.ProcessedRecords(ctx, `SELECT key, `+fingerprint+`, (SELECT messages FROM {outputs} AS o WHERE o.key = l.key)
+	return tx.ProcessedRecords(ctx,
+		`SELECT key, `+fingerprint+`, (SELECT messages FROM {outputs} AS o WHERE o.key = l.key)
 		FROM {ledger} AS l WHERE key {in_list} AND processed_at IS NOT NULL`, keyList(keys))
 }
 
 const (
 	known  = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, NULL FROM {ledger} AS l WHERE key = ?1`
-	record = `SELECT processed_at IS NOT NULL, ` + fingerprint + `, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
+	record = `SELECT processed_at IS NOT NULL, ` + fingerprint +
+		`, (SELECT messages FROM {outputs} WHERE key = ?1) FROM {ledger} AS l WHERE key = ?1`
 )
 
-// Record reads both tables at once.
+// Record reads the ledger and the outputs in one statement.
 func (Engine) Record(ctx context.Context, tx *store.Tx, key identity.Key, outputs bool) (store.Record, error) {
 	if outputs {
 		return tx.Record(ctx, record, key[:])

@@ -32,7 +32,8 @@ func (Engine) Conversion(t store.Tables, found schema.Catalog) (before, after []
 	}
 
 	after = []string{
-		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`, // marks the tables as converted
+		// Marks the tables as converted.
+		`INSERT INTO {migrations} (version) VALUES (3) ON CONFLICT (version) DO NOTHING`,
 		`UPDATE {payloads} SET requeued = true WHERE ordering_key IS NOT NULL AND dead_at IS NULL AND last_error IS NOT NULL
 			AND (attempts = 0 OR attempts = 1 AND owner IS NOT NULL)`,
 	}
@@ -55,7 +56,8 @@ FROM pragma_table_info('%s', '%s') WHERE name = 'lane'`, text, t.Side("payloads"
 
 // LegacyEvents reads the timed part of the ledger.
 func (Engine) LegacyEvents(ctx context.Context, tx *store.Tx, after identity.Key, limit int) ([]store.Event, error) {
-	return store.Rows(ctx, tx, schema.ScanLegacyEvent, `SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
+	return store.Rows(ctx, tx, schema.ScanLegacyEvent,
+		`SELECT key, consumer, source, event_id FROM {ledger} WHERE key > ?1 AND key < x'80'
 		AND (key < x'01' OR key >= x'04' OR length(event_id) = 26 AND event_id GLOB '[0-7]*' AND event_id NOT GLOB '*[^0-9]*')
 		ORDER BY key LIMIT ?2`, after[:], limit)
 }
@@ -83,7 +85,8 @@ func (Engine) FenceLegacyKeys(ctx context.Context, tx *store.Tx) error {
 
 // CopyRecord copies the outputs only together with the record.
 func (Engine) CopyRecord(ctx context.Context, tx *store.Tx, change store.KeyChange) error {
-	copied, err := tx.Exec(ctx, `INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)
+	copied, err := tx.Exec(ctx,
+		`INSERT INTO {ledger} (key, received_at, processed_at, consumer, source, event_id, event_type)
 		SELECT ?2, received_at, COALESCE(processed_at, {stamp}), consumer, source, event_id, event_type FROM {ledger} WHERE key = ?1
 		ON CONFLICT (key) DO NOTHING`, change.Old[:], change.New[:])
 	if err != nil || copied == 0 {

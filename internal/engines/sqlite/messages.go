@@ -51,12 +51,20 @@ const storeMessages = `INSERT INTO {payloads} (key, queue, ordering_key, due_at,
 		substr(?6, CAST({5} AS INTEGER) + 1, CAST({6} AS INTEGER))
 	FROM json_each(?1) AS r WHERE true ORDER BY r.key ON CONFLICT (key) DO NOTHING`
 
-// StoreMessages stores the messages of a queue. Nobody asks for numbers, since there are no bounds.
-func (Engine) StoreMessages(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message) (int64, error) {
+// StoreMessages stores the messages of a queue. It returns 0 for the last seq, because this engine uses no bounds for
+// ordering keys.
+func (Engine) StoreMessages(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, data []byte, messages []queue.Message,
+) (int64, error) {
 	rows := list(messages, func(m queue.Message) []string {
 		return []string{
-			m.Key.Hex(), strconv.FormatInt(int64(m.OrderingKey), 10), strconv.FormatBool(m.Leased), strconv.FormatInt(m.Delay.Milliseconds(), 10),
-			m.Refused, strconv.Itoa(m.Start), strconv.Itoa(m.Size),
+			m.Key.Hex(),
+			strconv.FormatInt(int64(m.OrderingKey), 10),
+			strconv.FormatBool(m.Leased),
+			strconv.FormatInt(m.Delay.Milliseconds(), 10),
+			m.Refused,
+			strconv.Itoa(m.Start),
+			strconv.Itoa(m.Size),
 		}
 	})
 
@@ -87,12 +95,15 @@ const fetch = `UPDATE {payloads} AS p SET owner = ?2, lease = ?3, due_at = {now}
 		EXISTS (SELECT 1 FROM {outputs} AS o WHERE o.key = {:payloads}.key)`
 
 // Fetch leases messages that are due. It needs no cursors: an index has no entries of deleted rows.
-func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, _ queue.Cursor, limit int) (f queue.Fetched, err error) {
+func (Engine) Fetch(
+	ctx context.Context, tx *store.Tx, queueName identity.Key, l queue.Lease, _ queue.Cursor, limit int,
+) (f queue.Fetched, err error) {
 	f.Messages, err = store.Rows(ctx, tx, func(rows *sql.Rows, m *queue.Leased) error {
 		m.Owner = l.Owner
 		m.Number = l.Number
 
-		return rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt, &m.Processed, &m.Outputs)
+		return rows.Scan(&m.Key, &m.Seq, &m.Attempts, &m.OrderingKey, &m.Data, &m.LastError, &m.ReceivedAt,
+			&m.Processed, &m.Outputs)
 	}, fetch, queueName[:], l.Owner[:], l.Number, l.Duration.Milliseconds(), limit, l.Outage.Milliseconds())
 
 	return f, err
@@ -101,7 +112,7 @@ func (Engine) Fetch(ctx context.Context, tx *store.Tx, queueName identity.Key, l
 const due = `SELECT unhex({0}) FROM json_each(?1) AS r
 	WHERE EXISTS (SELECT 1 FROM {payloads} AS p WHERE p.queue = unhex({0}) AND p.due_at <= {now})`
 
-// Due returns those of the queues that have a message which is due.
+// Due returns the queues that have a due message.
 func (Engine) Due(ctx context.Context, tx *store.Tx, queues []identity.Key) (store.Keys, error) {
 	return tx.Keys(ctx, due, keyList(queues))
 }
@@ -130,7 +141,9 @@ const (
 )
 
 // Finish deletes messages and records their events as processed.
-func (Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key) (store.Keys, error) {
+func (Engine) Finish(
+	ctx context.Context, tx *store.Tx, tokens []store.Token, published []identity.Key,
+) (store.Keys, error) {
 	gone, err := tx.Keys(ctx, finish, tokenList(tokens))
 	if err != nil || len(gone) == 0 {
 		return gone, err
@@ -139,8 +152,7 @@ func (Engine) Finish(ctx context.Context, tx *store.Tx, tokens []store.Token, pu
 	return gone, finishEvents(ctx, tx, gone, published)
 }
 
-// finishEvents records events as processed whose messages are gone, and deletes the outputs of those that are
-// published.
+// finishEvents records the events of deleted messages as processed, and deletes their published outputs.
 func finishEvents(ctx context.Context, tx *store.Tx, gone store.Keys, published []identity.Key) error {
 	err := tx.Run(ctx, recordFinished, keyList(slices.Collect(maps.Keys(gone))))
 
@@ -169,7 +181,12 @@ const (
 func (Engine) Release(ctx context.Context, tx *store.Tx, completions []queue.Completion) (store.Keys, error) {
 	return tx.Keys(ctx, release, list(completions, func(c queue.Completion) []string {
 		return []string{
-			c.Key.Hex(), c.Owner.Hex(), strconv.FormatInt(c.Number, 10), string(c.Outcome), strconv.FormatInt(c.Delay.Milliseconds(), 10), c.Err,
+			c.Key.Hex(),
+			c.Owner.Hex(),
+			strconv.FormatInt(c.Number, 10),
+			string(c.Outcome),
+			strconv.FormatInt(c.Delay.Milliseconds(), 10),
+			c.Err,
 		}
 	}))
 }
@@ -189,13 +206,17 @@ func orderingKeyList(keys []store.OrderingKey) any {
 }
 
 // MakeDue makes the first message of each ordering key due.
-func (Engine) MakeDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) (map[store.OrderingKey]int64, error) {
+func (Engine) MakeDue(
+	ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64,
+) (map[store.OrderingKey]int64, error) {
 	return nil, tx.Run(ctx, makeDue, orderingKeyList(keys))
 }
 
-// MakeNotDue makes messages wait again that are due and not leased. They keep the rest of a pause.
+// MakeNotDue makes the keys' due messages wait for their turn again, unless they are leased. A message keeps the rest
+// of its pause.
 func (Engine) MakeNotDue(ctx context.Context, tx *store.Tx, keys []store.OrderingKey, _ []int64) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
+	return tx.Run(ctx,
+		`UPDATE {payloads} SET due_at = NULL, not_before = CASE WHEN due_at > {now} THEN due_at ELSE not_before END
 		WHERE due_at IS NOT NULL AND owner IS NULL
 		AND ordering_key IN (SELECT CAST({0} AS INTEGER) FROM json_each(?1) AS r)`, orderingKeyList(keys))
 }

@@ -14,13 +14,13 @@ import (
 //go:embed migrations/*.sql
 var files embed.FS
 
-// Migrations returns those in the files.
+// Migrations returns the embedded migrations.
 func (Engine) Migrations(t store.Tables, _ schema.Layout) ([]schema.Migration, error) {
 	return schema.ReadMigrations(files, t.Fill)
 }
 
-// LockMigrations waits for other writers, but only if there is something to do. SQLite does not let a transaction wait
-// that has read, so it begins again.
+// LockMigrations takes the write lock if there is something to migrate. It restarts the transaction, because SQLite
+// does not let a transaction wait for that lock after a read.
 func (e Engine) LockMigrations(ctx context.Context, tx *store.Tx) error {
 	all, err := e.Migrations(tx.Tables, schema.Layout{})
 	if err != nil {
@@ -44,7 +44,8 @@ func (Engine) ApplyStatement(ctx context.Context, tx *store.Tx, statement string
 
 // Columns reads the catalog.
 func (Engine) Columns(ctx context.Context, tx *store.Tx, table store.Table) ([]string, error) {
-	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT name FROM pragma_table_info(?1, ?2)`, table.Name, table.Schema)
+	return store.Rows(ctx, tx, store.ScanValue[string], `SELECT name FROM pragma_table_info(?1, ?2)`,
+		table.Name, table.Schema)
 }
 
 // Versions reads the migrations table.
@@ -52,13 +53,14 @@ func (Engine) Versions(ctx context.Context, tx *store.Tx) ([]int, error) {
 	return store.Rows(ctx, tx, store.ScanValue[int], `SELECT version FROM {migrations}`)
 }
 
-// ProbeTable has an insertion planned that names all columns and the key.
+// ProbeTable checks a table's columns and unique key by running EXPLAIN on an INSERT that names them.
 func (Engine) ProbeTable(ctx context.Context, tx *store.Tx, shape schema.Shape) error {
-	return tx.Run(ctx, fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
+	return tx.Run(ctx,
+		fmt.Sprintf(`EXPLAIN INSERT INTO {%[1]s} (%[2]s, %[3]s) SELECT %[2]s, %[3]s FROM {%[1]s} WHERE true
 		ON CONFLICT (%[2]s) DO NOTHING`, shape.Name, shape.Key, shape.Others))
 }
 
-// ProbeWrites does not wait for another writer, which proves that writing works.
+// ProbeWrites tests that the database accepts writes. It does not wait for another writer, whose lock is proof enough.
 func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	return e.LimitLockWait(ctx, tx, time.Millisecond, func() error {
 		err := tx.Run(ctx, `INSERT INTO {ledger} (key) SELECT NULL WHERE false`)
@@ -70,9 +72,10 @@ func (e Engine) ProbeWrites(ctx context.Context, tx *store.Tx) error {
 	})
 }
 
-// Inboxes looks for tables with a side table for the upkeep, in the main database.
+// Inboxes lists the tables of the main database that have a matching upkeep table.
 func (Engine) Inboxes(ctx context.Context, tx *store.Tx) ([]string, error) {
-	names, err := store.Get[string](ctx, tx, `SELECT COALESCE(group_concat(name, ' '), '') FROM (SELECT name FROM sqlite_master AS t
+	names, err := store.Get[string](ctx, tx,
+		`SELECT COALESCE(group_concat(name, ' '), '') FROM (SELECT name FROM sqlite_master AS t
 		WHERE type = 'table' AND EXISTS (SELECT 1 FROM sqlite_master AS s WHERE s.type = 'table' AND s.name = t.name || '_upkeep')
 		ORDER BY name)`)
 

@@ -8,7 +8,8 @@ import (
 
 // WriteNotes creates or replaces notes.
 func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) error {
-	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, last_error) SELECT {0}, zeroblob(16), {1} FROM json_each(?1) AS r WHERE true
+	return tx.Run(ctx,
+		`INSERT INTO {upkeep} (duty, owner, last_error) SELECT {0}, zeroblob(16), {1} FROM json_each(?1) AS r WHERE true
 		ON CONFLICT (duty) DO UPDATE SET last_error = excluded.last_error`,
 		list(notes, func(n store.Note) []string { return []string{n.Name, n.Text} }))
 }
@@ -16,9 +17,10 @@ func (Engine) WriteNotes(ctx context.Context, tx *store.Tx, notes []store.Note) 
 // LockNote locks nothing: there is one writer.
 func (Engine) LockNote(context.Context, *store.Tx, string) error { return nil }
 
-// Notes reads the table of the upkeep, which is small.
+// Notes returns the notes whose names begin with prefix. The upkeep table that it reads is small.
 func (Engine) Notes(ctx context.Context, tx *store.Tx, prefix string) ([]store.Note, error) {
-	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?1`, prefix+"%")
+	return store.Rows(ctx, tx, store.ScanNote, `SELECT duty, COALESCE(last_error, '') FROM {upkeep} WHERE duty LIKE ?1`,
+		prefix+"%")
 }
 
 // DeleteNotes deletes notes.

@@ -12,14 +12,17 @@ import (
 )
 
 // OrderingKeys returns the ordering keys of stored messages.
-func (Engine) OrderingKeys(ctx context.Context, tx *store.Tx, keys []identity.Key) (order []store.OrderingKey, err error) {
+func (Engine) OrderingKeys(
+	ctx context.Context, tx *store.Tx, keys []identity.Key,
+) (order []store.OrderingKey, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[store.OrderingKey],
 		`SELECT DISTINCT ordering_key FROM {payloads} WHERE key {in_list} AND ordering_key IS NOT NULL`, keyList(keys))
 }
 
-// Requeue makes messages due that are dead or wait for their next attempt.
+// Requeue makes dead letters and waiting retries due.
 func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, `UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
+	return tx.Keys(ctx,
+		`UPDATE {payloads} SET dead_at = NULL, rejected = false, not_before = NULL, attempts = CASE WHEN dead_at IS NULL THEN attempts ELSE 0 END,
 			due_at = CASE WHEN ordering_key IS NULL OR due_at IS NOT NULL THEN {now} END, requeued = dead_at IS NOT NULL AND ordering_key IS NOT NULL OR requeued
 		WHERE key {in_list} AND (dead_at IS NOT NULL OR owner IS NULL AND due_at > {now}
 				OR due_at IS NULL AND last_error IS NOT NULL AND not_before > {now}) RETURNING key`, keyList(keys))
@@ -27,7 +30,8 @@ func (Engine) Requeue(ctx context.Context, tx *store.Tx, keys []identity.Key) (s
 
 // Discard deletes the messages of dead letters.
 func (Engine) Discard(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (store.Keys, error) {
-	gone, err := tx.Keys(ctx, `DELETE FROM {payloads} WHERE key {in_list} AND dead_at < ?2 / 1000 RETURNING key`, keyList(keys), int64(before))
+	gone, err := tx.Keys(ctx, `DELETE FROM {payloads} WHERE key {in_list} AND dead_at < ?2 / 1000 RETURNING key`,
+		keyList(keys), int64(before))
 	if err != nil || len(gone) == 0 {
 		return gone, err
 	}
@@ -43,22 +47,25 @@ func (Engine) Steps(ctx context.Context, tx *store.Tx, key identity.Key) (steps 
 
 // KeepStep keeps the first result of a step.
 func (Engine) KeepStep(ctx context.Context, tx *store.Tx, key identity.Key, step string, result []byte) error {
-	return tx.Run(ctx, `INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`, key[:], step, result)
+	return tx.Run(ctx,
+		`INSERT INTO {steps} (key, step, result, made_at) VALUES (?1, ?2, ?3, {now}) ON CONFLICT (key, step) DO NOTHING`,
+		key[:], step, result)
 }
 
 // Pause keeps a row for a paused consumer in the table of the upkeep. The row has an owner, so Duties does not list it.
 func (Engine) Pause(ctx context.Context, tx *store.Tx, consumer, record string) error {
-	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`, consumer, record)
+	return tx.Run(ctx, `REPLACE INTO {upkeep} (duty, owner, last_error) VALUES ('pause ' || ?1, zeroblob(16), ?2)`,
+		consumer, record)
 }
 
-// Paused reads the table of the upkeep, which is small.
+// Paused returns the paused consumers. The upkeep table that it reads is small.
 func (Engine) Paused(ctx context.Context, tx *store.Tx) (consumers []string, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[string], paused)
 }
 
 const paused = `SELECT substr(duty, 7) FROM {upkeep} WHERE duty LIKE 'pause %' ORDER BY duty`
 
-// Forget deletes everything about an event, its steps only if wanted.
+// Forget deletes an event's record, message and outputs, and optionally its steps.
 func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps bool) (known bool, err error) {
 	tables := []string{`{payloads}`, `{outputs}`, `{ledger}`}
 	if steps {
@@ -77,37 +84,49 @@ func (Engine) Forget(ctx context.Context, tx *store.Tx, key identity.Key, steps 
 	return known, nil
 }
 
-// moment is a time in microseconds, which is an argument, in the form of the ledger's columns.
+// moment converts the second argument from microseconds since 1970 to the ledger's text format.
 const moment = `strftime('%Y-%m-%d %H:%M:%f', CAST(?2 AS INTEGER) / 1000000.0, 'unixepoch')`
 
-// Page reads an index from a position on.
-func (Engine) Page(ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int) (page []store.Position, err error) {
+// Page returns the positions of a listing that come after the given position.
+func (Engine) Page(
+	ctx context.Context, tx *store.Tx, l operator.Listing, after store.Position, limit int,
+) (page []store.Position, err error) {
 	switch l {
 	case operator.Unprocessed:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE processed_at IS NULL
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT {ms:received_at} * 1000, 0, key FROM {ledger} AS l WHERE processed_at IS NULL
 			AND (received_at, key) > (`+moment+`, ?1) AND (SELECT p.dead_at FROM {payloads} AS p WHERE p.key = l.key) IS NULL
 			ORDER BY received_at, key LIMIT ?3`, after.Key[:], int64(after.At), limit)
 	case operator.Unpublished:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
-			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?2`, after.Key[:], limit)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, 0, l.key FROM {payloads} AS p JOIN {ledger} AS l ON l.key = p.key
+			WHERE p.dead_at IS NULL AND l.processed_at IS NOT NULL AND l.key > ?1 ORDER BY l.key LIMIT ?2`,
+			after.Key[:], limit)
 	case operator.BlockingDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, p.ordering_key, p.key FROM {payloads} AS p
 			WHERE `+isBlocking+` AND p.ordering_key > ?1 ORDER BY p.ordering_key LIMIT ?2`, after.Seq, limit)
 	case operator.DeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT dead_at * 1000, seq, key FROM {payloads}
-			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (?1 / 1000, ?2) ORDER BY dead_at, seq LIMIT ?3`, int64(after.At), after.Seq, limit)
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) > (?1 / 1000, ?2) ORDER BY dead_at, seq LIMIT ?3`,
+			int64(after.At), after.Seq, limit)
 	case operator.NewestDeadLetters:
 		return store.Rows(ctx, tx, store.ScanPosition, `SELECT dead_at * 1000, seq, key FROM {payloads}
-			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`, int64(after.At), after.Seq, limit)
+			WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
+			int64(after.At), after.Seq, limit)
 	default:
-		return store.Rows(ctx, tx, store.ScanPosition, `SELECT 0, 0, key FROM {ledger} WHERE key > ?1 ORDER BY key LIMIT ?2`, after.Key[:], limit)
+		return store.Rows(ctx, tx, store.ScanPosition,
+			`SELECT 0, 0, key FROM {ledger} WHERE key > ?1 ORDER BY key LIMIT ?2`,
+			after.Key[:], limit)
 	}
 }
 
-// Search reads all rows between the keys.
-func (Engine) Search(ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key) (found []identity.Key, err error) {
+// Search finds events by id. It reads all rows between the two keys.
+func (Engine) Search(
+	ctx context.Context, tx *store.Tx, ids [3]string, lowest, highest identity.Key,
+) (found []identity.Key, err error) {
 	return store.Rows(ctx, tx, store.ScanValue[identity.Key],
-		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`, ids[0], ids[1], ids[2], lowest[:], highest[:])
+		`SELECT key FROM {ledger} WHERE event_id IN (?1, ?2, ?3) AND key BETWEEN ?4 AND ?5`,
+		ids[0], ids[1], ids[2], lowest[:], highest[:])
 }
 
 // entryState is the state under which Stats counts an event l with message p.
@@ -119,7 +138,9 @@ const entryState = `CASE WHEN p.dead_at IS NOT NULL THEN 'dead' WHEN p.owner IS 
 const attempted = `(p.attempts > 0 OR p.last_error IS NOT NULL AND COALESCE(p.due_at, p.not_before) > {now})`
 
 // Entries returns what is on record about events.
-func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool) (entries []operator.Entry, err error) {
+func (Engine) Entries(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, messages bool,
+) (entries []operator.Entry, err error) {
 	return store.Rows(ctx, tx, operator.ScanEntry, `SELECT l.key, l.consumer, l.source, l.event_id, l.event_type,
 			(p.owner IS NOT NULL AND p.due_at > {now}) IS TRUE, `+attempted+` IS TRUE,
 			{ms:received_at} * 1000, {ms:processed_at} * 1000,
@@ -129,7 +150,9 @@ func (Engine) Entries(ctx context.Context, tx *store.Tx, keys []identity.Key, me
 }
 
 // Counts reads the ledger, which is stored in the order of its keys, and the index of events without a time.
-func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, limit int) (counts []operator.Count, err error) {
+func (Engine) Counts(
+	ctx context.Context, tx *store.Tx, spans []operator.Span, limit int,
+) (counts []operator.Count, err error) {
 	for i, s := range spans {
 		timed, err := store.Rows(ctx, tx, func(rows *sql.Rows, c *operator.Count) error {
 			var last identity.Key
@@ -140,7 +163,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 			c.Last = store.Time(last.Time().UnixMicro())
 
 			return err
-		}, `SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
+		},
+			`SELECT consumer, count(*), max(key) FROM (SELECT consumer, key FROM {ledger} WHERE key >= ?1 AND key < ?2 ORDER BY key LIMIT ?3) GROUP BY consumer`,
 			keyAt(s.From), keyAt(s.To), limit)
 		if err != nil {
 			return nil, err
@@ -150,7 +174,8 @@ func (Engine) Counts(ctx context.Context, tx *store.Tx, spans []operator.Span, l
 			c.Span = i
 
 			return rows.Scan(&c.Consumer, &c.Events, &c.Last)
-		}, `SELECT l.consumer, count(*), max({ms:processed_at}) * 1000 FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
+		},
+			`SELECT l.consumer, count(*), max({ms:processed_at}) * 1000 FROM (SELECT consumer, processed_at FROM {ledger} WHERE key >= x'80'
 				AND processed_at >= strftime('%Y-%m-%d %H:%M:%f', CAST(?1 AS INTEGER) / 1000000.0, 'unixepoch') AND processed_at < `+moment+`
 				ORDER BY processed_at, key LIMIT ?3) AS l GROUP BY l.consumer`, int64(s.From), int64(s.To), limit)
 		if err != nil {
@@ -172,7 +197,8 @@ func keyAt(t store.Time) []byte {
 
 // Stats reads all unfinished messages. A delayed message ages from the end of its delay.
 func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []operator.ConsumerStats, err error) {
-	return store.Rows(ctx, tx, operator.ScanConsumer, `SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
+	return store.Rows(ctx, tx, operator.ScanConsumer,
+		`SELECT consumer, count(*) FILTER (WHERE state = 'received'), count(*) FILTER (WHERE state = 'leased'),
 			count(*) FILTER (WHERE state = 'waiting'), count(*) FILTER (WHERE state = 'dead'),
 			COALESCE(max({now} - since) FILTER (WHERE state <> 'dead' AND since <= {now}), 0), false
 		FROM (SELECT l.consumer, COALESCE(p.not_before, {ms:received_at}) AS since, `+entryState+` AS state
@@ -182,9 +208,11 @@ func (Engine) Stats(ctx context.Context, tx *store.Tx, _, _ int) (counted []oper
 		GROUP BY consumer ORDER BY consumer`)
 }
 
-// Size is that of the database file.
+// Size returns the size of the whole database file.
 func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err error) {
-	s.Bytes, err = store.Get[int64](ctx, tx, `SELECT page_count * page_size FROM pragma_page_count(?1), pragma_page_size(?1)`, tx.Tables.Ledger.Schema)
+	s.Bytes, err = store.Get[int64](ctx, tx,
+		`SELECT page_count * page_size FROM pragma_page_count(?1), pragma_page_size(?1)`,
+		tx.Tables.Ledger.Schema)
 
 	return s, err
 }
@@ -194,7 +222,7 @@ func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
 	return store.Get[store.Time](ctx, tx, `SELECT {now} * 1000`)
 }
 
-// Lead writes one row.
+// Lead takes or extends a lease, and reports whether owner has it.
 func (Engine) Lead(ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration) (bool, error) {
 	n, err := tx.Exec(ctx, `INSERT INTO {upkeep} AS u (duty, owner, ends_at) VALUES (?3, ?1, {now} + ?2)
 		ON CONFLICT (duty) DO UPDATE SET owner = excluded.owner, ends_at = excluded.ends_at
@@ -208,10 +236,11 @@ func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string
 	return tx.Run(ctx, `INSERT INTO {upkeep} AS u (duty, succeeded_at, failed_at, last_error)
 		VALUES (?1, CASE WHEN ?2 = '' THEN {now} END, CASE WHEN ?2 <> '' THEN {now} END, NULLIF(?2, ''))
 		ON CONFLICT (duty) DO UPDATE SET succeeded_at = COALESCE(excluded.succeeded_at, u.succeeded_at),
-			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`, duty, failure)
+			failed_at = COALESCE(excluded.failed_at, u.failed_at), last_error = COALESCE(excluded.last_error, u.last_error)`,
+		duty, failure)
 }
 
-// Duties returns them ordered by duty.
+// Duties returns the last success and failure of each duty, ordered by name.
 func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
 	return store.Rows(ctx, tx, store.ScanDuty,
 		`SELECT duty, succeeded_at * 1000, failed_at * 1000, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
@@ -235,7 +264,8 @@ func (Engine) ScanExpiredByKey(
 func (Engine) ScanExpiredByTime(
 	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
 ) ([]store.Position, error) {
-	return store.Rows(ctx, tx, store.ScanPosition, `SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l WHERE l.key >= x'80' AND l.processed_at < `+moment+`
+	return store.Rows(ctx, tx, store.ScanPosition,
+		`SELECT {ms:processed_at} * 1000, 0, l.key FROM {ledger} AS l WHERE l.key >= x'80' AND l.processed_at < `+moment+`
 		AND (l.processed_at, l.key) > (strftime('%Y-%m-%d %H:%M:%f', CAST(?3 AS INTEGER) / 1000000.0, 'unixepoch'), ?1)
 		ORDER BY l.processed_at, l.key LIMIT ?4`, after.Key[:], int64(before), int64(after.At), limit)
 }
@@ -243,7 +273,10 @@ func (Engine) ScanExpiredByTime(
 // Purge deletes events and their outputs.
 func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (n int64, err error) {
 	for _, table := range []string{`{outputs}`, `{steps}`, `{ledger}`} {
-		n, err = tx.Exec(ctx, `DELETE FROM `+table+` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND `+purgeable+`)`, keyList(keys), int64(before))
+		n, err = tx.Exec(ctx,
+			`DELETE FROM `+table+` WHERE key IN (SELECT l.key FROM {ledger} AS l WHERE l.key {in_list} AND `+
+				purgeable+`)`,
+			keyList(keys), int64(before))
 		if err != nil {
 			return 0, err
 		}
@@ -255,7 +288,8 @@ func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, befo
 // PurgeSteps reads the oldest steps first.
 func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
 	return tx.Exec(ctx, `DELETE FROM {steps} WHERE rowid IN (SELECT s.rowid FROM {steps} AS s
-		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`, int64(before), limit)
+		WHERE s.made_at < ?1 / 1000 AND NOT EXISTS (SELECT 1 FROM {ledger} AS l WHERE l.key = s.key) ORDER BY s.made_at LIMIT ?2)`,
+		int64(before), limit)
 }
 
 // NewestUnfinished sorts the messages of the two indexes that have no dead letters.
@@ -267,14 +301,16 @@ func (Engine) NewestUnfinished(ctx context.Context, tx *store.Tx, before int64, 
 		ORDER BY seq DESC`, before, limit)
 }
 
-// ScanMessages reads the index of keys.
-func (Engine) ScanMessages(ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte) ([]operator.Candidate, error) {
+// ScanMessages tests whether the messages with these keys contain a text.
+func (Engine) ScanMessages(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, text []byte,
+) ([]operator.Candidate, error) {
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, seq, key, COALESCE(last_error, ''),
 			CASE WHEN ?2 = '' THEN 0 ELSE length(message) END, CASE WHEN ?2 = '' THEN true ELSE instr(message, unhex(?2)) > 0 END
 		FROM {payloads} WHERE key {in_list}`, keyList(keys), hex.EncodeToString(text))
 }
 
-// ScanResults reads the primary key backwards.
+// ScanResults tests whether outputs or steps contain a text. It reads the primary key backwards.
 func (Engine) ScanResults(
 	ctx context.Context, tx *store.Tx, place operator.Place, before identity.Key, limit int, text []byte,
 ) ([]operator.Candidate, error) {
@@ -285,23 +321,29 @@ func (Engine) ScanResults(
 		data = "result"
 	}
 
-	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT 0, 0, key, '', length(`+data+`), instr(`+data+`, unhex(?3)) > 0
+	return store.Rows(ctx, tx, operator.ScanCandidate,
+		`SELECT 0, 0, key, '', length(`+data+`), instr(`+data+`, unhex(?3)) > 0
 		FROM `+table+` WHERE key < ?1 ORDER BY key DESC LIMIT ?2`, before[:], limit, hex.EncodeToString(text))
 }
 
-// Heads reads the index of keys.
+// Heads returns the first size bytes of each message.
 func (Engine) Heads(ctx context.Context, tx *store.Tx, keys []identity.Key, size int) ([]operator.Head, error) {
-	return store.Rows(ctx, tx, operator.ScanHead, `SELECT key, substr(message, 1, ?2) FROM {payloads} WHERE key {in_list}`, keyList(keys), size)
+	return store.Rows(ctx, tx, operator.ScanHead,
+		`SELECT key, substr(message, 1, ?2) FROM {payloads} WHERE key {in_list}`,
+		keyList(keys), size)
 }
 
-// CountBehind reads the index of ordering keys.
-func (Engine) CountBehind(ctx context.Context, tx *store.Tx, keys []identity.Key, limit int) ([]operator.Blockage, error) {
-	return store.Rows(ctx, tx, operator.ScanBlockage, `SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
+// CountBehind counts the unfinished messages of each message's ordering key, up to limit.
+func (Engine) CountBehind(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, limit int,
+) ([]operator.Blockage, error) {
+	return store.Rows(ctx, tx, operator.ScanBlockage,
+		`SELECT d.key, COALESCE(d.ordering_key, 0), (SELECT count(*) FROM (
 			SELECT 1 FROM {payloads} AS p INDEXED BY {:ordering} WHERE p.ordering_key = d.ordering_key AND p.dead_at IS NULL LIMIT ?2))
 		FROM {payloads} AS d WHERE d.key {in_list}`, keyList(keys), limit)
 }
 
-// CopyStatements returns what copies a part to another database, or from there.
+// CopyStatements returns the statements that read and write a part of the inbox when it is copied between databases.
 func (Engine) CopyStatements(part operator.Part) operator.CopyStatements {
 	c := copying[part]
 	if c.Ends == nil {
@@ -338,7 +380,7 @@ var copying = map[operator.Part]operator.CopyStatements{
 		Write: `INSERT INTO {steps} (key, step, result, made_at) VALUES `,
 		Row:   `(?, ?, ?, ? / 1000)`,
 	},
-	// Of an ordering key, the message that is due comes first, and then those that were requeued.
+	// Within an ordering key, the due message comes first, followed by the requeued messages.
 	operator.StoredMessages: {
 		Read: `SELECT key, queue, ordering_key, due_at * 1000, attempts, dead_at * 1000, last_error, not_before * 1000, rejected, message
 			FROM {payloads} ORDER BY due_at IS NULL, NOT requeued, seq`,

@@ -8,7 +8,8 @@ import (
 	"github.com/watermill-inbox/inbox/internal/store"
 )
 
-// The table {waiting} has further columns for the rows of {outputs}. A trigger deletes its rows with theirs.
+// The table {waiting} has further columns for {outputs}. A trigger deletes a row of {waiting} together with its
+// outputs.
 const (
 	storeOutputs = `INSERT INTO {outputs} (key, messages) SELECT key, ?2 FROM {ledger} WHERE key = ?1
 		ON CONFLICT (key) DO UPDATE SET messages = excluded.messages`
@@ -29,10 +30,14 @@ func (Engine) StoreOutputs(ctx context.Context, tx *store.Tx, key identity.Key, 
 const stampOfOutputs = `COALESCE((SELECT w.stamp FROM {waiting} AS w WHERE w.key = o.key), 0)`
 
 // ReplaceOutputs changes a row that still has its stamp.
-func (Engine) ReplaceOutputs(ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs, lastError string) error {
-	n, err := tx.Exec(ctx, `UPDATE {outputs} AS o SET messages = ?2 WHERE key = ?1 AND `+stampOfOutputs+` = ?3`, key[:], o.Encoded, o.Stamp)
+func (Engine) ReplaceOutputs(
+	ctx context.Context, tx *store.Tx, key identity.Key, o store.Outputs, lastError string,
+) error {
+	n, err := tx.Exec(ctx, `UPDATE {outputs} AS o SET messages = ?2 WHERE key = ?1 AND `+stampOfOutputs+` = ?3`,
+		key[:], o.Encoded, o.Stamp)
 	if err == nil && n == 1 {
-		err = tx.Run(ctx, `UPDATE {waiting} SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
+		err = tx.Run(ctx,
+			`UPDATE {waiting} SET waits_since = CASE WHEN ?2 THEN COALESCE(waits_since, {now}) END, last_error = NULLIF(?3, '')
 			WHERE key = ?1`, key[:], o.Waits, lastError)
 	}
 
@@ -51,13 +56,16 @@ const describeWaiting = `SELECT w.key, w.stamp, l.consumer, l.source, l.event_id
 		COALESCE(p.last_error, w.last_error, ''), p.key IS NOT NULL
 	FROM {waiting} AS w CROSS JOIN {ledger} AS l ON l.key = w.key LEFT JOIN {payloads} AS p ON p.key = w.key WHERE w.waits_since IS NOT NULL `
 
-// WaitingOutputs reads the index of the rows that wait.
-func (Engine) WaitingOutputs(ctx context.Context, tx *store.Tx, after store.Position, limit int) ([]store.Waiting, error) {
-	return store.Rows(ctx, tx, store.ScanWaiting, describeWaiting+`AND (w.waits_since, w.key) > (?1 / 1000, ?2) ORDER BY w.waits_since, w.key LIMIT ?3`,
+// WaitingOutputs returns a page of the outputs that wait to be published, oldest first.
+func (Engine) WaitingOutputs(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int,
+) ([]store.Waiting, error) {
+	return store.Rows(ctx, tx, store.ScanWaiting,
+		describeWaiting+`AND (w.waits_since, w.key) > (?1 / 1000, ?2) ORDER BY w.waits_since, w.key LIMIT ?3`,
 		int64(after.At), after.Key[:], limit)
 }
 
-// FindWaitingOutputs reads the primary key.
+// FindWaitingOutputs returns the outputs of these events that wait to be published.
 func (Engine) FindWaitingOutputs(ctx context.Context, tx *store.Tx, keys []identity.Key) ([]store.Waiting, error) {
 	return store.Rows(ctx, tx, store.ScanWaiting, describeWaiting+`AND w.key {in_list}`, keyList(keys))
 }

@@ -15,7 +15,8 @@ import (
 
 // WriteHistories goes through hexadecimal digits, because SQLite can only concatenate text.
 func (Engine) WriteHistories(ctx context.Context, tx *store.Tx, writes []queue.HistoryWrite) error {
-	return tx.Run(ctx, `UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
+	return tx.Run(ctx,
+		`UPDATE {payloads} AS p SET message = unhex(hex(substr(p.message, 1, CAST({1} AS INTEGER))) || ({2}))
 		FROM json_each(?1) AS r WHERE p.key = unhex({0})`,
 		list(writes, func(w queue.HistoryWrite) []string {
 			return []string{w.Key.Hex(), strconv.Itoa(w.Keep), hex.EncodeToString(w.Records)}
@@ -29,14 +30,16 @@ const (
 	isBlocking = `p.not_before = ` + never
 )
 
-// Block marks dead letters.
+// Block makes dead letters block their ordering keys.
 func (Engine) Block(ctx context.Context, tx *store.Tx, keys []identity.Key) error {
-	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`, keyList(keys))
+	return tx.Run(ctx, `UPDATE {payloads} SET not_before = `+never+` WHERE key {in_list} AND dead_at IS NOT NULL`,
+		keyList(keys))
 }
 
 // LockUnleased locks nothing: there is one writer.
 func (Engine) LockUnleased(ctx context.Context, tx *store.Tx, keys []identity.Key) (store.Keys, error) {
-	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`, keyList(keys))
+	return tx.Keys(ctx, `SELECT key FROM {payloads} WHERE key {in_list} AND (owner IS NULL OR due_at <= {now})`,
+		keyList(keys))
 }
 
 // HasMessage locks nothing: there is one writer.
@@ -60,7 +63,9 @@ func (Engine) ReplaceMessage(ctx context.Context, tx *store.Tx, key identity.Key
 }
 
 // ScanDeadLetters reads messages only if there is a text to find.
-func (Engine) ScanDeadLetters(ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte) ([]operator.Candidate, error) {
+func (Engine) ScanDeadLetters(
+	ctx context.Context, tx *store.Tx, after store.Position, limit int, text []byte,
+) ([]operator.Candidate, error) {
 	return store.Rows(ctx, tx, operator.ScanCandidate, `SELECT dead_at * 1000, seq, key, COALESCE(last_error, ''),
 			CASE WHEN ?4 = '' THEN 0 ELSE length(message) END, CASE WHEN ?4 = '' THEN true ELSE instr(message, unhex(?4)) > 0 END
 		FROM {payloads} WHERE dead_at IS NOT NULL AND (dead_at, seq) < (?1 / 1000, ?2) ORDER BY dead_at DESC, seq DESC LIMIT ?3`,
@@ -76,8 +81,10 @@ func (Engine) KeepSteps(ctx context.Context, tx *store.Tx, steps []operator.Even
 		}))
 }
 
-// StepsWithPrefix reads the primary key.
-func (Engine) StepsWithPrefix(ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string) ([]operator.EventStep, error) {
+// StepsWithPrefix returns the events' steps whose names begin with prefix.
+func (Engine) StepsWithPrefix(
+	ctx context.Context, tx *store.Tx, keys []identity.Key, prefix string,
+) ([]operator.EventStep, error) {
 	return store.Rows(ctx, tx, operator.ScanEventStep,
 		`SELECT key, step, result FROM {steps} WHERE key {in_list} AND instr(step, ?2) = 1`, keyList(keys), prefix)
 }
