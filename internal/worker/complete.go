@@ -219,7 +219,7 @@ func (s *subscription) completeBatch(batch []completion) {
 			return err
 		}
 
-		err := runOnShard(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
+		err := onShard(s.life.working, s.life.working, s.host.DB, shardKeysOf(batch, eventOfCompletion), write)
 		if errors.Is(err, store.ErrResharded) {
 			s.completeBatch(batch[:len(batch)/2])
 			s.completeBatch(batch[len(batch)/2:])

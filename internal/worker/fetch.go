@@ -57,7 +57,7 @@ func (s *subscription) fetchAll(b *backlog) {
 
 				return err
 			}
-			err := runOnShard(s.life.receiving, s.life.messages, b.shard, nil, leaseDue)
+			err := onShard(s.life.receiving, s.life.messages, b.shard, nil, leaseDue)
 
 			isolated := s.dispatchFetched(b, deliveries)
 			if isolated {

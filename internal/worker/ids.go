@@ -73,7 +73,7 @@ func (s *subscription) linkCollision(ev store.Event, letter identity.Key) error 
 
 	keys := []store.ShardKey{ev.ShardKey}
 
-	return runOnShard(s.life.receiving, s.life.messages, db, keys, func(ctx context.Context, _ *store.DB) error {
+	return onShard(s.life.receiving, s.life.messages, db, keys, func(ctx context.Context, _ *store.DB) error {
 		err := db.Within(ctx, store.Limits{ShardKey: ev.ShardKey}, func(tx *store.Tx) error {
 			return tx.KeepLink(ctx, ev.Key, store.Link{To: letter, Relation: store.Collision})
 		})
@@ -100,7 +100,7 @@ func (s *subscription) addDeadLetter(a queue.Arrival) error {
 // storeDead stores a refused arrival as a dead letter, and reports whether its event was new.
 func (s *subscription) storeDead(a queue.Arrival) (isNew bool, err error) {
 	keys := []store.ShardKey{a.ShardKey}
-	err = runOnShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
+	err = onShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
 		stored, _, err := queue.For(shard).Store(ctx, s.topic, &queue.Lease{}, []queue.Arrival{a})
 		isNew = err == nil && stored[0] == queue.StoredDead
 
@@ -163,7 +163,7 @@ var errReidentified = errors.New("inbox: the message arrived without an event id
 func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 	keys := []store.ShardKey{a.ShardKey}
 
-	err := runOnShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, _ *store.DB) error {
+	err := onShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, _ *store.DB) error {
 		return s.host.DB.LinkEvents(ctx, d.Event, a.Event)
 	})
 	if err != nil {
@@ -185,7 +185,7 @@ func (s *subscription) storeReplacement(d *delivery, a queue.Arrival) error {
 		return err
 	}
 
-	return runOnShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
+	return onShard(s.life.receiving, s.life.messages, s.host.DB, keys, func(ctx context.Context, shard *store.DB) error {
 		_, err := operator.For(shard).RequeueAll(ctx, []identity.Key{a.Key})
 
 		return err

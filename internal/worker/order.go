@@ -215,8 +215,8 @@ func (s *subscription) noteMiddleware(state attempt.State) {
 // sequenceKey is the ordering key of [Settings].Sequence. Stored messages have its hash, so it must not change.
 const sequenceKey = "\x00sequence"
 
-var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering key " +
-	"must be the shard key, or begin with the shard key and a slash")
+var errOrderAcrossShards = errors.New("inbox: shards cannot keep a common order, so with WithShardKey an ordering " +
+	"key must be the shard key, or begin with the shard key and a slash")
 
 // orderingKeyOf returns the ordering key of a message that has just arrived. The key comes from WithOrderingKey or,
 // with WithStoreOnFailure, from the broker's subscriber.

@@ -21,8 +21,8 @@ import (
 // report matters only if the stored message is then acked although nothing has completed its event. After a real
 // duplicate, that takes a handler without a transaction, which is repeated.
 
-var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has replaced the " +
-	"message's context; derive the new context from msg.Context()")
+var errStray = errors.New("inbox: the handler was not called, because a subscriber decorator or a middleware has " +
+	"replaced the message's context; derive the new context from msg.Context()")
 
 // unanswered holds the *delivery of each stored message that awaits an ack or a nack, under two keys: its
 // *message.Message and its eventInTables. The map is global, because the middleware may belong to another inbox on the

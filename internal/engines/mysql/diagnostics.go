@@ -22,16 +22,18 @@ var durabilityQueries = []store.RiskQuery{
 		Fix:     "run SET GLOBAL sync_binlog = 1, and set it in the server's configuration",
 	},
 	{
-		Name:    "binlog_format",
-		Query:   `SELECT @@binlog_format FROM DUAL WHERE @@log_bin AND @@sql_log_bin AND @@binlog_format = 'STATEMENT'`,
-		Problem: "binlog_format is %s, so the server refuses the inbox's writes at READ COMMITTED, and no message can be stored or purged",
-		Fix:     "run SET GLOBAL binlog_format = 'ROW', set it in the server's configuration, and restart the services",
+		Name:  "binlog_format",
+		Query: `SELECT @@binlog_format FROM DUAL WHERE @@log_bin AND @@sql_log_bin AND @@binlog_format = 'STATEMENT'`,
+		Problem: "binlog_format is %s, so the server refuses the inbox's writes at READ " +
+			"COMMITTED, and no message can be stored or purged",
+		Fix: "run SET GLOBAL binlog_format = 'ROW', set it in the server's configuration, and restart the services",
 	},
 	{
 		Name:    "innodb_doublewrite",
 		Query:   `SELECT 'off' FROM DUAL WHERE CONCAT(@@innodb_doublewrite) IN ('0', 'OFF', 'FALSE')`,
 		Problem: "innodb_doublewrite is %s, so a power failure can corrupt the database",
-		Fix:     "set innodb_doublewrite = ON in the server's configuration, unless the storage writes pages atomically",
+		Fix: "set innodb_doublewrite = ON in the server's configuration, unless " +
+			"the storage writes pages atomically",
 	},
 	{
 		Name: "storage-engine",

@@ -274,7 +274,8 @@ func (e Sharded) Columns(ctx context.Context, tx *store.Tx, table store.Table) (
 
 	if !slices.Contains(columns, "shard_key") {
 		return nil, unsafeSetup(
-			"the table %s was created without WithShardKey, and its events have no shard keys: choose another name with WithTable",
+			"the table %s was created without WithShardKey, and its events have no shard "+
+				"keys: choose another name with WithTable",
 			table)
 	}
 

@@ -69,7 +69,8 @@ func (Engine) AccessRisks(ctx context.Context, tx *store.Tx) (risks []store.Sche
 	for _, check := range []struct{ name, problem, advice, fixes string }{
 		{
 			"row-level-security",
-			"the inbox's tables have row-level security: pg_dump fails or omits their rows unless its role owns them or has BYPASSRLS",
+			"the inbox's tables have row-level security: pg_dump fails or omits their rows " +
+				"unless its role owns them or has BYPASSRLS",
 			"give the backup role BYPASSRLS, or check who has grants on the tables and run as their owner: ",
 			revoke + ` WHERE c.relrowsecurity UNION ALL SELECT format('ALTER TABLE {schema}.%I DISABLE ROW LEVEL SECURITY', c.relname)
 				FROM ` + tables + ` WHERE c.relrowsecurity`,

@@ -17,7 +17,8 @@ var durabilityQueries = []store.RiskQuery{
 		Query: `SELECT s FROM current_setting('synchronous_commit') AS s
 			WHERE s = 'off' OR s = 'local' AND current_setting('synchronous_standby_names') <> ''`,
 		Problem: "synchronous_commit is %s, so a crash or failover can lose events that were already acked",
-		Fix:     "set synchronous_commit = on for the service's connections; check the DSN, the role, the database and postgresql.conf",
+		Fix: "set synchronous_commit = on for the service's connections; check the DSN, " +
+			"the role, the database and postgresql.conf",
 	},
 	{
 		Name:    "fsync",
@@ -102,9 +103,10 @@ func (Engine) OutboxRisks(ctx context.Context, tx *store.Tx) ([]store.SchemaRisk
 
 	return []store.SchemaRisk{{
 		Name: "outbox",
-		Problem: "watermill-sql skips messages, because these tables hold transaction ids of another cluster, as after pg_dump: " +
+		Problem: "watermill-sql skips messages, because these tables hold transaction ids " +
+			"of another cluster, as after pg_dump: " +
 			strings.Join(restored, ", "),
-		Fix: "stop the handlers and the forwarder, set transaction_id = '1' in the message table and empty the offsets table; " +
-			"see docs/outputs.md",
+		Fix: "stop the handlers and the forwarder, set transaction_id = '1' in the message table and " +
+			"empty the offsets table; see docs/outputs.md",
 	}}, nil
 }

@@ -75,7 +75,8 @@ const (
 func (e Engine) CheckDriver(driverConn any) string {
 	switch {
 	case e.Interrupter(driverConn) == nil:
-		return "timeouts may not interrupt a statement on a silent server, and read-only connections may survive a failover"
+		return "timeouts may not interrupt a statement on a silent server, and " +
+			"read-only connections may survive a failover"
 	case statusOf(driverConn) == nil:
 		return "the transaction's status cannot be read, so each event costs an extra statement"
 	default:

@@ -105,7 +105,8 @@ func (Engine) RepairNumbering(ctx context.Context, tx *store.Tx) error {
 
 	if err := tx.Run(ctx, goOn); err != nil {
 		return fmt.Errorf(
-			"the sequence of stored messages was reset, as after an upgrade by logical replication, and their order is lost; run: %s: %w",
+			"the sequence of stored messages was reset, as after an upgrade by logical "+
+				"replication, and their order is lost; run: %s: %w",
 			tx.Tables.Fill(goOn), err)
 	}
 

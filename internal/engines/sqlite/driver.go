@@ -23,15 +23,15 @@ func (Engine) DescribeDriver(driverConn any) store.Driver {
 		return store.Driver{Known: true}
 	}
 
-	return store.Driver{Weakness: "a busy database may not be retried, and a handler that ignores an interrupted write can " +
-		"write outside its transaction; supported drivers are modernc.org/sqlite and mattn/go-sqlite3"}
+	return store.Driver{Weakness: "a busy database may not be retried, and a handler that ignores an interrupted " +
+		"write can write outside its transaction; supported drivers are modernc.org/sqlite and mattn/go-sqlite3"}
 }
 
 // CheckDriver looks for the commit hook.
 func (Engine) CheckDriver(driverConn any) string {
 	if _, ok := findCommitHook(driverConn); !ok {
-		return "there is no commit hook, so a handler that ignores an interrupted write can write outside its transaction; " +
-			"modernc.org/sqlite has the hook since v1.40"
+		return "there is no commit hook, so a handler that ignores an interrupted write can write outside its " +
+			"transaction; modernc.org/sqlite has the hook since v1.40"
 	}
 
 	return ""
