@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"encoding/hex"
 	"strings"
-	"time"
 
 	"github.com/watermill-inbox/inbox/internal/identity"
 	"github.com/watermill-inbox/inbox/internal/ops/operator"
@@ -307,92 +306,6 @@ func (Engine) Size(ctx context.Context, tx *store.Tx) (s operator.Size, err erro
 		t.Ledger.Schema, t.Ledger.Name, t.Side("outputs").Name, t.Side("payloads").Name, t.Side("steps").Name)
 
 	return s, err
-}
-
-var clock = `SELECT ` + micros("{now}")
-
-// Clock returns the time.
-func (Engine) Clock(ctx context.Context, tx *store.Tx) (store.Time, error) {
-	return store.Get[store.Time](ctx, tx, clock)
-}
-
-// Lead takes or extends a lease, and reports whether owner has it. Competing processes wait for the lease's row. MySQL
-// assigns columns from left to right, so ends_at sees the new owner.
-func (Engine) Lead(
-	ctx context.Context, tx *store.Tx, lease string, owner identity.Key, d time.Duration,
-) (leads bool, err error) {
-	err = withShortLockWait(ctx, tx, func() error {
-		return tx.Run(ctx, `INSERT INTO {upkeep} (duty, owner, ends_at) VALUES (?, ?, {now} + INTERVAL ? MICROSECOND)
-			ON DUPLICATE KEY UPDATE owner = CASE WHEN ends_at <= {now} THEN VALUES(owner) ELSE owner END,
-				ends_at = CASE WHEN owner = VALUES(owner) THEN VALUES(ends_at) ELSE ends_at END`,
-			lease, owner[:], d.Microseconds())
-	})
-	if err != nil {
-		return false, err
-	}
-
-	return store.Get[bool](ctx, tx, `SELECT owner = ? FROM {upkeep} WHERE duty = ?`, owner[:], lease)
-}
-
-// RecordPass keeps the last success and the last failure of a duty.
-func (Engine) RecordPass(ctx context.Context, tx *store.Tx, duty, failure string) error {
-	return tx.Run(ctx, `INSERT INTO {upkeep} (duty, succeeded_at, failed_at, last_error)
-		VALUES (?, CASE WHEN ? = '' THEN {now} END, CASE WHEN ? <> '' THEN {now} END, NULLIF(?, ''))
-		ON DUPLICATE KEY UPDATE succeeded_at = COALESCE(VALUES(succeeded_at), succeeded_at),
-			failed_at = COALESCE(VALUES(failed_at), failed_at), last_error = COALESCE(VALUES(last_error), last_error)`,
-		duty, failure, failure, failure)
-}
-
-// Duties returns the last success and failure of each duty, ordered by name.
-func (Engine) Duties(ctx context.Context, tx *store.Tx) (duties []store.Duty, err error) {
-	return store.Rows(ctx, tx, store.ScanDuty,
-		`SELECT duty, `+micros("succeeded_at")+`, `+micros("failed_at")+
-			`, COALESCE(last_error, '') FROM {upkeep} WHERE owner IS NULL ORDER BY duty`)
-}
-
-// purgeable is the condition for deleting a row l of the ledger. An event keeps its row while its message is stored or
-// its outputs wait.
-const purgeable = `l.processed_at < ` + moment + ` AND (SELECT p.seq FROM {payloads} AS p WHERE p.key = l.key) IS NULL
-	AND (SELECT o.waits_since FROM {outputs} AS o WHERE o.key = l.key) IS NULL`
-
-// ScanExpiredByKey reads the primary key, in whose order the table is stored.
-func (Engine) ScanExpiredByKey(
-	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after identity.Key, limit int,
-) ([]store.Expiry, error) {
-	return store.Rows(ctx, tx, store.ScanExpiry,
-		`SELECT l.key, COALESCE(`+purgeable+`, false) FROM {ledger} AS l WHERE l.key > ? AND l.key < X'80' ORDER BY l.key LIMIT ?`,
-		int64(before), after[:], limit)
-}
-
-// ScanExpiredByTime reads an index that has all events. ScanExpiredByKey has already found the expired events whose
-// keys contain a time.
-func (Engine) ScanExpiredByTime(
-	ctx context.Context, tx *store.Tx, _ store.Table, before store.Time, after store.Position, limit int,
-) ([]store.Position, error) {
-	// The seq of a position is the time at which the event was received, because the index has that before the key.
-	return store.Rows(ctx, tx, store.ScanPosition,
-		`SELECT `+micros("l.processed_at")+`, `+micros("l.received_at")+`, l.key FROM {ledger} AS l
-		WHERE l.key >= X'80' AND l.processed_at >= `+moment+` AND l.processed_at < `+moment+`
-		AND (l.processed_at, l.received_at, l.key) > (`+moment+`, `+moment+`, ?)
-		ORDER BY l.processed_at, l.received_at, l.key LIMIT ?`,
-		int64(after.At), int64(before), int64(after.At), after.Seq, after.Key[:], limit)
-}
-
-// Purge skips rows that other transactions have locked.
-func (Engine) Purge(ctx context.Context, tx *store.Tx, keys []identity.Key, before store.Time) (int64, error) {
-	old, err := lockAndRun(ctx, tx, `SELECT l.key FROM {keys}
-		STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k) WHERE `+purgeable+` FOR UPDATE SKIP LOCKED`,
-		[]any{keyList(keys), int64(before)}, deletePublished, deleteSteps,
-		`DELETE l FROM {keys} STRAIGHT_JOIN {ledger} AS l FORCE INDEX (PRIMARY) ON l.key = UNHEX(r.k)`)
-
-	return int64(len(old)), err
-}
-
-// PurgeSteps reads the oldest steps first.
-func (Engine) PurgeSteps(ctx context.Context, tx *store.Tx, before store.Time, limit int) (int64, error) {
-	return tx.Exec(ctx,
-		`DELETE FROM {steps} WHERE made_at < `+moment+` AND (SELECT true FROM {ledger} AS l WHERE l.key = {steps}.key) IS NULL
-		ORDER BY made_at LIMIT ?`, int64(before), limit)
 }
 
 // NewestUnfinished reads the index of dead letters. Its entries without dead_at are the unfinished messages, in the
