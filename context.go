@@ -229,10 +229,12 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	member := openTx(ctx)
 
 	a, dispatched := attempt.From(ctx).Dispatched()
-	if !dispatched && member != nil {
+	if !dispatched {
+		if member == nil {
+			return failed(errNoTx)
+		}
+
 		a = member.Call.Attempt
-	} else if !dispatched {
-		return failed(errNoTx)
 	}
 
 	if a.Watchdog != nil { // only the call counts as the handler's time
@@ -243,7 +245,9 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	}
 
 	if member != nil {
-		db, event, isNew = member.DB(), member.Call.Event, member.AddOnceName(step)
+		db = member.DB()
+		event = member.Call.Event
+		isNew = member.AddOnceName(step)
 		ctx = attempt.EnterOnce(ctx)
 
 		err = member.Scope().Use(ctx, func() error { return nil })
@@ -251,7 +255,9 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 			kept, err = db.ReadStepsBeside(ctx, event)
 		}
 	} else {
-		db, event, isNew = a.DB, a.Event, a.AddOnceName(step)
+		db = a.DB
+		event = a.Event
+		isNew = a.AddOnceName(step)
 		kept, duplicate, err = readSteps(ctx, a)
 	}
 
@@ -289,7 +295,9 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	ctx = context.WithoutCancel(ctx)
 	done := store.Step{Name: step, Result: bytes.Clone(result)}
 
-	if err := keeper.Keep(ctx, event, done, dispatched && a.Source.HasOutlivedLease()); errors.Is(err, store.ErrStepTimeout) {
+	outlivedLease := dispatched && a.Source.HasOutlivedLease()
+	err = keeper.Keep(ctx, event, done, outlivedLease)
+	if errors.Is(err, store.ErrStepTimeout) {
 		advice.SlowStep.Log(db.Settings.Logger, err, stepFields(event, step))
 		member.AfterRollback(func() { logUnsaved(db, event, step, db.KeepStep(ctx, event, done, true)) })
 	} else {

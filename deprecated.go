@@ -316,12 +316,19 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 		}
 
 		if earlier := attempts - 1; earlier >= a.ib.deprecated.maxAttempts {
-			return nil, a.storeDeadLetter(ctx, earlier, fmt.Errorf("out of attempts after %d: the last attempt recorded no result, so the process probably died", earlier))
+			cause := fmt.Errorf("out of attempts after %d: the last attempt recorded no result, so the process probably died", earlier)
+
+			return nil, a.storeDeadLetter(ctx, earlier, cause)
 		}
 	}
 
 	defer func() {
-		if r := recover(); r != nil && a.countFailure(ctx, fmt.Errorf("handler panicked: %v", r)) != nil {
+		r := recover()
+		if r == nil {
+			return
+		}
+
+		if err := a.countFailure(ctx, fmt.Errorf("handler panicked: %v", r)); err != nil {
 			panic(r)
 		}
 	}()

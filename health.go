@@ -147,19 +147,24 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 		c.State = HealthUnknown
 		c.Cause = "no process reports it; only Inbox.Plugin and Inbox.Run write heartbeats"
 	case a.Restarts > 0:
-		c.State, c.Cause = HealthRestarting, fmt.Sprintf("%d processes in a row have ended soon after their start, and reported no success; "+
+		c.State = HealthRestarting
+		c.Cause = fmt.Sprintf("%d processes in a row have ended soon after their start, and reported no success; "+
 			"a message may kill them, or they exit without closing a router that has Inbox.Plugin", a.Restarts)
 	case len(a.Ready) > 0:
-		c.State, c.Cause = HealthOK, describeDoubts(a, now)
+		c.State = HealthOK
+		c.Cause = describeDoubts(a, now)
 	case len(a.Unready) > 0:
-		c.State, c.Cause = HealthUnready, a.Unready[0].Name()+" cannot receive its messages: "+a.Unready[0].State.NotReady()
+		c.State = HealthUnready
+		c.Cause = a.Unready[0].Name() + " cannot receive its messages: " + a.Unready[0].State.NotReady()
 	case len(a.Ended) == 0:
 		c.State = HealthDown
 		c.Cause = "no process runs it"
 	case a.Ended[0].Stopped:
-		c.State, c.Cause = HealthDown, "no process runs it; "+a.Ended[0].Name()+" has stopped"
+		c.State = HealthDown
+		c.Cause = "no process runs it; " + a.Ended[0].Name() + " has stopped"
 	default:
-		c.State, c.Cause = HealthDown, "no process runs it; "+a.Ended[0].Name()+" has exited, is frozen, or cannot write to the database"
+		c.State = HealthDown
+		c.Cause = "no process runs it; " + a.Ended[0].Name() + " has exited, is frozen, or cannot write to the database"
 	}
 
 	if c.State != HealthOK && c.State != HealthUnknown {
@@ -178,8 +183,13 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
 
 	for _, s := range h.stallsOf(name, a, now, isPaused) {
-		if !c.Alarm && (s.isAlarm(tolerance) || (!isExplained && s.isAlarm(0))) {
-			c.State, c.Cause, c.EventID, c.For, c.Alarm = s.state, "it "+s.cause, s.eventID, s.lasted, s.isAlarm(tolerance)
+		isFirstExplanation := !isExplained && s.isAlarm(0)
+		if !c.Alarm && (s.isAlarm(tolerance) || isFirstExplanation) {
+			c.State = s.state
+			c.Cause = "it " + s.cause
+			c.EventID = s.eventID
+			c.For = s.lasted
+			c.Alarm = s.isAlarm(tolerance)
 			isExplained = true
 		}
 	}
@@ -237,8 +247,11 @@ func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark Consume
 		return fmt.Errorf("inbox: MarkConsumer: %q is not a mark", mark)
 	}
 
+	if err := checkConsumerName(consumer); err != nil {
+		return err
+	}
+
 	decision, err := decisionOf("Attribution", by.By, by.Reason)
-	err = cmp.Or(checkConsumerName(consumer), err)
 	if err != nil {
 		return err
 	}
@@ -268,21 +281,24 @@ func (s stall) isAlarm(tolerance time.Duration) bool { return s.lasted > cmp.Or(
 // stallsOf returns a consumer's stalls. Processes' stalls come before the backlog, because they name its cause.
 func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Time, isPaused bool) (stalls []stall) {
 	for _, p := range h.Processes {
-		if i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer }); i >= 0 && p.State == ProcessAlive {
-			c := p.Consumers[i]
-			isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
-
-			if slices.ContainsFunc(a.Ready, isRetrying) && !h.hasSeveralUnfinished(consumer) {
-				c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
-			}
-
-			normalAttempt := time.Minute
-			if slices.Contains(a.SlowStored, c.LongestEventID) {
-				normalAttempt = normalWait
-			}
-
-			stalls = append(stalls, p.stalls(c, normalAttempt)...)
+		i := slices.IndexFunc(p.Consumers, func(c ProcessConsumer) bool { return c.Consumer == consumer })
+		if i < 0 || p.State != ProcessAlive {
+			continue
 		}
+
+		c := p.Consumers[i]
+		isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
+
+		if slices.ContainsFunc(a.Ready, isRetrying) && !h.hasSeveralUnfinished(consumer) {
+			c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
+		}
+
+		normalAttempt := time.Minute
+		if slices.Contains(a.SlowStored, c.LongestEventID) {
+			normalAttempt = normalWait
+		}
+
+		stalls = append(stalls, p.stalls(c, normalAttempt)...)
 	}
 
 	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot
@@ -293,7 +309,9 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		}
 
 		since := max(r.State.FirstFailure, a.LastSuccess).Time()
-		if !isPaused && r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess && a.LastFailure.Time().Sub(since) > time.Minute {
+		failedSinceSuccess := r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess
+		isLasting := a.LastFailure.Time().Sub(since) > time.Minute
+		if !isPaused && failedSinceSuccess && isLasting {
 			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(a.LastFailure.Time()).Round(time.Second))
 			stalls = append(stalls, stall{HealthFailing, cause, "", now.Sub(since), time.Minute})
 		}
@@ -365,7 +383,8 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 		stalls = append(stalls, stall{HealthStalled, cause, c.StuckEventID, max(c.StuckFor, 1), 0})
 	}
 
-	if i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected }); i >= 0 {
+	i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected })
+	if i >= 0 {
 		e := p.Failing[i]
 		cause = fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s", e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError)
 		stalls = append(stalls, stall{HealthFailing, cause, e.EventID, e.FailingFor, time.Minute})

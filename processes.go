@@ -193,7 +193,9 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process
 func (p Process) DescribeEvent(ev Event) map[string]string {
 	ids := producer.Spellings(identity.Printable(ev.ID))
 	matches := func(consumer, id string) bool {
-		return id != "" && slices.Contains(ids[:], id) && (ev.Consumer == "" || identity.Printable(ev.Consumer) == consumer)
+		isOfConsumer := ev.Consumer == "" || identity.Printable(ev.Consumer) == consumer
+
+		return id != "" && slices.Contains(ids[:], id) && isOfConsumer
 	}
 
 	sentences := make(map[string]string)
@@ -239,7 +241,8 @@ func (p Process) IgnoresPause(consumer string) bool {
 // obey it.
 func (ib *Inbox) checkPausable(ctx context.Context, consumer string) error {
 	snapshot, _ := heartbeat.Read(ctx, ib.db) // heartbeats that cannot be read are no evidence
-	if c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0); !c.IgnoresPause || c.CanPause {
+	c := (Health{}).judge(consumer, snapshot.Availability()[consumer], snapshot.Now(), 0)
+	if !c.IgnoresPause || c.CanPause {
 		return nil
 	}
 

@@ -208,7 +208,9 @@ func (ib *Inbox) Entries(ctx context.Context, f Filter) iter.Seq2[Entry, error] 
 
 			entry, err := ib.detailedEntry(ctx, e, f)
 
-			return yield(entry, err) && err == nil && found != f.Limit
+			wantsMore := yield(entry, err)
+
+			return wantsMore && err == nil && found != f.Limit
 		}
 
 		err := f.check()

@@ -1,7 +1,6 @@
 package inbox
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +42,7 @@ func (ib *Inbox) Import(ctx context.Context, events iter.Seq2[Event, error]) (im
 			return fmt.Errorf("inbox: importing into %s: %w", ib.tables.Ledger, err)
 		}
 
-		imported = imported + n
+		imported += n
 		batch = batch[:0]
 
 		return nil
@@ -95,7 +94,9 @@ func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]
 	var result ImportCheck
 
 	for ev, err := range ib.asImported(events, check) {
-		err = cmp.Or(err, ctx.Err())
+		if err == nil {
+			err = ctx.Err()
+		}
 		if err != nil {
 			return ImportCheck{}, err
 		}
@@ -142,14 +143,17 @@ func (ib *Inbox) asImported(events iter.Seq2[Event, error], check *registry.Impo
 		for ev, err := range events {
 			read++
 
-			err = cmp.Or(err, ev.validate())
+			if err == nil {
+				err = ev.validate()
+			}
 			if err != nil {
 				yield(Event{}, fmt.Errorf("inbox: importing event number %d: %w", read, err))
 
 				return
 			}
 
-			if !yield(Event(check.Add(identity.Event(ib.asDelivered(ev)))), nil) {
+			imported := check.Add(identity.Event(ib.asDelivered(ev)))
+			if !yield(Event(imported), nil) {
 				return
 			}
 		}

@@ -167,7 +167,9 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 		return err
 	}
 
-	if e := found[0]; e.DeadAt.After(until) || (e.DeadAt.IsZero() && !e.UnpublishedSince.IsZero()) {
+	e := found[0]
+	failedToPublish := e.DeadAt.IsZero() && !e.UnpublishedSince.IsZero()
+	if e.DeadAt.After(until) || failedToPublish {
 		return problem{http.StatusConflict, "Nothing was changed", "The event has failed again since you opened the page. Review its new error first."}
 	}
 

@@ -57,8 +57,10 @@ func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	)
 
 	for _, m := range minutes {
-		handled.Values, duplicates.Values = append(handled.Values, m.Succeeded), append(duplicates.Values, m.Duplicates)
-		failed.Values, backlog.Values = append(failed.Values, m.Failed), append(backlog.Values, m.Backlog)
+		handled.Values = append(handled.Values, m.Succeeded)
+		duplicates.Values = append(duplicates.Values, m.Duplicates)
+		failed.Values = append(failed.Values, m.Failed)
+		backlog.Values = append(backlog.Values, m.Backlog)
 		measured = append(measured, m.HasBacklog)
 	}
 
@@ -66,7 +68,9 @@ func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 		a.Throughput = newBarChart(handled, duplicates, failed)
 		a.Rate = recentRate(handled.Values, time.Since(minutes[len(minutes)-1].Start))
 	} else if recorded.Total() > 0 {
-		a.Throughput, a.Recorded, a.Estimated = newBarChart(recorded), recorded.Total(), ledger.Estimated
+		a.Throughput = newBarChart(recorded)
+		a.Recorded = recorded.Total()
+		a.Estimated = ledger.Estimated
 		a.Rate = recentRate(recorded.Values, time.Minute)
 	}
 

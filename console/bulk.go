@@ -96,7 +96,8 @@ func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbo
 		return keys, nil
 	}
 
-	letters, err := collect(c.ib.Entries(r.Context(), inbox.Filter{Keys: keys, State: inbox.StateDead, WithoutPayloads: true}))
+	filter := inbox.Filter{Keys: keys, State: inbox.StateDead, WithoutPayloads: true}
+	letters, err := collect(c.ib.Entries(r.Context(), filter))
 
 	return keysOf(slices.DeleteFunc(letters, func(e inbox.Entry) bool { return e.DeadAt.After(until) })), err
 }

@@ -182,7 +182,11 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case isAction && r.Method == http.MethodPost:
 		c.runAction(w, r, do)
 	case isPage || isAction:
-		h.Set("Allow", map[bool]string{true: "GET, HEAD", false: "POST"}[isPage])
+		allowed := "POST"
+		if isPage {
+			allowed = "GET, HEAD"
+		}
+		h.Set("Allow", allowed)
 		c.answerProblem(w, r, problem{http.StatusMethodNotAllowed, "Method not allowed", "This URL does not accept the request's method."})
 	default:
 		c.answerProblem(w, r, problem{http.StatusNotFound, "Page not found", "Check the URL."})
@@ -207,7 +211,9 @@ func (p problem) Error() string { return p.Title }
 
 // answer writes a page.
 func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v view) {
-	v.Name, v.Style, v.May = c.name, styleName, c.permissionsOf(r)
+	v.Name = c.name
+	v.Style = styleName
+	v.May = c.permissionsOf(r)
 
 	var b strings.Builder
 	if err := templates.ExecuteTemplate(&b, v.Page+".html", v); err != nil {

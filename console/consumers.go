@@ -118,15 +118,18 @@ func (s survey) consumer(name string) consumer {
 		Pause:          s.Stats.Pauses[name],
 	}
 
-	if i := slices.IndexFunc(s.Consumers, func(h inbox.ConsumerHealth) bool { return h.Consumer == name }); i >= 0 {
+	i := slices.IndexFunc(s.Consumers, func(h inbox.ConsumerHealth) bool { return h.Consumer == name })
+	if i >= 0 {
 		c.ConsumerHealth = s.Consumers[i]
 	}
 
-	if i := slices.IndexFunc(s.Stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == name }); i >= 0 {
+	i = slices.IndexFunc(s.Stats.Consumers, func(s inbox.ConsumerStats) bool { return s.Consumer == name })
+	if i >= 0 {
 		c.Stored = s.Stats.Consumers[i]
 	}
 
-	if i := slices.IndexFunc(s.Stats.Unpublished, func(u inbox.UnpublishedStats) bool { return u.Consumer == name }); i >= 0 {
+	i = slices.IndexFunc(s.Stats.Unpublished, func(u inbox.UnpublishedStats) bool { return u.Consumer == name })
+	if i >= 0 {
 		c.Unpublished = s.Stats.Unpublished[i]
 	}
 

@@ -26,7 +26,8 @@ func (c *console) list(ctx context.Context, timeout time.Duration, f inbox.Filte
 	l := eventList{Consumer: f.Consumer}
 
 	for e, err := range c.ib.Entries(ctx, f) {
-		l.More = len(l.Events) == maxListed || (err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded))
+		timedOut := err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded)
+		l.More = len(l.Events) == maxListed || timedOut
 		if l.More {
 			break
 		}
@@ -70,11 +71,12 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := eventsPage{State: inbox.State(r.FormValue("state")), eventList: eventList{Consumer: r.FormValue("consumer")}, States: []stateCount{
+	p := eventsPage{State: inbox.State(r.FormValue("state")), eventList: eventList{Consumer: r.FormValue("consumer")}}
+	p.States = []stateCount{
 		{State: inbox.StateWaiting, Meaning: "waiting for a retry"},
 		{State: inbox.StateLeased, Meaning: "leased by a worker"},
 		{State: inbox.StateReceived, Meaning: "received or postponed"},
-	}}
+	}
 
 	for _, s := range stats.Consumers {
 		if p.Consumer != "" && s.Consumer != p.Consumer {

@@ -59,7 +59,8 @@ func withoutIDs(text string) string {
 		token := firstToken(text[start:])
 		end := start + len(token)
 
-		if strings.ContainsFunc(token, unicode.IsDigit) && !isCode(text[:start], token, text[end:]) && !nameWithNumber.MatchString(token) {
+		hasDigit := strings.ContainsFunc(token, unicode.IsDigit)
+		if hasDigit && !isCode(text[:start], token, text[end:]) && !nameWithNumber.MatchString(token) {
 			token = gap
 		}
 
@@ -95,12 +96,15 @@ func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(
 // "code".
 func isCode(before, token, after string) bool {
 	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') && !strings.ContainsFunc(token, unicode.IsLetter)
-	if isStatus && (before == "" || strings.Contains(" (=", before[len(before)-1:])) && (after == "" || strings.Contains(" :),;", after[:1])) {
+	startsWord := before == "" || strings.Contains(" (=", before[len(before)-1:])
+	endsWord := after == "" || strings.Contains(" :),;", after[:1])
+	if isStatus && startsWord && endsWord {
 		return true
 	}
 
 	before = strings.TrimRight(before, " :=(#")
-	label := before[len(strings.TrimRightFunc(before, func(r rune) bool { return r == '_' || !isSeparator(r) })):]
+	beforeLabel := strings.TrimRightFunc(before, func(r rune) bool { return r == '_' || !isSeparator(r) })
+	label := before[len(beforeLabel):]
 
 	return slices.Contains(codeLabels, strings.ToLower(label)) && !strings.ContainsFunc(token, isSeparator)
 }

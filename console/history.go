@@ -62,14 +62,16 @@ func (h historyItem) Took() string {
 // Timeline returns the event's history, oldest first.
 func (e eventDetails) Timeline() (items []historyItem) {
 	for i, r := range e.History {
-		items = append(items, historyItem{HistoryRecord: r, Repeated: i > 0 && r.Error != "" && r.Error == e.History[i-1].Error})
+		repeated := i > 0 && r.Error != "" && r.Error == e.History[i-1].Error
+		items = append(items, historyItem{HistoryRecord: r, Repeated: repeated})
 	}
 
 	// Edits outlive the history, and name their authors. An edit by an earlier version is only in the history.
 	for _, edit := range e.Edits {
 		item := historyItem{HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited}, By: edit.By, Reason: edit.Reason}
 
-		if i := slices.IndexFunc(items, func(h historyItem) bool { return h.Kind == item.Kind && h.At.Equal(edit.At) }); i >= 0 {
+		isSameEdit := func(h historyItem) bool { return h.Kind == item.Kind && h.At.Equal(edit.At) }
+		if i := slices.IndexFunc(items, isSameEdit); i >= 0 {
 			items[i] = item
 		} else if i := slices.IndexFunc(items, func(h historyItem) bool { return h.At.After(edit.At) }); i >= 0 {
 			items = slices.Insert(items, i, item)

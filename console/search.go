@@ -47,22 +47,27 @@ func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 		return nil, errForbidden
 	}
 
-	if !slices.Contains([]inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed, inbox.StateGivenUp}, q.State) {
+	states := []inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed, inbox.StateGivenUp}
+	if !slices.Contains(states, q.State) {
 		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed, processed or given up."}
 	}
 
 	p := searchPage{MessageQuery: q, Failing: c.searchFailing(ctx, q)}
 
-	for began := time.Now(); ; q.Cursor = p.Next {
+	began := time.Now()
+	for {
 		var err error
 		p.Matches, p.Next, err = c.ib.SearchMessages(ctx, q)
 		if err != nil {
 			return nil, err
 		}
 
-		if len(p.Matches) > 0 || p.Next == "" || p.Cursor == "" || time.Since(began) > scanTimeout {
+		isFirstPage := p.Cursor == ""
+		if len(p.Matches) > 0 || p.Next == "" || isFirstPage || time.Since(began) > scanTimeout {
 			return p, nil
 		}
+
+		q.Cursor = p.Next
 	}
 }
 
@@ -94,7 +99,8 @@ func (c *console) searchFailing(ctx context.Context, q inbox.MessageQuery) (foun
 // blocked lists the dead letters that block an ordering key. It reads at most maxRead of them, because no index finds
 // the blocked keys of one consumer.
 func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
-	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}))
+	filter := inbox.Filter{State: inbox.StateDead, Blocking: true, Brief: true, Limit: maxRead}
+	found, err := collect(c.ib.Entries(ctx, filter))
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +114,8 @@ func (c *console) blocked(ctx context.Context, r *http.Request) (any, error) {
 	slices.SortFunc(found, func(a, b inbox.Entry) int { return a.DeadAt.Compare(b.DeadAt) })
 
 	listed := keysOf(found[:min(len(found), maxListed)]) // only a lookup by key describes the blocked keys
-	entries, err := collect(c.ib.Entries(ctx, inbox.Filter{Keys: listed, State: inbox.StateDead, Blocking: true, WithoutPayloads: true}))
+	filter = inbox.Filter{Keys: listed, State: inbox.StateDead, Blocking: true, WithoutPayloads: true}
+	entries, err := collect(c.ib.Entries(ctx, filter))
 
 	return eventList{Events: entries, More: more || len(found) > maxListed}, err
 }

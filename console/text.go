@@ -131,7 +131,7 @@ func size(bytes int64) string {
 	value := float64(bytes)
 	units := "BkMGTP"
 	for value >= 1000 && len(units) > 1 {
-		value = value / 1000
+		value /= 1000
 		units = units[1:]
 	}
 

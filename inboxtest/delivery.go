@@ -96,7 +96,8 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 
 		defer func() {
 			if r := recover(); r != nil {
-				outputs, err = nil, fmt.Errorf("panic: %v", r)
+				outputs = nil
+				err = fmt.Errorf("panic: %v", r)
 			} else if !returned {
 				err = errors.New("the handler ended its goroutine, as t.Fatal and t.FailNow do: return an error instead")
 

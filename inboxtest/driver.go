@@ -131,7 +131,8 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 
-	c.ranHandler, c.begunForMessage = false, isOfMessage(ctx)
+	c.ranHandler = false
+	c.begunForMessage = isOfMessage(ctx)
 
 	return tx{inner, c}, nil
 }
@@ -167,7 +168,8 @@ type tx struct {
 
 // Commit rolls back if the commit is to be refused, as servers do.
 func (t tx) Commit() error {
-	switch err := t.conn.faults.onEnd(t.conn, true); {
+	err := t.conn.faults.onEnd(t.conn, true)
+	switch {
 	case err == nil:
 		return t.inner.Commit()
 	case errors.Is(err, errAnswerLost):

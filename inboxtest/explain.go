@@ -77,6 +77,11 @@ func (r *requirement) checkFirstRun() {
 func (r *requirement) checkHandler(d delivery) {
 	r.t.Helper()
 
+	const (
+		sqliteBusy   = 5
+		sqliteLocked = 6
+	)
+
 	var database interface{ Code() int }
 
 	switch {
@@ -91,7 +96,7 @@ func (r *requirement) checkHandler(d delivery) {
 		r.t.Fatalf("inboxtest: the handler panicked in run %d without an injected fault: %v", r.runs, d.err)
 	case errors.Is(r.err, inbox.ErrSkip):
 		r.t.Fatalf("inboxtest: the handler skipped the message (%v), so nothing was recorded. Use a message that it handles.", r.err)
-	case errors.As(r.err, &database) && slices.Contains([]int{5, 6}, database.Code()&0xff): // SQLITE_BUSY, SQLITE_LOCKED
+	case errors.As(r.err, &database) && slices.Contains([]int{sqliteBusy, sqliteLocked}, database.Code()&0xff):
 		r.t.Fatalf("inboxtest: the handler could not write, because the database is locked by the transaction that the inbox "+
 			"gave it. It writes through another connection, such as a *sql.DB. %s (%v)", useTx, r.err)
 	case r.runs == 1:

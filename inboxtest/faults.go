@@ -125,7 +125,8 @@ func (f *faults) onExecution(ctx context.Context, c *conn, query string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if !f.plan.needsContext || f.working == nil || f.working == c || c.begunForMessage || isOfMessage(ctx) || bridge.IsPlainRead(query) {
+	besideHandler := f.working != nil && f.working != c
+	if !f.plan.needsContext || !besideHandler || c.begunForMessage || isOfMessage(ctx) || bridge.IsPlainRead(query) {
 		return nil
 	}
 

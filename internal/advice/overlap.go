@@ -33,7 +33,14 @@ func (o *Overlap) Begin(log *Log, ev identity.Event, direct bool) {
 		}
 	}
 
-	if o.running.Add(1) > 1 && o.direct.Load() <= 1 && o.delivered.Load() >= minSequential && !o.off.Swap(true) {
+	running := o.running.Add(1)
+	overlapsWithStored := running > 1 && o.direct.Load() <= 1
+	if !overlapsWithStored || o.delivered.Load() < minSequential {
+		return
+	}
+
+	wasOff := o.off.Swap(true)
+	if !wasOff {
 		log.WarnAt(ConcurrentCalls, ev, nil)
 	}
 }

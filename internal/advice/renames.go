@@ -51,5 +51,7 @@ func (r *Renames) add(ev identity.Event, role uint32) bool {
 		}
 	}
 
-	return roles.(*atomic.Uint32).Or(role)|role == inUse|replaced
+	earlier := roles.(*atomic.Uint32).Or(role)
+
+	return (earlier | role) == (inUse | replaced)
 }

@@ -134,7 +134,8 @@ func (c contestant) rate(ctx context.Context, duration time.Duration, flight int
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	for end := time.Now().Add(duration); flight > 0; flight-- {
+	end := time.Now().Add(duration)
+	for range flight {
 		all.Go(func() {
 			for ctx.Err() == nil && time.Now().Before(end) {
 				if err := c.do(ctx); err != nil {
@@ -191,7 +192,8 @@ func dropAll(ctx context.Context, db *sql.DB, dsn, table string) error {
 
 	var errs []error
 
-	for _, suffix := range []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting", "_effects"} {
+	suffixes := []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting", "_effects"}
+	for _, suffix := range suffixes {
 		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoted(dsn, table+suffix))
 		errs = append(errs, err)
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,9 +19,11 @@ func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Durati
 		return err
 	}
 
-	safeAge, limit := day, "a day" // for services that have recorded no retention
+	safeAge := day // for services that have recorded no retention
+	limit := "a day"
 	if stats.RecordedRetention > 0 {
-		safeAge, limit = stats.RecordedRetention, "the services' retention of "+spellDuration(stats.RecordedRetention)
+		safeAge = stats.RecordedRetention
+		limit = "the services' retention of " + spellDuration(stats.RecordedRetention)
 	}
 
 	if age >= safeAge {
@@ -41,7 +42,11 @@ func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Durati
 	}
 
 	if !a.ask(ctx, fmt.Sprintf("Delete events older than %s; %s?", spellDuration(age), count)) {
-		return cmp.Or(ctx.Err(), answerNo("nothing was deleted"))
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		return answerNo("nothing was deleted")
 	}
 
 	return nil

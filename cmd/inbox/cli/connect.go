@@ -81,7 +81,9 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 	driver := "pgx"
 	dialect := inbox.Postgres
 	if rest, ok := strings.CutPrefix(dsn, "sqlite:"); ok {
-		driver, dialect, dsn = "sqlite", inbox.SQLite, withBusyTimeout(rest)
+		driver = "sqlite"
+		dialect = inbox.SQLite
+		dsn = withBusyTimeout(rest)
 
 		if err := checkFileExists(rest); err != nil && !a.creates {
 			return nil, nil, err
@@ -97,7 +99,10 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 			return nil, nil, err
 		}
 
-		driver, dialect, dsn, opts = "mysql", inbox.MySQL, c.FormatDSN(), append(needed, opts...)
+		driver = "mysql"
+		dialect = inbox.MySQL
+		dsn = c.FormatDSN()
+		opts = append(needed, opts...)
 	} else {
 		dsn = withoutClientParameters(dsn)
 	}

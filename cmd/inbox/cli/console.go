@@ -113,7 +113,8 @@ func (a *app) serve(ctx context.Context, address string, pages http.Handler) err
 	}
 
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer stop()
 
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -42,7 +41,9 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 
 			// A role that lacks privileges may be unable to read the version of the tables.
 			if !slices.ContainsFunc(findings, func(f inbox.Finding) bool { return f.Name == "privileges" }) {
-				failure = cmp.Or(checkMigrated(c.Context(), ib, a.flags.table), failure)
+				if err := checkMigrated(c.Context(), ib, a.flags.table); err != nil {
+					failure = err
+				}
 
 				if failure == nil {
 					var health inbox.Health

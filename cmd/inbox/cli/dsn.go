@@ -22,7 +22,9 @@ var (
 func normalizeDSN(dsn string) string {
 	dsn = trimPasted(dsn)
 
-	if last := len(dsn) - 1; last > 1 && dsn[0] == dsn[last] && (dsn[0] == '"' || dsn[0] == '\'') {
+	last := len(dsn) - 1
+	isQuoted := last > 1 && dsn[0] == dsn[last] && (dsn[0] == '"' || dsn[0] == '\'')
+	if isQuoted {
 		dsn = dsn[1:last]
 	}
 
@@ -54,7 +56,10 @@ func withoutClientParameters(dsn string) string {
 	// Services use these settings behind PgBouncer, where named prepared statements fail.
 	params := config.RuntimeParams
 	pooled := config.StatementCacheCapacity == 0 ||
-		cmp.Or(params["binary_parameters"], params["statement_cache_mode"], params["prefer_simple_protocol"], params["pgbouncer"]) != ""
+		params["binary_parameters"] != "" ||
+		params["statement_cache_mode"] != "" ||
+		params["prefer_simple_protocol"] != "" ||
+		params["pgbouncer"] != ""
 
 	if pooled && config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
 		const defaultCapacity = 512

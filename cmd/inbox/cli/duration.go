@@ -58,7 +58,8 @@ func parseDuration(text string) (time.Duration, error) {
 
 	var total float64
 
-	for text = strings.TrimPrefix(text, "+"); ; {
+	text = strings.TrimPrefix(text, "+")
+	for {
 		term := durationTerm.FindStringSubmatch(text)
 		if term == nil {
 			return 0, errDurationSyntax

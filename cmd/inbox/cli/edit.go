@@ -124,8 +124,12 @@ func (ed editor) requeueEdited(ctx context.Context, ib *inbox.Inbox, e inbox.Ent
 		return errUnchanged
 	}
 
-	if err := cmp.Or(checkEncoding(e.Message.Payload, payload), bridge.CheckEdit(e.Message.Payload, payload)); err != nil && !ed.force {
-		return answerNo("%w: correct it, or add --force", err)
+	mistake := checkEncoding(e.Message.Payload, payload)
+	if mistake == nil {
+		mistake = bridge.CheckEdit(e.Message.Payload, payload)
+	}
+	if mistake != nil && !ed.force {
+		return answerNo("%w: correct it, or add --force", mistake)
 	}
 
 	err := ib.RequeueEditedAs(ctx, ed.attribution(), e.Key, cmp.Or(trimPasted(ed.revision), e.Revision), payload)
@@ -146,7 +150,10 @@ func checkEncoding(original, edited []byte) error {
 		return bytes.HasPrefix(edited, []byte(mark)) && !bytes.HasPrefix(original, []byte(mark))
 	}
 
-	switch before, after := lineEndingOf(original), lineEndingOf(edited); {
+	before := lineEndingOf(original)
+	after := lineEndingOf(edited)
+
+	switch {
 	case gained("\xff\xfe") || gained("\xfe\xff"):
 		return errors.New("the edited payload was saved as UTF-16")
 	case gained("\ufeff"):
@@ -187,7 +194,9 @@ func (a *app) readPayload(file string) ([]byte, error) {
 }
 
 func isText(payload []byte) bool {
-	return utf8.Valid(payload) && !bytes.ContainsFunc(payload, func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\r\n", r) })
+	isControl := func(r rune) bool { return r < ' ' && !strings.ContainsRune("\t\r\n", r) }
+
+	return utf8.Valid(payload) && !bytes.ContainsFunc(payload, isControl)
 }
 
 // editInteractively opens a payload in the user's editor, and passes the result to save. It keeps the draft if save

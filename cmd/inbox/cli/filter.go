@@ -44,7 +44,8 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 // refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty
 // filter would match everything.
 func refuseEmpty(c *cobra.Command) error {
-	for _, name := range []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"} {
+	names := []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"}
+	for _, name := range names {
 		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
 			return usage("--%s is empty", name)
 		}
@@ -84,11 +85,17 @@ func (f *filter) list(ctx context.Context, ib *inbox.Inbox, now time.Time) iter.
 		f.otherCase = 0
 
 		for e, err := range f.candidates(ctx, ib) {
-			switch {
-			case err == nil && !f.matchesInAnyCase(e, now):
-			case err == nil && !f.ignoreCase && !strings.Contains(e.LastError, f.errorText):
+			if err == nil && !f.matchesInAnyCase(e, now) {
+				continue
+			}
+
+			if err == nil && !f.ignoreCase && !strings.Contains(e.LastError, f.errorText) {
 				f.otherCase++
-			case !yield(e, err):
+
+				continue
+			}
+
+			if !yield(e, err) {
 				return
 			}
 		}

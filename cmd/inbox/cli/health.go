@@ -25,7 +25,16 @@ type healthStatus struct {
 }
 
 func healthStatusOf(c inbox.ConsumerHealth) healthStatus {
-	s := healthStatus{c.Consumer, string(c.State), c.Cause, orNull(c.Since), c.Alarm, c.EventID, c.Ready, string(c.Mark), nil}
+	s := healthStatus{
+		Consumer: c.Consumer,
+		State:    string(c.State),
+		Cause:    c.Cause,
+		Since:    orNull(c.Since),
+		Alarm:    c.Alarm,
+		EventID:  c.EventID,
+		Ready:    c.Ready,
+		Mark:     string(c.Mark),
+	}
 	if c.Mark != inbox.MarkNone {
 		s.Marked = (*attribution)(&c.Marked)
 	}
@@ -67,9 +76,9 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 	for _, consumer := range activity {
 		var sum inbox.ActivityMinute
 		for _, m := range consumer.Minutes {
-			sum.Succeeded = sum.Succeeded + m.Succeeded
-			sum.Failed = sum.Failed + m.Failed
-			sum.Duplicates = sum.Duplicates + m.Duplicates
+			sum.Succeeded += m.Succeeded
+			sum.Failed += m.Failed
+			sum.Duplicates += m.Duplicates
 		}
 
 		counts[consumer.Consumer] = sum
@@ -100,7 +109,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 
 	b.WriteString(a.formatTable("CONSUMER STATE FOR READY HANDLED FAILED DUPLICATES", rows))
 
-	if i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown }); i >= 0 {
+	i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown })
+	if i >= 0 {
 		fmt.Fprintf(b, "If a consumer was removed on purpose: inbox mark %s retired\n", bridge.Escape(h.Consumers[i].Consumer))
 	}
 

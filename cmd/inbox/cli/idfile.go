@@ -96,14 +96,25 @@ func mayBeRowID(header []string, column int) bool {
 	return slices.ContainsFunc(slices.Delete(slices.Clone(header), column, column+1), func(other string) bool {
 		other = bridge.FoldName(other)
 
-		return (name == "id" && other != "") || ((name == "uuid" || name == "guid") && (strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key")))
+		switch name {
+		case "id":
+			return other != ""
+		case "uuid", "guid":
+			return strings.HasSuffix(other, "id") || strings.HasSuffix(other, "key")
+		default:
+			return false
+		}
 	})
 }
 
 // findIDColumn returns the index of the column with this name, or with a usual name if name is empty, or else -1.
 func findIDColumn(header []string, name string) (int, error) {
 	isID := func(cell string) bool {
-		return (name == "" && idColumn.MatchString(bridge.FoldName(cell))) || (name != "" && sameName(cell, name))
+		if name == "" {
+			return idColumn.MatchString(bridge.FoldName(cell))
+		}
+
+		return sameName(cell, name)
 	}
 
 	i := slices.IndexFunc(header, isID)
@@ -122,9 +133,12 @@ func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	for n, line := range lines {
 		cells, delimiter := splitHeader(line)
 
-		if column, err := r.findColumn(cells); err != nil {
+		column, err := r.findColumn(cells)
+		if err != nil {
 			return 0, 0, fmt.Errorf("line %d: %w", n+1, err)
-		} else if column >= 0 {
+		}
+
+		if column >= 0 {
 			r.header = cells
 			r.column = column
 
@@ -205,7 +219,8 @@ func (r *idReader) readRow(cells []string) error {
 	}
 
 	if r.selects != nil {
-		if selected, err := r.selects(cells); !selected {
+		selected, err := r.selects(cells)
+		if !selected {
 			return err
 		}
 	}
@@ -222,13 +237,17 @@ func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
 
 // mangled matches what spreadsheets make of numbers: 1.2E+17, 1.2E17, 1,234,567, 12.00, '12, and formulas and their
 // errors.
-var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)
+var mangled = regexp.MustCompile(`^(-?\d+([.,]\d+)?[eE]\+\d+|-?\d[.,]\d+[eE]-?\d+|` +
+	`-?\d{1,3}([.,'\p{Zs}]\d{3})+([.,]\d+)?|-?\d+[.,]0+|` +
+	`'\d+|=".*"|#+|#N/A|#[A-Z/0]+[!?])$`)
 
 // decoration matches the label of a summary row, and a Markdown fence.
 var decoration = regexp.MustCompile("(?i)^((grand |sub)?totals?:?|sum:?|```.*)$")
 
 func (r *idReader) checkRow(cells []string) error {
-	surplus := !isBlank(strings.Join(cells[min(len(cells), max(len(r.header), 1)):], ""))
+	columns := max(len(r.header), 1)
+	extraCells := cells[min(len(cells), columns):]
+	surplus := !isBlank(strings.Join(extraCells, ""))
 
 	switch {
 	case r.header == nil && (surplus || strings.ContainsAny(cells[0], delimiters+" ")):

@@ -88,7 +88,10 @@ func (im importer) run(ctx context.Context) error {
 		return err
 	}
 
-	defer func() { _, _ = spool.Close(), os.Remove(spool.Name()) }()
+	defer func() {
+		_ = spool.Close()
+		_ = os.Remove(spool.Name())
+	}()
 
 	in, err := im.collect(ctx, spool)
 
@@ -152,8 +155,11 @@ func (im importer) collect(ctx context.Context, spool io.Writer) (in importResul
 
 	if im.query != "" {
 		err = queryIDs(ctx, im.db, im.query, add)
-	} else if in.Column, err = im.readFile(add); err != nil {
-		err = usageError{err}
+	} else {
+		in.Column, err = im.readFile(add)
+		if err != nil {
+			err = usageError{err}
+		}
 	}
 
 	if err != nil {
@@ -221,9 +227,11 @@ func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[
 func (im importer) refusal(ctx context.Context, ib *inbox.Inbox, mismatches []string) error {
 	known, err := ib.Consumers(ctx)
 
-	switch suggestion := suggest(im.consumer, known); {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+
+	switch suggestion := suggest(im.consumer, known); {
 	case suggestion != "" && !slices.Contains(known, im.consumer):
 		return answerNo("no consumer %q is known%s Nothing was imported; add --force if the name is right", im.consumer, suggestion)
 	case len(mismatches) > 0:

@@ -219,7 +219,7 @@ func size(bytes int64) string {
 	value := float64(bytes)
 	units := "BkMGTP"
 	for value >= unit && len(units) > 1 {
-		value = value / unit
+		value /= unit
 		units = units[1:]
 	}
 
@@ -303,7 +303,8 @@ func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox
 		return nil
 	}
 
-	for found, err := range ib.Entries(ctx, inbox.Filter{Keys: slices.Collect(maps.Keys(incomplete)), WithoutPayloads: true}) {
+	filter := inbox.Filter{Keys: slices.Collect(maps.Keys(incomplete)), WithoutPayloads: true}
+	for found, err := range ib.Entries(ctx, filter) {
 		if err != nil {
 			return err
 		}

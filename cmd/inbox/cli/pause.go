@@ -37,9 +37,11 @@ A consumer that runs under the middleware alone cannot be paused.`,
 				return err
 			}
 
-			if err := ib.PauseAs(ctx, a.attribution(), consumer); errors.Is(err, inbox.ErrNotPausable) {
+			err = ib.PauseAs(ctx, a.attribution(), consumer)
+			if errors.Is(err, inbox.ErrNotPausable) {
 				return no{err}
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 
@@ -114,8 +116,11 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 		return err
 	}
 
+	hasSubscriber := func(c inbox.ProcessConsumer) bool {
+		return c.Consumer == consumer && (c.Subscribed || c.Unsubscribed)
+	}
 	for _, p := range health.Processes {
-		if slices.ContainsFunc(p.Consumers, func(c inbox.ProcessConsumer) bool { return c.Consumer == consumer && (c.Subscribed || c.Unsubscribed) }) {
+		if slices.ContainsFunc(p.Consumers, hasSubscriber) {
 			return nil
 		}
 	}
@@ -127,7 +132,8 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 
 // warnIfPauseIsIgnored covers a consumer that only some processes run with a subscriber, as during a rollout.
 func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consumer string) {
-	if health, err := ib.Health(ctx, 0); err == nil && healthOf(health, consumer).IgnoresPause {
+	health, err := ib.Health(ctx, 0)
+	if err == nil && healthOf(health, consumer).IgnoresPause {
 		fmt.Fprintf(a.err, "warning: %q keeps running: %s\n", consumer, pauseIsIgnored)
 	}
 }
@@ -163,7 +169,9 @@ func editDistance(a, b []rune) int {
 				diagonal++
 			}
 
-			diagonal, row[j+1] = row[j+1], min(diagonal, row[j]+1, row[j+1]+1)
+			distance := min(diagonal, row[j]+1, row[j+1]+1)
+			diagonal = row[j+1]
+			row[j+1] = distance
 		}
 	}
 

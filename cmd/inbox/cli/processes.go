@@ -113,19 +113,51 @@ type activityStatus struct {
 
 func processStatusOf(p inbox.Process) processStatus {
 	return processStatus{
-		p.ID, p.Host, p.PID, p.Program, p.Version, p.LibraryVersion, string(p.State), p.Replaced, p.StartedAt, p.LastHeartbeat,
-		convertAll(p.Consumers, processConsumerStatusOf), convertAll(p.Failing, failingEventStatusOf),
+		ID:             p.ID,
+		Host:           p.Host,
+		PID:            p.PID,
+		Program:        p.Program,
+		Version:        p.Version,
+		LibraryVersion: p.LibraryVersion,
+		State:          string(p.State),
+		Replaced:       p.Replaced,
+		StartedAt:      p.StartedAt,
+		LastHeartbeat:  p.LastHeartbeat,
+		Consumers:      convertAll(p.Consumers, processConsumerStatusOf),
+		Failing:        convertAll(p.Failing, failingEventStatusOf),
 	}
 }
 
 func failingEventStatusOf(e inbox.FailingEvent) failingEventStatus {
-	return failingEventStatus{e.Consumer, e.Source, e.EventID, e.Failures, e.FailingFor.Seconds(), e.LastFailure, e.LastError, e.Expected}
+	return failingEventStatus{
+		Consumer:       e.Consumer,
+		Source:         e.Source,
+		EventID:        e.EventID,
+		Failures:       e.Failures,
+		FailingSeconds: e.FailingFor.Seconds(),
+		LastFailure:    e.LastFailure,
+		LastError:      e.LastError,
+		Expected:       e.Expected,
+	}
 }
 
 func processConsumerStatusOf(c inbox.ProcessConsumer) processConsumerStatus {
 	return processConsumerStatus{
-		c.Consumer, c.Subscribed, c.Unsubscribed, c.Succeeded, c.Failed, c.Duplicates, orNull(c.LastSuccess), orNull(c.LastFailure),
-		c.FailingFor.Seconds(), c.Running, c.LongestAttempt.Seconds(), c.LongestEventID, c.StuckEventID, c.StuckError, c.Unready,
+		Consumer:       c.Consumer,
+		Subscribed:     c.Subscribed,
+		Unsubscribed:   c.Unsubscribed,
+		Succeeded:      c.Succeeded,
+		Failed:         c.Failed,
+		Duplicates:     c.Duplicates,
+		LastSuccess:    orNull(c.LastSuccess),
+		LastFailure:    orNull(c.LastFailure),
+		FailingSeconds: c.FailingFor.Seconds(),
+		Running:        c.Running,
+		LongestSeconds: c.LongestAttempt.Seconds(),
+		LongestEventID: c.LongestEventID,
+		StuckEventID:   c.StuckEventID,
+		StuckError:     c.StuckError,
+		Unready:        c.Unready,
 	}
 }
 

@@ -34,7 +34,12 @@ func (a *app) readNames(args []string) (names []string, err error) {
 	for _, arg := range args {
 		if arg != "-" {
 			names = append(names, splitNames(arg)...)
-		} else if err := (&idReader{findColumn: findKeyColumn, add: add}).read(a.in); err != nil {
+
+			continue
+		}
+
+		reader := idReader{findColumn: findKeyColumn, add: add}
+		if err := reader.read(a.in); err != nil {
 			return nil, usage("standard input: %w", err)
 		}
 	}
@@ -91,8 +96,11 @@ func (s *scope) contains(e inbox.Entry) bool {
 	unprocessed := e.State != inbox.StateDead && e.State != inbox.StateProcessed
 	inState := s.states == nil || slices.Contains(s.states, e.State) || (unprocessed && slices.Contains(s.states, inbox.StateUnprocessed))
 
-	return (inState || (s.unpublished && !e.UnpublishedSince.IsZero())) &&
-		(s.consumer == "" || e.Event.Consumer == s.consumer) && (s.source == "" || e.Event.Source == s.source)
+	isUnpublished := s.unpublished && !e.UnpublishedSince.IsZero()
+	ofConsumer := s.consumer == "" || e.Event.Consumer == s.consumer
+	ofSource := s.source == "" || e.Event.Source == s.source
+
+	return (inState || isUnpublished) && ofConsumer && ofSource
 }
 
 // listings returns filters that together cover the scope's states. An event may be in several listings.

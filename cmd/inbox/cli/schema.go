@@ -23,7 +23,8 @@ func (a *app) schema() *cobra.Command {
 		Short: "Print the SQL that creates the tables, or write files for a migration tool",
 		Args:  cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			d, ok := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}[dialect]
+			dialects := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}
+			d, ok := dialects[dialect]
 			if !ok {
 				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
 			}
@@ -47,7 +48,8 @@ func (a *app) schema() *cobra.Command {
 				return usageError{err}
 			}
 
-			if vschema := vschemaOf(a.flags.table, vindex); onlyVSchema {
+			vschema := vschemaOf(a.flags.table, vindex)
+			if onlyVSchema {
 				ddl = vschema + "\n"
 			} else if sharded {
 				ddl = "-- First merge this into the keyspace's VSchema:\n-- " + strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
@@ -132,7 +134,8 @@ type tableFlags struct {
 func (t *tableFlags) addTo(c *cobra.Command) {
 	c.Flags().Var((*durationFlag)(&t.period), "partitioning", "partition the inbox table by this `period`, such as 24h")
 	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
-	c.Flags().Func("shard-key", "give the tables a shard key of this `type`, for Vitess: integer or text", func(name string) error {
+	const shardKeyHelp = "give the tables a shard key of this `type`, for Vitess: integer or text"
+	c.Flags().Func("shard-key", shardKeyHelp, func(name string) error {
 		t.shardKey = shardKeyOptions[name]
 		if t.shardKey == nil {
 			return errors.New("want integer or text")

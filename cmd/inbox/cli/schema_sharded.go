@@ -25,12 +25,14 @@ var shardKeyOptions = map[string]inbox.Option{
 func vschemaOf(table, vindex string) string {
 	type object = map[string]any
 
+	unqualified := table[strings.Index(table, ".")+1:]
 	tables := make(object)
 	for _, suffix := range []string{"", "_outputs", "_payloads", "_steps", "_upkeep", "_migrations"} {
-		tables[table[strings.Index(table, ".")+1:]+suffix] = object{"column_vindexes": []object{{"column": "shard_key", "name": vindex}}}
+		tables[unqualified+suffix] = object{"column_vindexes": []object{{"column": "shard_key", "name": vindex}}}
 	}
 
-	text, _ := json.MarshalIndent(object{"sharded": true, "vindexes": object{vindex: object{"type": vindex}}, "tables": tables}, "", "  ") // cannot fail
+	vschema := object{"sharded": true, "vindexes": object{vindex: object{"type": vindex}}, "tables": tables}
+	text, _ := json.MarshalIndent(vschema, "", "  ") // cannot fail
 
 	return string(text)
 }
@@ -48,7 +50,8 @@ func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.
 	}
 
 	// People quote names in the same way on all databases, but Vitess refuses that mode.
-	if isVitess := db.QueryRowContext(ctx, "SELECT @@transaction_mode").Scan(new(string)) == nil; !isVitess {
+	isVitess := db.QueryRowContext(ctx, "SELECT @@transaction_mode").Scan(new(string)) == nil
+	if !isVitess {
 		if err := c.Apply(mysql.AddParam("sql_mode", "CONCAT(@@sql_mode, ',ANSI_QUOTES')")); err != nil {
 			return nil, err
 		}
@@ -71,7 +74,8 @@ func findShardKeyType(ctx context.Context, db *sql.DB, table string) string {
 	}
 	defer rows.Close()
 
-	switch types, err := rows.ColumnTypes(); {
+	types, err := rows.ColumnTypes()
+	switch {
 	case err != nil || rows.Err() != nil:
 		return ""
 	case strings.HasSuffix(types[0].DatabaseTypeName(), "INT"):

@@ -136,7 +136,8 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		entries, err = byKey(ctx, ib, keysInOtherCase(ev)...)
 	}
 
-	if err != nil || len(entries) > 0 || (ev.Consumer != "" && ev.Source != "" && !scan) {
+	isFullyNamed := ev.Consumer != "" && ev.Source != ""
+	if err != nil || len(entries) > 0 || (isFullyNamed && !scan) {
 		return entries, err
 	}
 
@@ -168,7 +169,8 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 
 // keysInOtherCase returns the keys of an event whose id is a UUID in the other spellings of that id.
 func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
-	for _, ev.ID = range bridge.Spellings(ev.ID)[1:] {
+	for _, id := range bridge.Spellings(ev.ID)[1:] {
+		ev.ID = id
 		keys = append(keys, inbox.KeyOf(ev))
 	}
 

@@ -19,7 +19,8 @@ func (a *app) stale() *cobra.Command {
 At most the oldest 1,000 events are listed.`,
 		Args: cobra.NoArgs,
 		RunE: a.withInbox(func(ctx context.Context, ib *inbox.Inbox, _ []string) error {
-			entries, err := collect(ib.Entries(ctx, inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}))
+			filter := inbox.Filter{State: inbox.StateUnprocessed, OlderThan: age, Limit: 1000, Brief: true}
+			entries, err := collect(ib.Entries(ctx, filter))
 			if err != nil {
 				return err
 			}

@@ -248,7 +248,16 @@ func statusOf(health inbox.Health, activity []inbox.Activity) status {
 }
 
 func consumerStatusOf(c inbox.ConsumerStats) consumerStatus {
-	return consumerStatus{c.Consumer, c.Received, c.Leased, c.Waiting, c.Dead, c.OldestUnprocessed.Seconds(), c.AtLeast, c.BlockedKeys}
+	return consumerStatus{
+		Consumer:      c.Consumer,
+		Received:      c.Received,
+		Leased:        c.Leased,
+		Waiting:       c.Waiting,
+		Dead:          c.Dead,
+		OldestSeconds: c.OldestUnprocessed.Seconds(),
+		AtLeast:       c.AtLeast,
+		BlockedKeys:   c.BlockedKeys,
+	}
 }
 
 func dutyStatusOf(u inbox.UpkeepStats) dutyStatus {
