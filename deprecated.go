@@ -194,7 +194,8 @@ func (ib *Inbox) Repartition(ctx context.Context) error {
 		return err
 	}
 
-	return fmt.Errorf("inbox: Repartition cannot merge the partitions of %s; keep WithPartitioning, or move to a new table with `inbox copy`",
+	return fmt.Errorf("inbox: Repartition cannot merge the partitions of %s; keep WithPartitioning, "+
+		"or move to a new table with `inbox copy`",
 		ib.tables.Ledger)
 }
 

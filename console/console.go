@@ -99,7 +99,8 @@ func WithTrustedOrigins(origins ...string) Option {
 
 var errOtherOrigin = problem{
 	http.StatusForbidden, "The form came from another site",
-	"Nothing was changed. If the console runs behind a proxy, add its public address with console.WithTrustedOrigins or --trusted-origin.",
+	"Nothing was changed. If the console runs behind a proxy, " +
+		"add its public address with console.WithTrustedOrigins or --trusted-origin.",
 }
 
 type console struct {

@@ -78,7 +78,8 @@ func changeConsumer(do func(c *console, r *http.Request, consumer string) error)
 		} else if errors.Is(err, inbox.ErrNotPausable) {
 			err = problem{
 				http.StatusConflict, "Nothing was paused",
-				"The consumer runs under the middleware alone. Stop the service instead, or use Inbox.AddHandler (see docs/dead-letters.md).",
+				"The consumer runs under the middleware alone. Stop the service instead, " +
+					"or use Inbox.AddHandler (see docs/dead-letters.md).",
 			}
 		}
 

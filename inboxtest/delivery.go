@@ -99,7 +99,8 @@ func report(h message.HandlerFunc) message.HandlerFunc {
 				outputs = nil
 				err = fmt.Errorf("panic: %v", r)
 			} else if !returned {
-				err = errors.New("the handler ended its goroutine, as t.Fatal and t.FailNow do: return an error instead")
+				err = errors.New("the handler ended its goroutine, as t.Fatal and t.FailNow do: " +
+					"return an error instead")
 
 				msg.Nack() // the router does not
 			}

@@ -58,18 +58,21 @@ func (r *requirement) checkFirstRun() {
 
 	switch run := r.firstRun; {
 	case run.withoutContext != "":
-		r.t.Fatalf("inboxtest: the handler sent a statement through Inbox.DB without the message's context, so it cannot join the "+
-			"transaction, and each attempt repeats it. db.Exec, db.Query and db.Begin have no context: pass msg.Context() to ExecContext, "+
-			"QueryContext, BeginTx or GORM's WithContext. "+
-			"A deliberate write outside the transaction needs inbox.WithoutTx(msg.Context()), and fails on SQLite. "+
-			"The statement: %s", run.withoutContext)
+		r.t.Fatalf("inboxtest: the handler sent a statement through Inbox.DB without the message's context, "+
+			"so it cannot join the transaction, and each attempt repeats it. db.Exec, "+
+			"db.Query and db.Begin have no context: pass msg.Context() to ExecContext, QueryContext, "+
+			"BeginTx or GORM's WithContext. A deliberate write outside the transaction needs "+
+			"inbox.WithoutTx(msg.Context()), and fails on SQLite. The statement: %s", run.withoutContext)
 	case run.publishedWithoutContext:
-		r.t.Fatalf("inboxtest: the handler published a message without its context through Inbox.Publisher, so the message does not " +
-			"wait for the commit, and each attempt publishes it again. Pass msg.Context() to the bus, or to the new message's SetContext. " +
-			"To publish at once on purpose, pass inbox.WithoutTx(msg.Context()).")
+		r.t.Fatalf("inboxtest: the handler published a message without its context through Inbox.Publisher, " +
+			"so the message does not wait for the commit, and each attempt publishes it again. " +
+			"Pass msg.Context() to the bus, or to the new message's SetContext. To publish at once on purpose, " +
+			"pass inbox.WithoutTx(msg.Context()).")
 	case run.inTx.completed > 1 && !run.inTx.wroteOutside:
-		r.t.Fatalf("inboxtest: the handler writes in %d separate calls of inbox.InTx. For a stored message without the middleware, the "+
-			"first call completes the event and a second InTx is an error. Put all writes into one InTx; calls may be nested.", run.inTx.completed)
+		r.t.Fatalf("inboxtest: the handler writes in %d separate calls of inbox.InTx. "+
+			"For a stored message without the middleware, "+
+			"the first call completes the event and a second InTx is an error. Put all writes into one InTx; "+
+			"calls may be nested.", run.inTx.completed)
 	}
 }
 
@@ -95,15 +98,17 @@ func (r *requirement) checkHandler(d delivery) {
 	case errors.Is(r.err, errPanicked):
 		r.t.Fatalf("inboxtest: the handler panicked in run %d without an injected fault: %v", r.runs, d.err)
 	case errors.Is(r.err, inbox.ErrSkip):
-		r.t.Fatalf("inboxtest: the handler skipped the message (%v), so nothing was recorded. Use a message that it handles.", r.err)
+		r.t.Fatalf("inboxtest: the handler skipped the message (%v), so nothing was recorded. "+
+			"Use a message that it handles.", r.err)
 	case errors.As(r.err, &database) && slices.Contains([]int{sqliteBusy, sqliteLocked}, database.Code()&0xff):
-		r.t.Fatalf("inboxtest: the handler could not write, because the database is locked by the transaction that the inbox "+
-			"gave it. It writes through another connection, such as a *sql.DB. %s (%v)", useTx, r.err)
+		r.t.Fatalf("inboxtest: the handler could not write, "+
+			"because the database is locked by the transaction that the inbox gave it. "+
+			"It writes through another connection, such as a *sql.DB. %s (%v)", useTx, r.err)
 	case r.runs == 1:
 		r.t.Fatalf("inboxtest: the handler failed before any fault was injected: %v", r.err)
 	default:
-		r.t.Fatalf("inboxtest: the handler failed in run %d without an injected fault, although its first run succeeded. "+
-			"It may keep state from runs that were rolled back: %v", r.runs, r.err)
+		r.t.Fatalf("inboxtest: the handler failed in run %d without an injected fault, "+
+			"although its first run succeeded. It may keep state from runs that were rolled back: %v", r.runs, r.err)
 	}
 }
 
@@ -112,16 +117,18 @@ func (r *requirement) explainMissing(when string, run handlerRun) {
 
 	switch {
 	case r.firstRun.statements > run.statements:
-		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing. In the "+
-			"first run, which was rolled back, the handler sent %d statements and in this run %d: it keeps state in memory (a map, a "+
-			"sync.Once, a cache) that survives a rollback. Leave deduplication to the inbox.",
+		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing. "+
+			"In the first run, which was rolled back, the handler sent %d statements and in this run %d: "+
+			"it keeps state in memory (a map, a sync.Once, a cache) that survives a rollback. "+
+			"Leave deduplication to the inbox.",
 			when, r.firstRun.statements, run.statements)
 	case run.statements == 0:
-		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing, and nothing "+
-			"was sent through the transaction. %s", when, useTx)
+		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing, "+
+			"and nothing was sent through the transaction. %s", when, useTx)
 	default:
-		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, but the effect is missing although "+
-			"it sent %d statements through the transaction. Does the effect count what they write?", when, run.statements)
+		r.t.Fatalf("inboxtest: %s. The handler returned nil and the event is recorded, "+
+			"but the effect is missing although it sent %d statements through the transaction. "+
+			"Does the effect count what they write?", when, run.statements)
 	}
 }
 
@@ -136,11 +143,13 @@ func (r *requirement) checkIDs() {
 
 		switch {
 		case msg.UUID == "":
-			r.t.Fatalf("inboxtest: returned message %d of %d has no UUID: its receivers cannot tell its redelivery from another "+
-				"message. Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(r.outputs))
+			r.t.Fatalf("inboxtest: returned message %d of %d has no UUID: "+
+				"its receivers cannot tell its redelivery from another message. "+
+				"Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(r.outputs))
 		case ids[id]:
-			r.t.Fatalf("inboxtest: returned message %d of %d has the event id of an earlier message, %q: an inbox skips it as a duplicate. "+
-				"Give each message a new UUID, and do not copy metadata such as event_id or ce_id from the message that is being handled.",
+			r.t.Fatalf("inboxtest: returned message %d of %d has the event id of an earlier message, %q: "+
+				"an inbox skips it as a duplicate. Give each message a new UUID, "+
+				"and do not copy metadata such as event_id or ce_id from the message that is being handled.",
 				i+1, len(r.outputs), bridge.Printable(id))
 		}
 
@@ -163,8 +172,8 @@ func (r *requirement) checkOutputs(outputs []*message.Message) {
 	}
 
 	if got := uuidsOf(outputs); !slices.Equal(got, want) {
-		r.t.Fatalf("inboxtest: the handler returned messages with the UUIDs %q, and a delivery published %q: does something "+
-			"change them after they were returned?", want, got)
+		r.t.Fatalf("inboxtest: the handler returned messages with the UUIDs %q, and a delivery published %q: "+
+			"does something change them after they were returned?", want, got)
 	}
 }
 

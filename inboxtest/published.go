@@ -47,7 +47,8 @@ func (r *requirement) checkUUIDs(published []*message.Message) {
 	r.t.Helper()
 
 	if i := slices.Index(uuidsOf(published), ""); i >= 0 {
-		r.t.Fatalf("inboxtest: published message %d of %d has no UUID: its receivers cannot tell its redelivery from another "+
-			"message. Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(published))
+		r.t.Fatalf("inboxtest: published message %d of %d has no UUID: "+
+			"its receivers cannot tell its redelivery from another message. "+
+			"Use message.NewMessage(watermill.NewULID(), ...).", i+1, len(published))
 	}
 }

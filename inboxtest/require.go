@@ -170,9 +170,9 @@ func (r *requirement) deliverFailing(statement int) (effect int, failed string) 
 	r.checkEffect(when, d)
 
 	if effect != 1 && (failed != "" || r.endContext) {
-		r.t.Fatalf("inboxtest: %s. The handler still returned nil, so the event would be recorded as handled, with an effect "+
-			"of %+d instead of +1. Return statement and context errors, and put work that is allowed to fail in "+
-			"inbox.InTx.", when, effect)
+		r.t.Fatalf("inboxtest: %s. The handler still returned nil, so the event would be recorded as handled, "+
+			"with an effect of %+d instead of +1. Return statement and context errors, "+
+			"and put work that is allowed to fail in inbox.InTx.", when, effect)
 	}
 
 	return effect, failed

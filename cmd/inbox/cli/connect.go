@@ -35,7 +35,8 @@ func (a *app) dsn() (string, error) {
 
 	dsn = cmp.Or(dsn, a.getenv("INBOX_DSN"))
 	if dsn == "" {
-		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, mysql://host/shop or sqlite:shop.db")
+		return "", usage("no database given: set INBOX_DSN, --dsn-file or --dsn, such as postgres://host/shop, " +
+			"mysql://host/shop or sqlite:shop.db")
 	}
 
 	return normalizeDSN(dsn), nil
@@ -122,7 +123,8 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 
 	if err := db.PingContext(ctx); err != nil {
 		if errors.As(err, new(*pgconn.ParseConfigError)) {
-			err = fmt.Errorf("%w: want postgres://user:password@host/shop, mysql://user:password@host/shop, or sqlite:/path/shop.db", err)
+			err = fmt.Errorf("%w: want postgres://user:password@host/shop, mysql://user:password@host/shop, "+
+				"or sqlite:/path/shop.db", err)
 		}
 
 		return nil, nil, err
@@ -226,7 +228,8 @@ func noInboxError(table string, others []string) error {
 		return errors.New("there is no inbox in this database: check INBOX_DSN, or create one with inbox migrate")
 	}
 
-	return fmt.Errorf("there is no inbox %q in this database, only %s: choose one with --table or INBOX_TABLE, or create this one with inbox migrate",
+	return fmt.Errorf("there is no inbox %q in this database, only %s: choose one with --table or INBOX_TABLE, "+
+		"or create this one with inbox migrate",
 		table, few(others))
 }
 

@@ -42,7 +42,8 @@ func normalizeDSN(dsn string) string {
 // refuses them. Settings that select the server or secure the connection are not listed, because ignoring them would be
 // unsafe.
 var clientParameter = regexp.MustCompile(
-	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|keepalives\w*|` +
+	`^(pool_\w+|binary_parameters|disable_prepared_binary_result|fallback_application_name|load_balance_hosts|` +
+		`keepalives\w*|` +
 		`statement_cache_mode|prefer_simple_protocol|pgbouncer|sslcompression|x-[\w-]+)$`)
 
 // withoutClientParameters returns the name under which the driver pgx opens a DSN that was written for another

@@ -44,7 +44,8 @@ var (
 		7 * day:          {"w", "wk", "wks", "week", "weeks"},
 	}
 
-	errDurationSyntax = errors.New("want numbers with units, such as 30d, 1w or 1d12h: w (weeks), d (days), h (hours), m (minutes), s (seconds)")
+	errDurationSyntax = errors.New("want numbers with units, such as 30d, 1w or 1d12h: w (weeks), d (days), " +
+		"h (hours), m (minutes), s (seconds)")
 )
 
 func parseDuration(text string) (time.Duration, error) {

@@ -123,7 +123,8 @@ func healthFindings(h inbox.Health) (findings []inbox.Finding) {
 	for _, c := range h.Consumers {
 		fix := "see \"Is a consumer working?\" in docs/troubleshooting.md"
 		if c.State == inbox.HealthDown {
-			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, or inbox mark %[1]s scales-to-zero", c.Consumer)
+			fix = fmt.Sprintf("start its service; if that is off on purpose, run inbox mark %[1]s retired, "+
+				"or inbox mark %[1]s scales-to-zero", c.Consumer)
 		}
 
 		// A backlog endangers no guarantee, and Inbox.Check reports the messages that no process serves.

@@ -205,7 +205,8 @@ func (r *idReader) readRows(rows *csv.Reader, headerLine int) error {
 }
 
 // frame matches a blank row, Excel's sep= line, and the rules and row counts that database clients print.
-var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
+var frame = regexp.MustCompile(`^[\s\p{Z}]*([-+|=: ]*---[-+|=: ]*|sep=.?|\(\d+ rows?( affected)?\)|` +
+	`\d+ rows? (in set \(.*\)|selected\.))?\s*$`)
 
 func (r *idReader) readRow(cells []string) error {
 	cells = convertAll(cells, strings.TrimSpace)

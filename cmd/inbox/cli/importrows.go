@@ -71,7 +71,8 @@ func (f *rowFilter) skip(value, wanted string) {
 
 var (
 	// timeColumn matches the folded names of the times that every finished event has, unlike failed_at.
-	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|inserted|updated|occurred|seen|)` +
+	timeColumn = regexp.MustCompile(`^(date)?(processed|handled|consumed|completed|finished|received|created|` +
+		`inserted|updated|occurred|seen|)` +
 		`(at|on|date|time|datetime|timestamp|ts|)(utc)?$`)
 	// A date in any spelling has four digits. The years 0, 1 and 1970 stand for "never".
 	date  = regexp.MustCompile(`(\d.*){4}`)
@@ -101,9 +102,9 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 		return nil
 	}
 
-	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, which would be skipped "+
-		"for ever. Export only the ids of finished events, or select rows with --where COLUMN=VALUE, "+
-		"or import all rows with --column %q or --ignore COLUMN", others, header[decided[0]])
+	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, "+
+		"which would be skipped for ever. Export only the ids of finished events, "+
+		"or select rows with --where COLUMN=VALUE, or import all rows with --column %q or --ignore COLUMN", others, header[decided[0]])
 }
 
 func isPlainTime(column, value string) bool {

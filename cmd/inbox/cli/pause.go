@@ -125,7 +125,8 @@ func (a *app) warnUnlessSubscribed(ctx context.Context, ib *inbox.Inbox, consume
 		}
 	}
 
-	fmt.Fprintf(a.err, "warning: %q has no stored messages, and no process reports a subscriber for it; a pause does not stop the middleware alone\n", consumer)
+	fmt.Fprintf(a.err, "warning: %q has no stored messages, and no process reports a subscriber for it; "+
+		"a pause does not stop the middleware alone\n", consumer)
 
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 
 var retried = decision{
 	verb: "retry", done: "retried", noun: "waiting event", state: inbox.StateWaiting,
-	hint: "; if events are due but not handled, check that a subscriber for their consumer and topic is running, and see inbox dead --blocking",
+	hint: "; if events are due but not handled, check that a subscriber for their consumer and topic is running, " +
+		"and see inbox dead --blocking",
 }
 
 func (a *app) retry() *cobra.Command {

@@ -45,7 +45,8 @@ Check each match with inbox show KEY --payload before you change or erase it.`,
 			}
 
 			if len(matches) == 0 {
-				return answerNo("nothing contains the text; the search is case-sensitive, and the inbox keeps no payload of a processed event")
+				return answerNo("nothing contains the text; the search is case-sensitive, " +
+					"and the inbox keeps no payload of a processed event")
 			}
 
 			return printRows(a, "KEY STATE RECEIVED FOUND-IN", matches, matchObject, matchRow)

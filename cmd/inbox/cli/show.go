@@ -203,14 +203,15 @@ func describeUnrecorded(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, en
 }
 
 func notFound(id string, w eventFlags, scan bool, reports []string) string {
-	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, was skipped, " +
-		"or was deleted after the retention period"
+	const causes = "it has not arrived, is being handled, has failed and is in the broker or a poison queue, " +
+		"was skipped, or was deleted after the retention period"
 
 	if len(reports) > 0 || scan || (w.consumer == "" && w.source == "") {
 		return fmt.Sprintf("%q is not on record: %s", id, cmp.Or(strings.Join(reports, "; "), causes))
 	}
 
-	return fmt.Sprintf("event %q of consumer %q and source %q is not on record: %s; inbox show --scan searches all consumers and sources",
+	return fmt.Sprintf("event %q of consumer %q and source %q is not on record: %s; "+
+		"inbox show --scan searches all consumers and sources",
 		id, w.consumer, w.source, causes)
 }
 
