@@ -242,7 +242,7 @@ func (d deprecatedConfig) configure(db *store.DB) {
 func WithLockTimeout(d time.Duration) Option {
 	const longest = math.MaxInt32 * time.Millisecond // PostgreSQL's highest lock_timeout
 
-	return optionFunc(checked(d > 0 && d <= longest, func(c *config) { c.deprecated.lockTimeout = roundUp(d) },
+	return optionFunc(setIfValid(d > 0 && d <= longest, func(c *config) { c.deprecated.lockTimeout = roundUp(d) },
 		"WithLockTimeout(%s) must be positive and at most %s", d, longest))
 }
 
@@ -251,7 +251,7 @@ func WithLockTimeout(d time.Duration) Option {
 //
 // Deprecated: Keep the default. A message that still fails is redelivered.
 func WithMaxTxRetries(n int) Option {
-	return optionFunc(checked(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n }, "WithMaxTxRetries(%d) must be positive", n))
+	return optionFunc(setIfValid(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n }, "WithMaxTxRetries(%d) must be positive", n))
 }
 
 // WithCrashGuard makes the middleware count each attempt before it begins, so that a message that kills the process
@@ -261,7 +261,7 @@ func WithMaxTxRetries(n int) Option {
 //
 // Deprecated: Use [Inbox.Subscriber], which counts crashes without an option.
 func WithCrashGuard() Option {
-	return optionFunc(always(func(c *config) { c.deprecated.crashGuard = true }))
+	return optionFunc(setAlways(func(c *config) { c.deprecated.crashGuard = true }))
 }
 
 // maxAttemptsOption makes [WithMaxAttempts] usable as an option of [New].

@@ -160,8 +160,8 @@ func both3[A, B, C any](first, second func(A, B, C)) func(A, B, C) {
 	}
 }
 
-// protected returns a function that calls the hook unless it is nil, and logs the hook's panic.
-func protected[A, B any](r *report.Reporter, hook func(A, B)) func(A, B) {
+// withRecovery returns a function that calls the hook unless it is nil, and logs the hook's panic.
+func withRecovery[A, B any](r *report.Reporter, hook func(A, B)) func(A, B) {
 	return func(a A, b B) {
 		if hook != nil {
 			r.CallHook(func() { hook(a, b) })
@@ -193,8 +193,8 @@ func errorHook(hook func(context.Context, Event, error)) report.ErrorHook {
 	return func(ctx context.Context, ev identity.Event, err error) { hook(ctx, Event(ev), err) }
 }
 
-// timed passes measured steps on to the hook.
-func (ib *Inbox) timed(steps ...process.Step) {
+// reportSteps passes measured steps on to the hook.
+func (ib *Inbox) reportSteps(steps ...process.Step) {
 	for _, s := range steps {
 		step := Step{
 			Name: StepName(s.Name), Start: s.Start, Took: s.Took, Err: s.Err, Events: make([]Event, len(s.Events)), Contexts: s.Contexts,

@@ -104,16 +104,16 @@ func requeueOrDiscard(done string, do decision) action {
 			return c.decideSelection(r, done, do)
 		}
 
-		until := timeOf(r.PostFormValue("until"))
+		until := parseUnixMicro(r.PostFormValue("until"))
 
-		if key, ok := keyOf(r.PostFormValue("key")); ok {
+		if key, ok := parseKey(r.PostFormValue("key")); ok {
 			if err := c.checkUnchanged(r.Context(), key, until); err != nil {
 				return "", err
 			}
 
 			n, err := do(c, r, key)
 
-			return eventAfter(key, done, n), err
+			return eventURLAfterAction(key, done, n), err
 		}
 
 		keys, err := c.keysOfGroup(r, until)
@@ -136,7 +136,7 @@ func cancelOrErase(done string, do decision) action {
 			return c.decideSelection(r, done, do)
 		}
 
-		key, ok := keyOf(r.PostFormValue("key"))
+		key, ok := parseKey(r.PostFormValue("key"))
 		if !ok {
 			return "", errNoKey
 		}
@@ -146,12 +146,12 @@ func cancelOrErase(done string, do decision) action {
 			err = problem{http.StatusConflict, "The event is in a handler", "It was not " + done + ". Try again when the handler has returned."}
 		}
 
-		return eventAfter(key, done, n), err
+		return eventURLAfterAction(key, done, n), err
 	}
 }
 
-// eventAfter returns the URL of an event's page that reports an action and follows its outcome.
-func eventAfter(key inbox.Key, done string, n int64) string {
+// eventURLAfterAction returns the URL of an event's page that reports an action and follows its outcome.
+func eventURLAfterAction(key inbox.Key, done string, n int64) string {
 	return fmt.Sprintf("event?id=%s&%s=%d&follow=%d", key, done, n, maxReloads)
 }
 
@@ -180,14 +180,14 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 // those that were given up later, and some of those that were requeued may be dead again.
 func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	id := r.PostFormValue("group")
-	since := timeOf(r.PostFormValue("since"))
+	since := parseUnixMicro(r.PostFormValue("since"))
 	count, _ := strconv.Atoi(r.PostFormValue("count"))
 
 	if id == "" || since.IsZero() || until.IsZero() || count <= 0 {
 		return nil, problem{http.StatusBadRequest, "Nothing was changed", "The form names no event or group."}
 	}
 
-	for e, err := range c.newest(r.Context(), until) {
+	for e, err := range c.newestDeadLetters(r.Context(), until) {
 		if err != nil {
 			return nil, err
 		}
@@ -204,8 +204,8 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 	return keys, nil
 }
 
-// newest iterates over dead letters, the newest first, from a time on if it is not zero.
-func (c *console) newest(ctx context.Context, from time.Time) iter.Seq2[inbox.Entry, error] {
+// newestDeadLetters iterates over dead letters, the newest first, from a time on if it is not zero.
+func (c *console) newestDeadLetters(ctx context.Context, from time.Time) iter.Seq2[inbox.Entry, error] {
 	f := inbox.Filter{State: inbox.StateDead, Newest: true, Brief: true}
 	if !from.IsZero() {
 		f.OlderThan = max(time.Since(from), 0) // the database's clock may be ahead

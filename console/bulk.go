@@ -61,7 +61,7 @@ func (p searchPage) All() *selection {
 
 // decideSelection applies a decision to the matches that a search has listed, and returns to that search.
 func (c *console) decideSelection(r *http.Request, done string, do decision) (string, error) {
-	keys, err := c.keysOfSelection(r, timeOf(r.PostFormValue("until")))
+	keys, err := c.keysOfSelection(r, parseUnixMicro(r.PostFormValue("until")))
 	if err != nil {
 		return "", err
 	}
@@ -81,7 +81,7 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 // failed again.
 func (c *console) keysOfSelection(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	for text := range strings.FieldsSeq(r.PostFormValue("keys")) {
-		key, ok := keyOf(text)
+		key, ok := parseKey(text)
 		keys = append(keys, key)
 		if !ok || len(keys) > maxListed {
 			return nil, errNoKey

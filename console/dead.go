@@ -54,7 +54,7 @@ func (g *deadGroup) add(e inbox.Entry) {
 }
 
 func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
-	p, err := c.groupDeadLetters(ctx, timeOf(r.FormValue("before")), "")
+	p, err := c.groupDeadLetters(ctx, parseUnixMicro(r.FormValue("before")), "")
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 
 	groups := make(map[group]*deadGroup)
 
-	for e, err := range c.newest(ctx, before) {
+	for e, err := range c.newestDeadLetters(ctx, before) {
 		if err != nil {
 			return p, err
 		}
@@ -113,8 +113,8 @@ func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consum
 // BeforeTime is Before as a time.
 func (p deadPage) BeforeTime() time.Time { return time.UnixMicro(p.Before) }
 
-// timeOf returns the time in a link, which is in microseconds, or the zero time.
-func timeOf(text string) time.Time {
+// parseUnixMicro returns the time in a link, which is in microseconds, or the zero time.
+func parseUnixMicro(text string) time.Time {
 	if us, err := strconv.ParseInt(text, 10, 64); err == nil && us > 0 {
 		return time.UnixMicro(us)
 	}

@@ -56,7 +56,7 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 }
 
 func (c *console) entryByKey(ctx context.Context, text string) (inbox.Entry, error) {
-	key, ok := keyOf(text)
+	key, ok := parseKey(text)
 	if !ok {
 		return inbox.Entry{}, errNoKey
 	}
@@ -91,7 +91,7 @@ func editObstacle(payload []byte) string {
 func editableText(payload []byte) (text string, indented bool) {
 	var compact, wide bytes.Buffer
 	if json.Compact(&compact, payload) == nil && bytes.Equal(compact.Bytes(), payload) &&
-		staysSmall(payload) && json.Indent(&wide, payload, "", "  ") == nil {
+		staysSmallIfIndented(payload) && json.Indent(&wide, payload, "", "  ") == nil {
 		return wide.String(), true
 	}
 
@@ -161,5 +161,5 @@ func (c *console) requeueEdited(r *http.Request) (string, error) {
 		return "", outdated
 	}
 
-	return eventAfter(e.Key, edited, 1), err
+	return eventURLAfterAction(e.Key, edited, 1), err
 }

@@ -99,12 +99,12 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 		Long:  "Find events in a bucket." + bucketHelp,
 		Args:  cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			q.From, err = timeOf(from)
+			q.From, err = parseTime(from)
 			if err != nil {
 				return err
 			}
 
-			q.To, err = timeOf(to)
+			q.To, err = parseTime(to)
 			if err != nil {
 				return err
 			}
@@ -197,7 +197,7 @@ func searchInAnyCase(ctx context.Context, store *archive.Archive, q archive.Quer
 	}
 }
 
-func timeOf(text string) (t time.Time, err error) {
+func parseTime(text string) (t time.Time, err error) {
 	if text == "" {
 		return t, nil
 	}

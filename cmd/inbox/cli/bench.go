@@ -75,7 +75,7 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 		return err
 	}
 
-	effects := quoted(dsn, table+"_effects")
+	effects := quoteTable(dsn, table+"_effects")
 	if _, err := db.ExecContext(ctx, `CREATE TABLE `+effects+` (id text)`); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 	})
 	known := uuid.Must(uuid.NewV7()).String()
 	contestants := []contestant{
-		{"without an inbox", func(ctx context.Context) error { return plain(ctx, db, insert) }},
+		{"without an inbox", func(ctx context.Context) error { return insertWithoutInbox(ctx, db, insert) }},
 		{"with an inbox", func(ctx context.Context) error { return handle(ctx, handler, uuid.Must(uuid.NewV7()).String()) }},
 		{"duplicates", func(ctx context.Context) error { return handle(ctx, handler, known) }},
 	}
@@ -152,7 +152,7 @@ func (c contestant) rate(ctx context.Context, duration time.Duration, flight int
 	return float64(done.Load()) / duration.Seconds(), context.Cause(ctx)
 }
 
-func plain(ctx context.Context, db *sql.DB, insert string) error {
+func insertWithoutInbox(ctx context.Context, db *sql.DB, insert string) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -175,8 +175,8 @@ func handle(ctx context.Context, h message.HandlerFunc, id string) error {
 	return err
 }
 
-// quoted quotes the name of a table, which may include its schema, for the database of a DSN.
-func quoted(dsn, table string) string {
+// quoteTable quotes the name of a table, which may include its schema, for the database of a DSN.
+func quoteTable(dsn, table string) string {
 	quote := `"`
 	if isMySQL(dsn) {
 		quote = "`"
@@ -194,7 +194,7 @@ func dropAll(ctx context.Context, db *sql.DB, dsn, table string) error {
 
 	suffixes := []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting", "_effects"}
 	for _, suffix := range suffixes {
-		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoted(dsn, table+suffix))
+		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoteTable(dsn, table+suffix))
 		errs = append(errs, err)
 	}
 

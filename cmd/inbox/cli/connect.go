@@ -44,8 +44,8 @@ func (a *app) dsn() (string, error) {
 
 var keywordPassword = regexp.MustCompile(`password\s*=\s*('(?:[^'\\]|\\.)*'|\S+)`)
 
-// hide keeps a DSN and its password out of all output.
-func (a *app) hide(dsn string) {
+// addSecrets keeps a DSN and its password out of all output.
+func (a *app) addSecrets(dsn string) {
 	a.secrets = append(a.secrets, dsn)
 
 	if u, err := url.Parse(dsn); err == nil && u.User != nil {
@@ -77,7 +77,7 @@ func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbo
 
 // connectTo connects to a database and returns it with an inbox.
 func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Option) (db *sql.DB, ib *inbox.Inbox, err error) {
-	a.hide(dsn)
+	a.addSecrets(dsn)
 
 	driver := "pgx"
 	dialect := inbox.Postgres
@@ -230,11 +230,11 @@ func noInboxError(table string, others []string) error {
 
 	return fmt.Errorf("there is no inbox %q in this database, only %s: choose one with --table or INBOX_TABLE, "+
 		"or create this one with inbox migrate",
-		table, few(others))
+		table, quoteFirstNames(others))
 }
 
-// few lists names, the first of them if there are many.
-func few(names []string) string {
+// quoteFirstNames lists names, the first of them if there are many.
+func quoteFirstNames(names []string) string {
 	const most = 5
 
 	list := fmt.Sprintf("%q", names[:min(len(names), most)])

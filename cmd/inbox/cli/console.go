@@ -60,7 +60,7 @@ see docs/console.md.`,
 				return err
 			}
 
-			pages, err := console.New(ib, append(opts, console.WithName(a.place()))...)
+			pages, err := console.New(ib, append(opts, console.WithName(a.describeLocation()))...)
 			if err != nil {
 				return usageError{err}
 			}
@@ -76,8 +76,8 @@ see docs/console.md.`,
 	return c
 }
 
-// place names the inbox's table and its database, without user and password.
-func (a *app) place() string {
+// describeLocation names the inbox's table and its database, without user and password.
+func (a *app) describeLocation() string {
 	dsn, _ := a.dsn() // it was used already
 	if file, ok := strings.CutPrefix(dsn, "sqlite:"); ok {
 		file, _, _ = strings.Cut(file, "?")

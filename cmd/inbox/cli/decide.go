@@ -128,7 +128,7 @@ func (a *app) selectedNames(c *cobra.Command, args []string, f *filter, all bool
 		return nil, err
 	}
 
-	switch byFlags := all || f.searches(); {
+	switch byFlags := all || f.hasSearchFlags(); {
 	case len(args) > 0 && !byFlags:
 		return a.readNames(args)
 	case len(args) == 0 && (byFlags || f.consumer != "" || f.source != ""):
@@ -138,7 +138,7 @@ func (a *app) selectedNames(c *cobra.Command, args []string, f *filter, all bool
 	}
 }
 
-func byKey(ctx context.Context, ib *inbox.Inbox, keys ...inbox.Key) ([]inbox.Entry, error) {
+func entriesByKey(ctx context.Context, ib *inbox.Inbox, keys ...inbox.Key) ([]inbox.Entry, error) {
 	if len(keys) == 0 {
 		return nil, nil
 	}

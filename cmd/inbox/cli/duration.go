@@ -28,7 +28,7 @@ func (d *durationFlag) String() string {
 		return ""
 	}
 
-	return short(time.Duration(*d))
+	return formatDuration(time.Duration(*d))
 }
 
 func (d *durationFlag) Type() string { return "duration" }

@@ -85,7 +85,7 @@ func (ed editor) run(ctx context.Context, name string) error {
 
 	found, _, err := ed.resolve(ctx, ib, ed.scope, []string{name})
 	if err == nil {
-		found, err = byKey(ctx, ib, keysOf(found)...)
+		found, err = entriesByKey(ctx, ib, keysOf(found)...)
 	}
 
 	switch {

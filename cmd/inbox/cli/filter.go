@@ -67,8 +67,8 @@ func checkListFlags(c *cobra.Command, _ []string) error {
 	return refuseEmpty(c)
 }
 
-// searches reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
-func (f *filter) searches() bool {
+// hasSearchFlags reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
+func (f *filter) hasSearchFlags() bool {
 	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
 }
 

@@ -28,9 +28,9 @@ func (a *app) forget() *cobra.Command {
 				return err
 			}
 
-			found, err := byKey(c.Context(), ib, inbox.KeyOf(ev))
+			found, err := entriesByKey(c.Context(), ib, inbox.KeyOf(ev))
 			if err == nil && len(found) == 0 {
-				found, err = byKey(c.Context(), ib, keysInOtherCase(ev)...)
+				found, err = entriesByKey(c.Context(), ib, keysInOtherCase(ev)...)
 				if len(found) > 0 {
 					ev.ID = found[0].Event.ID
 				}

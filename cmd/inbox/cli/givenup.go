@@ -75,6 +75,6 @@ func (a *app) printGivenUp(entries []inbox.Entry) error {
 		r := e.Resolution
 		event := fmt.Sprintf("event %s of %s", e.Event.ID, e.Event.Consumer)
 
-		return []string{e.Key.String(), string(r.Kind), short(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)}
+		return []string{e.Key.String(), string(r.Kind), formatDuration(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)}
 	})
 }

@@ -44,7 +44,7 @@ func healthStatusOf(c inbox.ConsumerHealth) healthStatus {
 
 // describeProblem returns a sentence about a consumer that raises an alarm.
 func describeProblem(c inbox.ConsumerHealth) string {
-	return fmt.Sprintf("%q is %s (%s): %s", c.Consumer, c.State, short(c.For), c.Cause)
+	return fmt.Sprintf("%q is %s (%s): %s", c.Consumer, c.State, formatDuration(c.For), c.Cause)
 }
 
 // alarms returns a sentence for each consumer that needs attention.

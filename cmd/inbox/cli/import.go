@@ -211,7 +211,7 @@ func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[
 	}
 
 	if len(found.Mismatches)+len(found.Doubts) > 0 && !im.force {
-		if err := im.refusal(ctx, ib, found.Mismatches); err != nil {
+		if err := im.refuseMismatches(ctx, ib, found.Mismatches); err != nil {
 			return nil, err
 		}
 	}
@@ -223,8 +223,8 @@ func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[
 	return convertAll(found.First, func(ev inbox.Event) string { return ev.ID }), nil
 }
 
-// refusal returns an error for mismatches, and for a consumer that looks mistyped.
-func (im importer) refusal(ctx context.Context, ib *inbox.Inbox, mismatches []string) error {
+// refuseMismatches returns an error for mismatches, and for a consumer that looks mistyped.
+func (im importer) refuseMismatches(ctx context.Context, ib *inbox.Inbox, mismatches []string) error {
 	known, err := ib.Consumers(ctx)
 
 	if err != nil {

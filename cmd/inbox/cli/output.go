@@ -194,13 +194,13 @@ func ago(t time.Time) string {
 	}
 
 	if until := time.Until(t); until > time.Second {
-		return "in " + short(until)
+		return "in " + formatDuration(until)
 	}
 
-	return short(max(time.Since(t), 0)) + " ago"
+	return formatDuration(max(time.Since(t), 0)) + " ago"
 }
 
-func short(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < time.Minute:
 		return d.Round(time.Second).String()
@@ -213,7 +213,7 @@ func short(d time.Duration) string {
 	}
 }
 
-func size(bytes int64) string {
+func formatBytes(bytes int64) string {
 	const unit = 1000
 
 	value := float64(bytes)

@@ -33,7 +33,7 @@ func processRow(p inbox.Process) []string {
 	names := convertAll(p.Consumers, func(c inbox.ProcessConsumer) string { return c.Consumer })
 
 	return []string{
-		p.Host, strconv.Itoa(p.PID), state, short(p.Silence) + " ago", ago(p.StartedAt),
+		p.Host, strconv.Itoa(p.PID), state, formatDuration(p.Silence) + " ago", ago(p.StartedAt),
 		strings.TrimSpace(p.Program + " " + p.Version), strings.Join(names, ", "),
 	}
 }
@@ -43,7 +43,7 @@ func (a *app) writeFailing(b *strings.Builder, p inbox.Process) {
 	for _, e := range p.Failing {
 		if e.Expected {
 			fmt.Fprintf(b, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
-				plural(e.Failures, "failure"), short(e.FailingFor), ago(e.LastFailure), p.PID, bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
+				plural(e.Failures, "failure"), formatDuration(e.FailingFor), ago(e.LastFailure), p.PID, bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
 		}
 	}
 }
@@ -53,7 +53,7 @@ func durationOrDash(d time.Duration) string {
 		return "-"
 	}
 
-	return short(d)
+	return formatDuration(d)
 }
 
 // processStatus is the JSON form of a process. Fields are never removed or renamed.

@@ -45,7 +45,7 @@ func (p *progress) show(done int64, share float64) {
 	}
 
 	if share > 0 {
-		left = ", " + short(time.Duration(float64(took)*(1-share)/share)) + " left"
+		left = ", " + formatDuration(time.Duration(float64(took)*(1-share)/share)) + " left"
 	}
 
 	fmt.Fprintf(p.app.err, "\r\x1b[K%d%s %s, %.0f/s%s", done, of, p.what, rate, left)

@@ -127,5 +127,5 @@ func partitionRow(p inbox.Partition) []string {
 		state = "empty"
 	}
 
-	return []string{p.Name, until, fmt.Sprint(p.Rows), size(p.Bytes), state}
+	return []string{p.Name, until, fmt.Sprint(p.Rows), formatBytes(p.Bytes), state}
 }

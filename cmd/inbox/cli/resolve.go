@@ -134,7 +134,7 @@ func (a *app) resolve(ctx context.Context, ib *inbox.Inbox, s scope, names []str
 		case len(matches) == 0:
 			missing = append(missing, name)
 		case len(matches) > 1:
-			return nil, nil, a.ambiguous(matches)
+			return nil, nil, a.refuseAmbiguous(matches)
 		case !seen[matches[0].Key]:
 			seen[matches[0].Key] = true
 			events = append(events, matches[0])
@@ -194,7 +194,7 @@ func (s *scope) findCandidates(ctx context.Context, ib *inbox.Inbox, names []str
 // lookUpKey finds the event whose key is name, or is computed from name and the scope's consumer and source.
 func (s *scope) lookUpKey(ctx context.Context, ib *inbox.Inbox, name string) ([]inbox.Entry, error) {
 	var keys []inbox.Key
-	if key, ok := keyOf(name); ok {
+	if key, ok := parseKey(name); ok {
 		keys = append(keys, key)
 	}
 
@@ -234,8 +234,8 @@ func (a *app) listOnStderr(events []inbox.Entry) {
 	}
 }
 
-// ambiguous lists the events that share an id, and returns the error for them.
-func (a *app) ambiguous(candidates []inbox.Entry) error {
+// refuseAmbiguous lists the events that share an id, and returns the error for them.
+func (a *app) refuseAmbiguous(candidates []inbox.Entry) error {
 	a.listOnStderr(candidates)
 
 	return usage("the id %q is ambiguous: use the keys above, or add --consumer or --source", candidates[0].Event.ID)

@@ -110,7 +110,7 @@ func (a *app) migrate() *cobra.Command {
 			case m.Pending == "":
 				text = fmt.Sprintf("nothing to do: the tables of %s have version %d", a.flags.table, m.Known)
 			case len(m.Others) > 0:
-				text += "; other inboxes in this database: " + few(m.Others)
+				text += "; other inboxes in this database: " + quoteFirstNames(m.Others)
 			}
 
 			_, err = fmt.Fprintln(a.err, text)

@@ -123,7 +123,7 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 	const most = 100
 
 	var keys []inbox.Key
-	if key, ok := keyOf(trimPasted(ev.ID)); ok {
+	if key, ok := parseKey(trimPasted(ev.ID)); ok {
 		keys = append(keys, key)
 	}
 
@@ -131,9 +131,9 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 		keys = append(keys, inbox.KeyOf(ev))
 	}
 
-	entries, err := byKey(ctx, ib, keys...)
+	entries, err := entriesByKey(ctx, ib, keys...)
 	if err == nil && len(entries) == 0 && ev.Consumer != "" && !scan {
-		entries, err = byKey(ctx, ib, keysInOtherCase(ev)...)
+		entries, err = entriesByKey(ctx, ib, keysInOtherCase(ev)...)
 	}
 
 	isFullyNamed := ev.Consumer != "" && ev.Source != ""
@@ -164,7 +164,7 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 
 	entries = slices.DeleteFunc(entries, func(e inbox.Entry) bool { return !within.contains(e) })
 
-	return byKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
+	return entriesByKey(ctx, ib, keysOf(entries)...) // only a lookup by key returns the details
 }
 
 // keysInOtherCase returns the keys of an event whose id is a UUID in the other spellings of that id.
@@ -180,7 +180,7 @@ func keysInOtherCase(ev inbox.Event) (keys []inbox.Key) {
 // isTimed reports whether an event's id contains its time, see [inbox.KeyOf].
 func isTimed(id string) bool { return inbox.KeyOf(inbox.Event{ID: id})[0] < 0x80 }
 
-func keyOf(text string) (inbox.Key, bool) {
+func parseKey(text string) (inbox.Key, bool) {
 	id, err := uuid.Parse(text)
 
 	return inbox.Key(id), err == nil
@@ -223,7 +223,7 @@ func (a *app) printRaw(entries []inbox.Entry) error {
 	case len(entries) == 0:
 		return answerNo("the event has no stored message")
 	case len(entries) > 1:
-		return a.ambiguous(entries)
+		return a.refuseAmbiguous(entries)
 	case entries[0].Revision != "":
 		fmt.Fprintln(a.err, "revision", entries[0].Revision)
 	}

@@ -26,7 +26,7 @@ At most the oldest 1,000 events are listed.`,
 			}
 
 			if len(entries) == 0 {
-				return answerNo("no event has waited for longer than %s", short(age))
+				return answerNo("no event has waited for longer than %s", formatDuration(age))
 			}
 
 			if err := a.completeList(ctx, ib, entries); err != nil {

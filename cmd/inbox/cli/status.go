@@ -98,7 +98,7 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 				}
 
 				if watch == 0 {
-					return check(health, failIfStale > 0, failIfDead)
+					return checkFailConditions(health, failIfStale > 0, failIfDead)
 				}
 
 				select {
@@ -117,7 +117,7 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	return c
 }
 
-func check(health inbox.Health, failOnAlarm bool, dead int64) error {
+func checkFailConditions(health inbox.Health, failOnAlarm bool, dead int64) error {
 	if found := alarms(health); failOnAlarm && len(found) > 0 {
 		return answerNo("%s", found[0])
 	}
@@ -153,7 +153,7 @@ func (a *app) printStatus(health inbox.Health, activity []inbox.Activity, again 
 	a.writeProcesses(&b, health.Processes)
 	b.WriteString("\n")
 	a.writeUpkeep(&b, health.Stats.Upkeep)
-	fmt.Fprintf(&b, "\n%s in tables, %d partitions\n", size(health.Stats.Bytes), health.Stats.Partitions)
+	fmt.Fprintf(&b, "\n%s in tables, %d partitions\n", formatBytes(health.Stats.Bytes), health.Stats.Partitions)
 
 	return a.print(b.String())
 }
@@ -208,7 +208,7 @@ func consumerRow(s inbox.ConsumerStats) []string {
 
 	oldest := "-"
 	if s.Received+s.Leased+s.Waiting > 0 {
-		oldest = short(s.OldestUnprocessed)
+		oldest = formatDuration(s.OldestUnprocessed)
 	}
 
 	return []string{s.Consumer, number(s.Received), number(s.Leased), number(s.Waiting), number(s.Dead), oldest}

@@ -110,7 +110,7 @@ func (a *app) writeUnpublished(b *strings.Builder, consumers []inbox.Unpublished
 	}
 
 	rows := convertAll(consumers, func(u inbox.UnpublishedStats) []string {
-		return []string{u.Consumer, formatCount(u.Events, u.AtLeast), short(u.Oldest), whyUnpublished(u.LastError)}
+		return []string{u.Consumer, formatCount(u.Events, u.AtLeast), formatDuration(u.Oldest), whyUnpublished(u.LastError)}
 	})
 
 	b.WriteString("\nHandled events have messages that wait to be published: inbox unpublished\n")
