@@ -237,7 +237,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		a = member.Call.Attempt
 	}
 
-	if a.Watchdog != nil { // only the call counts as the handler's time
+	if a.Watchdog != nil { // only the time in fn counts towards the handler's timeout
 		a.Watchdog.Pause()
 		defer a.Watchdog.Resume()
 
@@ -251,7 +251,7 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 		ctx = attempt.EnterOnce(ctx)
 
 		err = member.Scope().Use(ctx, func() error { return nil })
-		if err == nil { // a failed transaction makes no call
+		if err == nil { // fn must not be called in a transaction that has failed
 			kept, err = db.ReadStepsBeside(ctx, event)
 		}
 	} else {
@@ -307,7 +307,8 @@ func Once(ctx context.Context, step string, fn func(ctx context.Context) ([]byte
 	return result, nil
 }
 
-// logUnsaved logs the error of saving a result, if there is any. The handler can go on with the result.
+// logUnsaved logs a failure to save a step's result. The error is not returned, because the handler can still use the
+// result.
 func logUnsaved(db *store.DB, event store.Event, step string, err error) {
 	if err != nil {
 		advice.UnsavedStep.Log(db.Settings.Logger, err, stepFields(event, step))
@@ -333,7 +334,9 @@ func readSteps(ctx context.Context, a *attempt.Attempt) (kept []store.Step, dupl
 
 // withRunningWatchdog returns a function that resumes the paused watchdog while fn runs. After the timeout, it does not
 // call fn.
-func withRunningWatchdog(dog *attempt.Watchdog, fn func(context.Context) ([]byte, error)) func(context.Context) ([]byte, error) {
+func withRunningWatchdog(
+	dog *attempt.Watchdog, fn func(context.Context) ([]byte, error),
+) func(context.Context) ([]byte, error) {
 	return func(ctx context.Context) ([]byte, error) {
 		if err := dog.Err(); err != nil {
 			return nil, err

@@ -119,12 +119,18 @@ func (ib *Inbox) SearchDeadLetters(ctx context.Context, q DeadLetterQuery) (entr
 
 	switch {
 	case !ok:
-		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Cursor %q is not from an earlier search", identity.Printable(q.Cursor))
+		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Cursor %q is not from an earlier search",
+			identity.Printable(q.Cursor))
 	case q.Limit < 0:
 		return nil, "", fmt.Errorf("inbox: DeadLetterQuery.Limit %d must not be negative", q.Limit)
 	}
 
-	search := operator.Search{Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit)}
+	search := operator.Search{
+		Consumer: q.Consumer,
+		Error:    q.Error,
+		Payload:  []byte(q.Payload),
+		Limit:    cmp.Or(q.Limit, defaultLimit),
+	}
 
 	found, last, err := operator.For(ib.db).SearchDeadLetters(ctx, search, from)
 	if err != nil {
@@ -251,7 +257,8 @@ func WithLockTimeout(d time.Duration) Option {
 //
 // Deprecated: Keep the default. A message that still fails is redelivered.
 func WithMaxTxRetries(n int) Option {
-	return optionFunc(setIfValid(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n }, "WithMaxTxRetries(%d) must be positive", n))
+	return optionFunc(setIfValid(n >= 1, func(c *config) { c.deprecated.maxTxRetries = n },
+		"WithMaxTxRetries(%d) must be positive", n))
 }
 
 // WithCrashGuard makes the middleware count each attempt before it begins, so that a message that kills the process
@@ -295,7 +302,12 @@ func (ib *Inbox) limitAttempts(next message.HandlerFunc) message.HandlerFunc {
 			return next(msg) // reports the error
 		}
 
-		counted := countedAttempt{ib: ib, msg: msg, event: ev, counter: queue.NewAttemptCounter(ib.db, identity.Event(ev))}
+		counted := countedAttempt{
+			ib:      ib,
+			msg:     msg,
+			event:   ev,
+			counter: queue.NewAttemptCounter(ib.db, identity.Event(ev)),
+		}
 
 		return counted.run(ctx, next)
 	}
@@ -317,7 +329,8 @@ func (a countedAttempt) run(ctx context.Context, next message.HandlerFunc) (outp
 		}
 
 		if earlier := attempts - 1; earlier >= a.ib.deprecated.maxAttempts {
-			cause := fmt.Errorf("out of attempts after %d: the last attempt recorded no result, so the process probably died", earlier)
+			cause := fmt.Errorf(
+				"out of attempts after %d: the last attempt recorded no result, so the process probably died", earlier)
 
 			return nil, a.storeDeadLetter(ctx, earlier, cause)
 		}

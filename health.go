@@ -62,8 +62,9 @@ const (
 
 // The states in which no process is ready for the consumer.
 const (
-	HealthDown       HealthState = "down"       // no live process runs it
-	HealthUnready    HealthState = "unready"    // its processes have lost their broker, or their subscriptions have ended
+	HealthDown HealthState = "down" // no live process runs it
+	// HealthUnready means that its processes have lost their broker, or their subscriptions have ended.
+	HealthUnready    HealthState = "unready"
 	HealthRestarting HealthState = "restarting" // its processes keep ending soon after their start
 )
 
@@ -138,8 +139,12 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 	})
 	isPaused := slices.Contains(h.Stats.Paused, name) && !ignored
 	c := ConsumerHealth{
-		Consumer: name, Ready: len(a.Ready), IgnoresPause: ignored, CanPause: obeyed || (!ignored && !a.Middleware),
-		Mark: ConsumerMark(a.Mark.Kind), Marked: Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
+		Consumer:     name,
+		Ready:        len(a.Ready),
+		IgnoresPause: ignored,
+		CanPause:     obeyed || (!ignored && !a.Middleware),
+		Mark:         ConsumerMark(a.Mark.Kind),
+		Marked:       Attribution{At: a.Mark.At.Time(), By: a.Mark.By, Reason: a.Mark.Reason},
 	}
 
 	switch {
@@ -179,7 +184,8 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 		}
 	}
 
-	// A missing process explains a stall, unless the stall is the first to raise an alarm.
+	// A stall replaces the state if it is the first to raise an alarm, or if it has lasted longer than normal and
+	// nothing else, such as a missing process, explains the problem.
 	isExplained := c.For > 0 && c.State != HealthRetired && c.State != HealthIdle
 
 	for _, s := range h.stallsOf(name, a, now, isPaused) {
@@ -215,13 +221,15 @@ func (h Health) judge(name string, a heartbeat.Availability, now time.Time, tole
 func describeDoubts(a heartbeat.Availability, now time.Time) string {
 	switch last := max(a.LastSuccess, a.LastFailure); {
 	case !slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return !r.Assumed }):
-		return "unconfirmed: " + a.Ready[0].Name() + " is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
+		return "unconfirmed: " + a.Ready[0].Name() +
+			" is assumed to run it; a first message or Inbox.Plugin names a process's consumers"
 	case slices.ContainsFunc(a.Ready, func(r heartbeat.Run) bool { return r.State.Topic != "" }):
 		return ""
 	case last == 0:
 		return "no new message since its start; the connection to the broker is not checked"
 	default:
-		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked", now.Sub(last.Time()).Round(time.Second))
+		return fmt.Sprintf("last message %s ago; the connection to the broker is not checked",
+			now.Sub(last.Time()).Round(time.Second))
 	}
 }
 
@@ -256,7 +264,12 @@ func (ib *Inbox) MarkConsumer(ctx context.Context, consumer string, mark Consume
 		return err
 	}
 
-	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{Consumer: consumer, Kind: string(mark), By: decision.By, Reason: decision.Reason})
+	err = heartbeat.WriteMark(ctx, ib.db, heartbeat.Mark{
+		Consumer: consumer,
+		Kind:     string(mark),
+		By:       decision.By,
+		Reason:   decision.Reason,
+	})
 	if err != nil {
 		return fmt.Errorf("inbox: marking consumer %q: %w", consumer, err)
 	}
@@ -301,8 +314,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		stalls = append(stalls, p.stalls(c, normalAttempt)...)
 	}
 
-	// Silence may be a lost broker, so lasting failures count until any process succeeds. A paused consumer cannot
-	// succeed.
+	// A consumer that has stopped failing may only have lost its broker, so failures that have lasted for a minute
+	// count until any process succeeds. A paused consumer is exempt, because it cannot succeed.
 	for _, r := range a.Ready {
 		if r.State.IsRetryingOneEvent() {
 			continue
@@ -312,7 +325,8 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		failedSinceSuccess := r.State.FirstFailure != 0 && r.State.LastFailure > a.LastSuccess
 		isLasting := a.LastFailure.Time().Sub(since) > time.Minute
 		if !isPaused && failedSinceSuccess && isLasting {
-			cause := fmt.Sprintf("has failed every attempt, most recently %s ago", now.Sub(a.LastFailure.Time()).Round(time.Second))
+			cause := fmt.Sprintf("has failed every attempt, most recently %s ago",
+				now.Sub(a.LastFailure.Time()).Round(time.Second))
 			stalls = append(stalls, stall{HealthFailing, cause, "", now.Sub(since), time.Minute})
 		}
 	}
@@ -326,7 +340,9 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 
 	for _, u := range h.Stats.Unpublished {
 		if age := u.Oldest; u.Consumer == consumer {
-			cause := fmt.Sprintf("has messages that have waited for %s to be published; check its broker and its Inbox.Plugin", age.Round(time.Second))
+			cause := fmt.Sprintf(
+				"has messages that have waited for %s to be published; check its broker and its Inbox.Plugin",
+				age.Round(time.Second))
 			stalls = append(stalls, stall{HealthBehind, cause, "", age, normalWait})
 		}
 	}
@@ -342,8 +358,8 @@ func (h Health) hasSeveralUnfinished(consumer string) bool {
 	})
 }
 
-// findSlowStored returns the ids of the stored events among a consumer's slow attempts. Events are stored first for
-// the sake of slow handlers, whereas any other attempt holds a message of the broker.
+// findSlowStored returns the ids of the stored events among a consumer's slow attempts. These attempts may take longer
+// before they raise an alarm: storing is meant for slow handlers, whereas other attempts keep the broker waiting.
 func (ib *Inbox) findSlowStored(ctx context.Context, stored ConsumerStats, runs []heartbeat.Run) ([]string, error) {
 	var ids []string
 
@@ -375,7 +391,8 @@ func (ib *Inbox) findSlowStored(ctx context.Context, stored ConsumerStats, runs 
 
 // stalls returns a consumer's longest attempt and its current failures, however short they are.
 func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall {
-	cause := fmt.Sprintf("has been handling event %q for %s in %s", c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name())
+	cause := fmt.Sprintf("has been handling event %q for %s in %s",
+		c.LongestEventID, c.LongestAttempt.Round(time.Second), p.name())
 	stalls := []stall{{HealthStalled, cause, c.LongestEventID, c.LongestAttempt, normalAttempt}}
 
 	if c.StuckError != "" {
@@ -386,7 +403,8 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 	i := slices.IndexFunc(p.Failing, func(e FailingEvent) bool { return e.Consumer == c.Consumer && e.Expected })
 	if i >= 0 {
 		e := p.Failing[i]
-		cause = fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s", e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError)
+		cause = fmt.Sprintf("keeps failing on event %q, %d times in %s, in %s: %s",
+			e.EventID, e.Failures, e.FailingFor.Round(time.Second), p.name(), e.LastError)
 		stalls = append(stalls, stall{HealthFailing, cause, e.EventID, e.FailingFor, time.Minute})
 	}
 
@@ -407,7 +425,8 @@ func (p Process) stalls(c ProcessConsumer, normalAttempt time.Duration) []stall 
 // ended router.
 func (p Process) Stalls(tolerance time.Duration) (sentences []string) {
 	if p.State == ProcessSilent && !p.Replaced && p.Silence > tolerance {
-		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over", p.name(), p.Silence.Round(time.Second))}
+		return []string{fmt.Sprintf("%s is gone or stalled: no heartbeat for %s, and no other process has taken over",
+			p.name(), p.Silence.Round(time.Second))}
 	}
 
 	for _, c := range p.Consumers {

@@ -172,8 +172,13 @@ func withRecovery[A, B any](r *report.Reporter, hook func(A, B)) func(A, B) {
 // internal converts the hooks that concern one event.
 func (h Hooks) internal() report.Hooks {
 	return report.Hooks{
-		Processed: eventHook(h.Processed), Duplicate: eventHook(h.Duplicate), Collision: eventHook(h.Collision),
-		LeaseLost: eventHook(h.LeaseLost), Failed: errorHook(h.Failed), Retried: errorHook(h.Retried), Dead: errorHook(h.Dead),
+		Processed: eventHook(h.Processed),
+		Duplicate: eventHook(h.Duplicate),
+		Collision: eventHook(h.Collision),
+		LeaseLost: eventHook(h.LeaseLost),
+		Failed:    errorHook(h.Failed),
+		Retried:   errorHook(h.Retried),
+		Dead:      errorHook(h.Dead),
 	}
 }
 
@@ -197,7 +202,12 @@ func errorHook(hook func(context.Context, Event, error)) report.ErrorHook {
 func (ib *Inbox) reportSteps(steps ...process.Step) {
 	for _, s := range steps {
 		step := Step{
-			Name: StepName(s.Name), Start: s.Start, Took: s.Took, Err: s.Err, Events: make([]Event, len(s.Events)), Contexts: s.Contexts,
+			Name:     StepName(s.Name),
+			Start:    s.Start,
+			Took:     s.Took,
+			Err:      s.Err,
+			Events:   make([]Event, len(s.Events)),
+			Contexts: s.Contexts,
 		}
 		for i, ev := range s.Events {
 			step.Events[i] = Event(ev)

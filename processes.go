@@ -61,8 +61,10 @@ type ProcessState string
 
 // The states of a process.
 const (
-	ProcessAlive   ProcessState = "alive"
-	ProcessSilent  ProcessState = "silent"  // no heartbeat for 12 s: it has exited without waiting for Inbox.Run, is frozen, or cannot write to the database
+	ProcessAlive ProcessState = "alive"
+	// ProcessSilent means no heartbeat for 12 s: it has exited without waiting for Inbox.Run, is frozen, or cannot
+	// write to the database.
+	ProcessSilent  ProcessState = "silent"
 	ProcessStopped ProcessState = "stopped" // the plugin's router has stopped, or Inbox.Run has returned
 )
 
@@ -154,8 +156,17 @@ func (ib *Inbox) findProcessedAt(ctx context.Context, keys []identity.Key) (map[
 // processOf converts a heartbeat, without the failing events that any process has since handled or stored.
 func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process {
 	process := Process{
-		ID: p.ID, Host: p.Host, PID: p.PID, Program: p.Program, Version: p.Version, LibraryVersion: p.Library,
-		State: ProcessAlive, Replaced: p.Replaced, StartedAt: p.Started.Time(), LastHeartbeat: p.At.Time(), Silence: p.Silence,
+		ID:             p.ID,
+		Host:           p.Host,
+		PID:            p.PID,
+		Program:        p.Program,
+		Version:        p.Version,
+		LibraryVersion: p.Library,
+		State:          ProcessAlive,
+		Replaced:       p.Replaced,
+		StartedAt:      p.Started.Time(),
+		LastHeartbeat:  p.At.Time(),
+		Silence:        p.Silence,
 	}
 
 	if p.Stopped {
@@ -178,8 +189,14 @@ func processOf(p heartbeat.Process, recorded map[identity.Key]time.Time) Process
 	for _, e := range p.Failing {
 		if _, isRecorded := recorded[e.Key]; !isRecorded {
 			process.Failing = append(process.Failing, FailingEvent{
-				Consumer: e.Consumer, Source: e.Source, EventID: e.EventID, Failures: e.Failures, FailingFor: e.FailingFor,
-				LastFailure: p.At.Time().Add(-e.Quiet), LastError: e.LastError, Expected: e.Expected && p.IsAlive(),
+				Consumer:    e.Consumer,
+				Source:      e.Source,
+				EventID:     e.EventID,
+				Failures:    e.Failures,
+				FailingFor:  e.FailingFor,
+				LastFailure: p.At.Time().Add(-e.Quiet),
+				LastError:   e.LastError,
+				Expected:    e.Expected && p.IsAlive(),
 			})
 		}
 	}
@@ -210,7 +227,8 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 			outlook = "it has not come back to that process, so look in the poison queue and the broker"
 		}
 
-		sentences[e.Consumer] = fmt.Sprintf("%q has failed on it in %s (failures: %d, the last at %s); %s. Last error: %s",
+		sentences[e.Consumer] = fmt.Sprintf(
+			"%q has failed on it in %s (failures: %d, the last at %s); %s. Last error: %s",
 			e.Consumer, p.name(), e.Failures, e.LastFailure.UTC().Format(time.RFC3339), outlook, e.LastError)
 	}
 
@@ -218,11 +236,14 @@ func (p Process) DescribeEvent(ev Event) map[string]string {
 		switch running := matches(c.Consumer, c.LongestEventID); {
 		case sentences[c.Consumer] != "": // the failures say more than the attempt that repeats them
 		case running && p.State == ProcessAlive:
-			sentences[c.Consumer] = fmt.Sprintf("%q has been handling it for %s in %s", c.Consumer, c.LongestAttempt.Round(time.Second), p.name())
+			sentences[c.Consumer] = fmt.Sprintf("%q has been handling it for %s in %s",
+				c.Consumer, c.LongestAttempt.Round(time.Second), p.name())
 		case running:
-			sentences[c.Consumer] = fmt.Sprintf("%q was handling it at the last heartbeat of %s, which is %s", c.Consumer, p.name(), p.State)
+			sentences[c.Consumer] = fmt.Sprintf("%q was handling it at the last heartbeat of %s, which is %s",
+				c.Consumer, p.name(), p.State)
 		case matches(c.Consumer, c.StuckEventID):
-			sentences[c.Consumer] = fmt.Sprintf("%q could neither handle nor store it in %s: %s", c.Consumer, p.name(), c.StuckError)
+			sentences[c.Consumer] = fmt.Sprintf("%q could neither handle nor store it in %s: %s",
+				c.Consumer, p.name(), c.StuckError)
 		}
 	}
 

@@ -28,7 +28,8 @@ const (
 	StateProcessed State = "processed" // handled, or given up: see Entry.Resolution
 
 	StateUnprocessed State = "unprocessed" // only in a [Filter]: received, leased or waiting
-	StateGivenUp     State = "given-up"    // only in a [Filter] or a [MessageQuery]: processed, with an [Entry].Resolution
+	// StateGivenUp is only in a [Filter] or a [MessageQuery]: processed, with an [Entry].Resolution.
+	StateGivenUp State = "given-up"
 )
 
 // Entry describes a recorded event.
@@ -121,10 +122,11 @@ const (
 	HistoryFailed       = HistoryKind(wire.Failed)       // an attempt failed, and another was scheduled
 	HistoryPostponed    = HistoryKind(wire.Postponed)    // the same, but the attempt did not count, see [RetryAfter]
 	HistoryLeaseExpired = HistoryKind(wire.LeaseExpired) // attempts ended without an outcome, as when the process dies
-	HistoryRefused      = HistoryKind(wire.Refused)      // refused on arrival; it becomes a dead letter after its predecessors, see [WithStrictOrder]
-	HistoryDead         = HistoryKind(wire.Dead)         // the message became a dead letter
-	HistoryRequeued     = HistoryKind(wire.Requeued)     // by [Inbox.Requeue]
-	HistoryEdited       = HistoryKind(wire.Edited)       // by [Inbox.RequeueEdited]
+	// HistoryRefused means refused on arrival; it becomes a dead letter after its predecessors, see [WithStrictOrder].
+	HistoryRefused  = HistoryKind(wire.Refused)
+	HistoryDead     = HistoryKind(wire.Dead)     // the message became a dead letter
+	HistoryRequeued = HistoryKind(wire.Requeued) // by [Inbox.Requeue]
+	HistoryEdited   = HistoryKind(wire.Edited)   // by [Inbox.RequeueEdited]
 )
 
 // Filter selects recorded events. Zero fields match everything.
@@ -181,8 +183,15 @@ func (f Filter) check() error {
 
 func (f Filter) internal() operator.Filter {
 	converted := operator.Filter{
-		State: string(f.State), Consumer: f.Consumer, EventID: f.EventID, OlderThan: f.OlderThan,
-		Newest: f.Newest, Brief: f.Brief, Blocking: f.Blocking, WithoutPayloads: f.WithoutPayloads, Unpublished: f.Unpublished,
+		State:           string(f.State),
+		Consumer:        f.Consumer,
+		EventID:         f.EventID,
+		OlderThan:       f.OlderThan,
+		Newest:          f.Newest,
+		Brief:           f.Brief,
+		Blocking:        f.Blocking,
+		WithoutPayloads: f.WithoutPayloads,
+		Unpublished:     f.Unpublished,
 	}
 	if f.Keys != nil {
 		converted.Keys = identityKeys(f.Keys)
@@ -243,10 +252,22 @@ func entriesOf(found []operator.Entry) (entries []Entry) {
 
 func entryOf(f operator.Entry) Entry {
 	e := Entry{
-		Key: Key(f.Key), Event: Event(f.Event), State: State(f.State), Topic: f.Topic,
-		ReceivedAt: f.ReceivedAt, ProcessedAt: f.ProcessedAt, DeadAt: f.DeadAt,
-		Attempts: f.Attempts, Rejected: f.Rejected, LastError: f.LastError, Message: f.Message, Blocking: f.Blocking,
-		Resolution: resolutionOf(f.Resolution), Erasure: resolutionOf(f.Erasure), OrderingKey: f.OrderingKey, Behind: f.Behind,
+		Key:              Key(f.Key),
+		Event:            Event(f.Event),
+		State:            State(f.State),
+		Topic:            f.Topic,
+		ReceivedAt:       f.ReceivedAt,
+		ProcessedAt:      f.ProcessedAt,
+		DeadAt:           f.DeadAt,
+		Attempts:         f.Attempts,
+		Rejected:         f.Rejected,
+		LastError:        f.LastError,
+		Message:          f.Message,
+		Blocking:         f.Blocking,
+		Resolution:       resolutionOf(f.Resolution),
+		Erasure:          resolutionOf(f.Erasure),
+		OrderingKey:      f.OrderingKey,
+		Behind:           f.Behind,
 		UnpublishedSince: f.UnpublishedSince,
 	}
 
@@ -301,7 +322,12 @@ func (ib *Inbox) detailedEntry(ctx context.Context, f operator.Entry, filter Fil
 func historyOf(records []wire.Record) (history []HistoryRecord) {
 	for _, r := range wire.Trim(records) { // Requeue appends without trimming
 		history = append(history, HistoryRecord{
-			At: r.At, Kind: HistoryKind(r.Kind), Attempt: r.Attempt, Duration: r.Duration, Error: r.Error, Stack: r.Stack,
+			At:       r.At,
+			Kind:     HistoryKind(r.Kind),
+			Attempt:  r.Attempt,
+			Duration: r.Duration,
+			Error:    r.Error,
+			Stack:    r.Stack,
 		})
 	}
 
@@ -338,10 +364,11 @@ type Part string
 
 // The parts that [Inbox.SearchMessages] searches.
 const (
-	PartMessage   Part = operator.PartMessage   // the payload of the stored message
-	PartOriginal  Part = operator.PartOriginal  // the payload before an edit, see [Entry].Original
-	PartOutput    Part = operator.PartOutput    // the payload of a saved output, see [Entry].Outputs
-	PartStep      Part = operator.PartStep      // a result of [Once], or the ordering key that a dead letter has blocked
+	PartMessage  Part = operator.PartMessage  // the payload of the stored message
+	PartOriginal Part = operator.PartOriginal // the payload before an edit, see [Entry].Original
+	PartOutput   Part = operator.PartOutput   // the payload of a saved output, see [Entry].Outputs
+	// PartStep is a result of [Once], or the ordering key that a dead letter has blocked.
+	PartStep      Part = operator.PartStep
 	PartLastError Part = operator.PartLastError // of an event that was given up, see [Entry].Resolution
 )
 
@@ -359,7 +386,8 @@ func (ib *Inbox) SearchMessages(ctx context.Context, q MessageQuery) (matches []
 
 	switch {
 	case !ok:
-		return nil, "", fmt.Errorf("inbox: MessageQuery.Cursor %q is not from an earlier search", identity.Printable(q.Cursor))
+		return nil, "", fmt.Errorf("inbox: MessageQuery.Cursor %q is not from an earlier search",
+			identity.Printable(q.Cursor))
 	case q.Limit < 0:
 		return nil, "", fmt.Errorf("inbox: MessageQuery.Limit %d must not be negative", q.Limit)
 	case Filter{State: q.State}.check() != nil:
@@ -367,7 +395,11 @@ func (ib *Inbox) SearchMessages(ctx context.Context, q MessageQuery) (matches []
 	}
 
 	found, last, err := operator.For(ib.db).SearchPlaces(ctx, operator.Search{
-		State: string(q.State), Consumer: q.Consumer, Error: q.Error, Payload: []byte(q.Payload), Limit: cmp.Or(q.Limit, defaultLimit),
+		State:    string(q.State),
+		Consumer: q.Consumer,
+		Error:    q.Error,
+		Payload:  []byte(q.Payload),
+		Limit:    cmp.Or(q.Limit, defaultLimit),
 	}, from)
 	if err != nil {
 		return nil, "", fmt.Errorf("inbox: searching messages: %w", err)

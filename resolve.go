@@ -51,7 +51,8 @@ func (ib *Inbox) RequeueEditedAs(ctx context.Context, a Attribution, key Key, re
 	case revision == "":
 		err = errors.New("the revision is empty: read the dead letter with Filter.Keys, without Filter.Brief")
 	case len(payload) > worker.MaxStoredBytes:
-		err = fmt.Errorf("the payload has %d bytes, more than the %d that can be stored", len(payload), worker.MaxStoredBytes)
+		err = fmt.Errorf("the payload has %d bytes, more than the %d that can be stored",
+			len(payload), worker.MaxStoredBytes)
 	default:
 		err = operator.For(ib.db).RequeueEdited(ctx, identity.Key(key), revision, payload, decision)
 	}
@@ -243,7 +244,8 @@ func decisionOf(typeName, by, reason string) (operator.Decision, error) {
 // Resolve is [Inbox.Discard], [Inbox.Cancel] or [Inbox.Erase], depending on r.Kind, and also records who took the
 // action and why:
 //
-//	n, err := ib.Resolve(ctx, inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
+//	n, err := ib.Resolve(ctx,
+//		inbox.Resolution{Kind: inbox.ResolutionDiscarded, By: user, Reason: "charged by hand"}, key)
 //
 // It ignores r.At and r.Handled. Any other kind, and a reason longer than [MaxReason], are errors. If the database role
 // may not insert steps, the action takes effect without a resolution, and an error is logged.

@@ -127,7 +127,9 @@ func (ib *Inbox) Migrations(ctx context.Context) (m Migrations, err error) {
 		}
 
 		if flat {
-			m.Pending += fmt.Sprintf("-- %s becomes a partitioned table, which cannot be undone. Its rows stay in the default partition.\n", ib.tables.Ledger)
+			m.Pending += fmt.Sprintf(
+				"-- %s becomes a partitioned table, which cannot be undone. Its rows stay in the default partition.\n",
+				ib.tables.Ledger)
 		}
 	}
 
@@ -172,8 +174,10 @@ func (ib *Inbox) Migrate(ctx context.Context) error {
 // logOtherInboxes names the other inboxes in the database, in case the user has misspelled the name of this inbox.
 func (ib *Inbox) logOtherInboxes(ctx context.Context) {
 	if all, err := schema.For(ib.db).InboxNames(ctx); err == nil && len(all) > 1 {
-		ib.logger.Info("Inbox created new tables, which do not contain the events recorded by other inboxes in this database", watermill.LogFields{
-			"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
-		})
+		ib.logger.Info(
+			"Inbox created new tables, which do not contain the events recorded by other inboxes in this database",
+			watermill.LogFields{
+				"table": ib.tables.Ledger.String(), "inboxes": strings.Join(all, ", "),
+			})
 	}
 }

@@ -98,7 +98,13 @@ func (ib *Inbox) Stats(ctx context.Context) (Stats, error) {
 		return Stats{}, fmt.Errorf("inbox: counting: %w", err)
 	}
 
-	stats := Stats{Paused: r.Paused, Retention: ib.retention, Partitions: r.Size.Partitions, Bytes: r.Size.Bytes, Outage: ib.db.Outages.IsUnavailable()}
+	stats := Stats{
+		Paused:     r.Paused,
+		Retention:  ib.retention,
+		Partitions: r.Size.Partitions,
+		Bytes:      r.Size.Bytes,
+		Outage:     ib.db.Outages.IsUnavailable(),
+	}
 	if r.Size.OldestEnds != (identity.Key{}) {
 		stats.OldestPartition = r.Size.OldestEnds.Time()
 	}
@@ -254,7 +260,9 @@ func (ib *Inbox) Activity(ctx context.Context) (activity []Activity, err error) 
 		for minute := now - heartbeat.Minutes + 1; minute <= now; minute++ {
 			p := consumers[name][minute]
 			_, measured := sampled[minute]
-			a.Minutes = append(a.Minutes, ActivityMinute{minute.Start(), p.Succeeded, p.Failed, p.Duplicates, p.Backlog, measured})
+			a.Minutes = append(a.Minutes, ActivityMinute{
+				minute.Start(), p.Succeeded, p.Failed, p.Duplicates, p.Backlog, measured,
+			})
 		}
 
 		activity = append(activity, a)

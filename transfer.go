@@ -118,7 +118,9 @@ func (ib *Inbox) CheckImport(ctx context.Context, events iter.Seq2[Event, error]
 	return result, nil
 }
 
-func (ib *Inbox) beginImport(ctx context.Context, method string, events iter.Seq2[Event, error]) (*registry.ImportCheck, error) {
+func (ib *Inbox) beginImport(
+	ctx context.Context, method string, events iter.Seq2[Event, error],
+) (*registry.ImportCheck, error) {
 	if events == nil {
 		return nil, fmt.Errorf("inbox: %s: events is nil", method)
 	}

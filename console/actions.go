@@ -22,7 +22,7 @@ type guardedAction struct {
 	run   action
 }
 
-// actions are by the end of the path of their forms.
+// actions maps the last element of a form's path to its action.
 var actions = map[string]guardedAction{
 	"requeue":        {mayChange, requeueOrDiscard(requeued, requeue)},
 	"discard":        {mayChange, requeueOrDiscard(discarded, resolveAs(inbox.ResolutionDiscarded))},
@@ -56,7 +56,7 @@ func (c *console) runAction(w http.ResponseWriter, r *http.Request, do guardedAc
 	w.WriteHeader(http.StatusSeeOther)
 }
 
-// What decisions have done, which is in the address of the next page with the number of events.
+// These query parameters tell the next page how many events a decision has changed, as in "?requeued=3".
 const (
 	requeued  = "requeued"
 	discarded = "discarded"
@@ -87,7 +87,10 @@ func resolveAs(kind inbox.ResolutionKind) decision {
 func (c *console) attribution(r *http.Request) (inbox.Attribution, error) {
 	a := inbox.Attribution{Reason: strings.TrimSpace(r.PostFormValue("reason"))}
 	if len(a.Reason) > inbox.MaxReason {
-		return a, problem{http.StatusBadRequest, "Nothing was changed", fmt.Sprintf("The reason is longer than %d bytes.", inbox.MaxReason)}
+		return a, problem{
+			http.StatusBadRequest, "Nothing was changed",
+			fmt.Sprintf("The reason is longer than %d bytes.", inbox.MaxReason),
+		}
 	}
 
 	if c.user != nil {
@@ -121,7 +124,7 @@ func requeueOrDiscard(done string, do decision) action {
 			return "", err
 		}
 
-		n, err := do(c, r, keys...) // at once, which keeps the order of ordering keys
+		n, err := do(c, r, keys...) // a single call keeps the order within each ordering key
 
 		return fmt.Sprintf("dead?%s=%d", done, n), err
 	}
@@ -143,7 +146,10 @@ func cancelOrErase(done string, do decision) action {
 
 		n, err := do(c, r, key)
 		if errors.Is(err, inbox.ErrInFlight) {
-			err = problem{http.StatusConflict, "The event is in a handler", "It was not " + done + ". Try again when the handler has returned."}
+			err = problem{
+				http.StatusConflict, "The event is in a handler",
+				"It was not " + done + ". Try again when the handler has returned.",
+			}
 		}
 
 		return eventURLAfterAction(key, done, n), err
@@ -158,7 +164,7 @@ func eventURLAfterAction(key inbox.Key, done string, n int64) string {
 // checkUnchanged returns an error if a dead letter has failed again after its page was made, perhaps for another
 // reason, or in publishing its outputs.
 func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.Time) error {
-	if until.IsZero() { // it was not dead
+	if until.IsZero() { // the event was not a dead letter when its page was made
 		return nil
 	}
 
@@ -170,14 +176,17 @@ func (c *console) checkUnchanged(ctx context.Context, key inbox.Key, until time.
 	e := found[0]
 	failedToPublish := e.DeadAt.IsZero() && !e.UnpublishedSince.IsZero()
 	if e.DeadAt.After(until) || failedToPublish {
-		return problem{http.StatusConflict, "Nothing was changed", "The event has failed again since you opened the page. Review its new error first."}
+		return problem{
+			http.StatusConflict, "Nothing was changed",
+			"The event has failed again since you opened the page. Review its new error first.",
+		}
 	}
 
 	return nil
 }
 
-// keysOfGroup returns the dead letters that the page of a group has counted, at most. Nobody has seen older ones, nor
-// those that were given up later, and some of those that were requeued may be dead again.
+// keysOfGroup returns at most the dead letters that the group's page has counted. The user has seen neither older nor
+// newer dead letters, and a newer dead letter may be a requeued event that has failed again.
 func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Key, err error) {
 	id := r.PostFormValue("group")
 	since := parseUnixMicro(r.PostFormValue("since"))
@@ -192,7 +201,7 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 			return nil, err
 		}
 
-		if e.DeadAt.Before(since) || len(keys) == count { // many may have been given up at the same time
+		if e.DeadAt.Before(since) || len(keys) == count { // many dead letters may have the same DeadAt
 			break
 		}
 
@@ -204,7 +213,7 @@ func (c *console) keysOfGroup(r *http.Request, until time.Time) (keys []inbox.Ke
 	return keys, nil
 }
 
-// newestDeadLetters iterates over dead letters, the newest first, from a time on if it is not zero.
+// newestDeadLetters iterates over dead letters, the newest first. Unless from is zero, it skips later dead letters.
 func (c *console) newestDeadLetters(ctx context.Context, from time.Time) iter.Seq2[inbox.Entry, error] {
 	f := inbox.Filter{State: inbox.StateDead, Newest: true, Brief: true}
 	if !from.IsZero() {
@@ -224,7 +233,7 @@ func (c *console) newestDeadLetters(ctx context.Context, from time.Time) iter.Se
 	}
 }
 
-// doneText says what a decision has done, which is in the address after it.
+// doneText describes the result of the previous action, which the redirect has put into the query string.
 func doneText(r *http.Request) string {
 	for _, done := range []string{requeued, discarded, edited, cancelled, erased} {
 		n, err := strconv.ParseInt(r.FormValue(done), 10, 64)

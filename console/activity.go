@@ -43,7 +43,8 @@ type activity struct {
 	Backlog    *chart  // nil without a backlog
 }
 
-// newActivity takes the heartbeats' minutes and the ledger's rate. Either may be zero.
+// newActivity builds the totals and charts from the heartbeats' minutes, or from the ledger's rate if the heartbeats
+// have counted nothing. Either argument may be zero.
 func newActivity(minutes []inbox.ActivityMinute, ledger inbox.Rate) activity {
 	var (
 		a        = activity{outcomes: outcomesOf(minutes)}

@@ -16,8 +16,10 @@ import (
 type selection struct {
 	Keys   string // separated by spaces
 	Listed int64
-	Until  int64  // when the newest dead letter among them was given up, in microseconds; 0 unless the action needs dead letters
-	Query  string // of the search, to which the browser returns
+	// Until is the latest DeadAt of the selected events, in Unix microseconds. It is 0 unless the action needs dead
+	// letters.
+	Until int64
+	Query string // of the search, to which the browser returns
 }
 
 func (p searchPage) selectMatches(condition func(m inbox.Match) bool) *selection {
@@ -51,7 +53,9 @@ func (p searchPage) Dead() *selection {
 
 // Cancellable selects the events that wait, or returns nil if there are none.
 func (p searchPage) Cancellable() *selection {
-	return p.selectMatches(func(m inbox.Match) bool { return m.State == inbox.StateWaiting || m.State == inbox.StateReceived })
+	return p.selectMatches(func(m inbox.Match) bool {
+		return m.State == inbox.StateWaiting || m.State == inbox.StateReceived
+	})
 }
 
 // All selects all listed matches.
@@ -68,7 +72,10 @@ func (c *console) decideSelection(r *http.Request, done string, do decision) (st
 
 	n, err := do(c, r, keys...)
 	if errors.Is(err, inbox.ErrInFlight) {
-		err = problem{http.StatusConflict, "Some events are in a handler", events(n) + " " + done + ". Search again when the handlers have returned."}
+		err = problem{
+			http.StatusConflict, "Some events are in a handler",
+			events(n) + " " + done + ". Search again when the handlers have returned.",
+		}
 	}
 
 	query, _ := url.ParseQuery(r.PostFormValue("query")) // a damaged query only leads to another search

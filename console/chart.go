@@ -81,7 +81,8 @@ func newBarChart(stack ...series) *chart {
 		for j, s := range stack {
 			if n := s.Values[i]; n > 0 {
 				height := c.heightOf(n)
-				fmt.Fprintf(&paths[j], "M%d %.1fv-%.1fh%dv%.1fz", i*columnWidth+1, chartHeight-base, height, barWidth, height)
+				fmt.Fprintf(&paths[j], "M%d %.1fv-%.1fh%dv%.1fz",
+					i*columnWidth+1, chartHeight-base, height, barWidth, height)
 
 				base += height
 				values = append(values, number(n)+" "+s.Name)

@@ -29,7 +29,12 @@ func New(ib *inbox.Inbox, opts ...Option) (http.Handler, error) {
 		return nil, errors.New("console: inbox is nil")
 	}
 
-	c := &console{ib: ib, name: "Inbox", authorizers: make(map[permission]func(*http.Request) bool), origins: http.NewCrossOriginProtection()}
+	c := &console{
+		ib:          ib,
+		name:        "Inbox",
+		authorizers: make(map[permission]func(*http.Request) bool),
+		origins:     http.NewCrossOriginProtection(),
+	}
 
 	for i, opt := range opts {
 		if opt == nil {
@@ -114,8 +119,8 @@ type console struct {
 // pageTimeout is how long a page waits for the database.
 const pageTimeout = 10 * time.Second
 
-// pages are all pages by the end of their path. Links between them are relative, so the console need not know where it
-// is mounted.
+// pages maps the last element of a path to its page. Links between pages are relative, so the console need not know
+// where it is mounted.
 var pages = map[string]struct {
 	title string
 	read  func(c *console, ctx context.Context, r *http.Request) (data any, err error)
@@ -148,7 +153,8 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
 
 	h := w.Header()
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
+	h.Set("Content-Security-Policy",
+		"default-src 'none'; style-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "same-origin")
 
@@ -179,7 +185,12 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 
-		c.answer(w, r, http.StatusOK, view{Page: cmp.Or(name, "consumers"), Title: p.title, Done: doneText(r), Data: data})
+		c.answer(w, r, http.StatusOK, view{
+			Page:  cmp.Or(name, "consumers"),
+			Title: p.title,
+			Done:  doneText(r),
+			Data:  data,
+		})
 	case isAction && r.Method == http.MethodPost:
 		c.runAction(w, r, do)
 	case isPage || isAction:
@@ -188,7 +199,9 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			allowed = "GET, HEAD"
 		}
 		h.Set("Allow", allowed)
-		c.answerProblem(w, r, problem{http.StatusMethodNotAllowed, "Method not allowed", "This URL does not accept the request's method."})
+		c.answerProblem(w, r, problem{
+			http.StatusMethodNotAllowed, "Method not allowed", "This URL does not accept the request's method.",
+		})
 	default:
 		c.answerProblem(w, r, problem{http.StatusNotFound, "Page not found", "Check the URL."})
 	}
@@ -198,7 +211,7 @@ func (c *console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 type view struct {
 	Name, Page, Title, Style string
 	May                      permissions
-	Done                     string // what a decision has done
+	Done                     string // the result of the previous action, see doneText
 	Data                     any
 }
 
@@ -225,10 +238,11 @@ func (c *console) answer(w http.ResponseWriter, r *http.Request, status int, v v
 
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(status)
-	_, _ = io.WriteString(w, bridge.EscapeLines(b.String())) // html/template passes control and bidirectional characters through
+	// html/template passes control and bidirectional characters through.
+	_, _ = io.WriteString(w, bridge.EscapeLines(b.String()))
 }
 
-// answerProblem writes the page that tells of an error.
+// answerProblem writes an error page or, for a refused edit, the form with the user's text.
 func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err error) {
 	var refused *refusedEdit
 	if errors.As(err, &refused) {
@@ -239,7 +253,9 @@ func (c *console) answerProblem(w http.ResponseWriter, r *http.Request, err erro
 
 	var p problem
 	if !errors.As(err, &p) {
-		p = problem{http.StatusServiceUnavailable, "The database request failed", strings.TrimPrefix(err.Error(), "inbox: ")}
+		p = problem{
+			http.StatusServiceUnavailable, "The database request failed", strings.TrimPrefix(err.Error(), "inbox: "),
+		}
 	}
 
 	c.answer(w, r, p.Status, view{Page: "problem", Title: p.Title, Data: p})

@@ -17,7 +17,7 @@ import (
 type consumerPage struct {
 	consumer
 	Known bool // the database knows the name
-	Live  bool // the browser loads the page again and again
+	Live  bool // the page reloads periodically
 
 	Instances []instance
 	Failing   []inbox.FailingEvent
@@ -25,7 +25,8 @@ type consumerPage struct {
 	Letters   deadPage      // the consumer's groups among the newest dead letters of all consumers
 }
 
-// consumer reads the same dead letters as their own page does, because no index finds the dead letters of one consumer.
+// consumer reads a consumer's page. It filters the newest dead letters of all consumers, because no index finds the
+// dead letters of one consumer.
 func (c *console) consumer(ctx context.Context, r *http.Request) (any, error) {
 	var (
 		name       = r.FormValue("name")
@@ -61,7 +62,9 @@ func (c *console) retrying(ctx context.Context, consumer string) ([]inbox.Entry,
 	const listed = 5
 
 	found, err := collect(c.ib.Entries(ctx, inbox.Filter{State: inbox.StateUnprocessed, Brief: true, Limit: maxRead}))
-	found = slices.DeleteFunc(found, func(e inbox.Entry) bool { return e.State != inbox.StateWaiting || e.Event.Consumer != consumer })
+	found = slices.DeleteFunc(found, func(e inbox.Entry) bool {
+		return e.State != inbox.StateWaiting || e.Event.Consumer != consumer
+	})
 
 	return found[:min(len(found), listed)], err
 }

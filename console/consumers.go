@@ -13,7 +13,7 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// consumer is all that the pages say of a consumer as a whole.
+// consumer is the summary of a consumer that the overview and the consumer's page show.
 type consumer struct {
 	inbox.ConsumerHealth
 	activity
@@ -75,7 +75,7 @@ func (c *console) survey(ctx context.Context, name string) (survey, error) {
 	)
 
 	if name == "" || outcomesOf(s.minutes[name]).IsZero() {
-		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // meanwhile, since each may take 50 ms
+		reading.Go(func() { rates, ratesErr = c.ib.Rates(ctx) }) // concurrently, since each read may take 50 ms
 	}
 
 	s.Health, err = c.ib.Health(ctx, 0)
@@ -141,7 +141,7 @@ type consumersPage struct {
 	Consumers []consumer
 	Alarms    []consumer          // the consumers that have an alarm or a notice
 	Failing   []inbox.UpkeepStats // duties of the upkeep
-	Live      bool                // the browser loads the page again and again
+	Live      bool                // the page reloads periodically
 
 	// Judged counts the consumers that should be working, and whose state is known.
 	Judged, Healthy int
@@ -166,7 +166,9 @@ func (c *console) consumers(ctx context.Context, r *http.Request) (any, error) {
 		p.addConsumer(s.consumer(name))
 	}
 
-	p.Failing = slices.DeleteFunc(s.Stats.Upkeep, func(u inbox.UpkeepStats) bool { return !u.LastFailure.After(u.LastSuccess) })
+	p.Failing = slices.DeleteFunc(s.Stats.Upkeep, func(u inbox.UpkeepStats) bool {
+		return !u.LastFailure.After(u.LastSuccess)
+	})
 
 	return p, nil
 }

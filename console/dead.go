@@ -11,29 +11,29 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// maxRead is how many dead letters a page reads, the newest first. Reading them takes 30 ms, however many there are.
-// Older ones are on the next page.
+// maxRead is how many dead letters a page reads, the newest first. That takes 30 ms, whatever the table's size. Older
+// dead letters are on the next page.
 const maxRead = 1000
 
 // maxListed is how many events a page lists.
 const maxListed = 100
 
-// deadPage has the groups of the newest dead letters, or one of them with its events.
+// deadPage shows the newest dead letters in groups, or a single group with its events.
 type deadPage struct {
-	Read   int64 // in how many dead letters the groups were found
-	Before int64 // when the newest of them was given up, in microseconds; 0: now
+	Read   int64 // the number of dead letters that were read
+	Before int64 // the latest DeadAt that the page covers, in Unix microseconds; 0: now
 	Older  int64 // Before of the next page; 0: there is none
 
 	Groups []*deadGroup
-	Group  *deadGroup // if one was chosen
+	Group  *deadGroup // the chosen group, or nil
 }
 
 type deadGroup struct {
 	group
 	Count       int64
-	First, Last time.Time // when the first and the last of them were given up
-	Until       int64     // Last, for forms
-	Rejected    bool      // all of them
+	First, Last time.Time // the earliest and the latest DeadAt in the group
+	Until       int64     // Last in Unix microseconds, for forms
+	Rejected    bool      // all of the group's dead letters were rejected
 	Blocking    int64     // dead letters that block their ordering key
 	Entries     []inbox.Entry
 }
@@ -62,7 +62,10 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 	if id := r.FormValue("group"); id != "" {
 		i := slices.IndexFunc(p.Groups, func(g *deadGroup) bool { return g.ID() == id })
 		if i < 0 {
-			return nil, problem{http.StatusNotFound, "This group has no dead letters", "They were requeued or discarded, or have moved to an older page."}
+			return nil, problem{
+				http.StatusNotFound, "This group has no dead letters",
+				"They were requeued or discarded, or have moved to an older page.",
+			}
 		}
 
 		p.Group = p.Groups[i]
@@ -71,8 +74,8 @@ func (c *console) dead(ctx context.Context, r *http.Request) (any, error) {
 	return p, nil
 }
 
-// groupDeadLetters reads the newest dead letters, from a time on if it is not zero. It groups the letters of a
-// consumer, or all letters if consumer is "". The largest group comes first.
+// groupDeadLetters reads the newest dead letters, going back from before unless that is zero. It groups the letters of
+// a consumer, or all letters if consumer is "". The largest group comes first.
 func (c *console) groupDeadLetters(ctx context.Context, before time.Time, consumer string) (deadPage, error) {
 	var p deadPage
 

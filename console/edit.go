@@ -44,7 +44,10 @@ func (c *console) edit(ctx context.Context, r *http.Request) (any, error) {
 	}
 
 	if e.State != inbox.StateDead || e.Message == nil {
-		return nil, problem{http.StatusConflict, "This event cannot be edited", "Only a dead letter with a readable message can be edited."}
+		return nil, problem{
+			http.StatusConflict, "This event cannot be edited",
+			"Only a dead letter with a readable message can be edited.",
+		}
 	}
 
 	p := editPage{Entry: e, Obstacle: editObstacle(e.Message.Payload)}

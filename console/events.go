@@ -61,8 +61,7 @@ type stateCount struct {
 	AtLeast bool
 }
 
-// searchTimeout is how long the events of one state are searched for among all that are unprocessed, which may be
-// millions.
+// searchTimeout limits the search for the events of one state, which may have to read millions of unprocessed events.
 const searchTimeout = time.Second
 
 func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
@@ -89,7 +88,7 @@ func (c *console) events(ctx context.Context, r *http.Request) (any, error) {
 		}
 	}
 
-	for _, s := range p.States { // without a choice, the first of which there are any
+	for _, s := range p.States { // the default is the first state that has events
 		if p.State == "" && s.Count > 0 {
 			p.State = s.State
 		}

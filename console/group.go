@@ -12,8 +12,8 @@ import (
 	"github.com/watermill-inbox/inbox"
 )
 
-// group is what dead letters have in common that were probably given up for the same reason: the consumer, and the
-// error without what differs from event to event.
+// group identifies dead letters that probably have the same cause: they share the consumer, and the error apart from
+// its ids.
 type group struct{ Consumer, Error string }
 
 func groupOf(e inbox.Entry) group { return group{e.Event.Consumer, withoutIDs(e.LastError)} }
@@ -95,7 +95,8 @@ func isSeparator(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(
 // isCode reports whether a token distinguishes causes: it is a status of HTTP or SMTP, or a word after a label such as
 // "code".
 func isCode(before, token, after string) bool {
-	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') && !strings.ContainsFunc(token, unicode.IsLetter)
+	isStatus := len(token) == 3 && (token[0] == '4' || token[0] == '5') &&
+		!strings.ContainsFunc(token, unicode.IsLetter)
 	startsWord := before == "" || strings.Contains(" (=", before[len(before)-1:])
 	endsWord := after == "" || strings.Contains(" :),;", after[:1])
 	if isStatus && startsWord && endsWord {

@@ -68,7 +68,11 @@ func (e eventDetails) Timeline() (items []historyItem) {
 
 	// Edits outlive the history, and name their authors. An edit by an earlier version is only in the history.
 	for _, edit := range e.Edits {
-		item := historyItem{HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited}, By: edit.By, Reason: edit.Reason}
+		item := historyItem{
+			HistoryRecord: inbox.HistoryRecord{At: edit.At, Kind: inbox.HistoryEdited},
+			By:            edit.By,
+			Reason:        edit.Reason,
+		}
 
 		isSameEdit := func(h historyItem) bool { return h.Kind == item.Kind && h.At.Equal(edit.At) }
 		if i := slices.IndexFunc(items, isSameEdit); i >= 0 {

@@ -60,14 +60,19 @@ func (c *console) allows(r *http.Request, p permission) bool {
 	return authorize(r) && (p != mayEdit || c.allows(r, mayReadPayloads))
 }
 
-var errForbidden = problem{http.StatusForbidden, "Permission denied", "You do not have the permission for this request. Nothing was changed."}
+var errForbidden = problem{
+	http.StatusForbidden, "Permission denied", "You do not have the permission for this request. Nothing was changed.",
+}
 
 // permissions tells the templates which controls to show.
 type permissions struct{ Change, Edit, Cancel, Erase, ReadPayloads bool }
 
 func (c *console) permissionsOf(r *http.Request) permissions {
 	return permissions{
-		Change: c.allows(r, mayChange), Edit: c.allows(r, mayEdit), Cancel: c.allows(r, mayCancel), Erase: c.allows(r, mayErase),
+		Change:       c.allows(r, mayChange),
+		Edit:         c.allows(r, mayEdit),
+		Cancel:       c.allows(r, mayCancel),
+		Erase:        c.allows(r, mayErase),
 		ReadPayloads: c.allows(r, mayReadPayloads),
 	}
 }

@@ -56,7 +56,9 @@ func failingEventsOf(consumer string, processes []inbox.Process) (failing []inbo
 				continue
 			}
 
-			i := slices.IndexFunc(failing, func(f inbox.FailingEvent) bool { return f.Source == e.Source && f.EventID == e.EventID })
+			i := slices.IndexFunc(failing, func(f inbox.FailingEvent) bool {
+				return f.Source == e.Source && f.EventID == e.EventID
+			})
 			if i < 0 {
 				failing = append(failing, e)
 			} else {

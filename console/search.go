@@ -24,7 +24,13 @@ type searchPage struct {
 
 // query returns the query string of the same search from a cursor on.
 func (p searchPage) query(cursor string) string {
-	values := url.Values{"cursor": {cursor}, "error": {p.Error}, "consumer": {p.Consumer}, "payload": {p.Payload}, "state": {string(p.State)}}
+	values := url.Values{
+		"cursor":   {cursor},
+		"error":    {p.Error},
+		"consumer": {p.Consumer},
+		"payload":  {p.Payload},
+		"state":    {string(p.State)},
+	}
 	maps.DeleteFunc(values, func(_ string, value []string) bool { return value[0] == "" })
 
 	return values.Encode()
@@ -39,17 +45,25 @@ func (p searchPage) NextURL() string {
 func (c *console) search(ctx context.Context, r *http.Request) (any, error) {
 	field := func(name string) string { return strings.TrimSpace(r.FormValue(name)) }
 	q := inbox.MessageQuery{
-		State: inbox.State(field("state")), Consumer: field("consumer"), Error: field("error"), Payload: field("payload"),
-		Cursor: field("cursor"), Limit: maxListed,
+		State:    inbox.State(field("state")),
+		Consumer: field("consumer"),
+		Error:    field("error"),
+		Payload:  field("payload"),
+		Cursor:   field("cursor"),
+		Limit:    maxListed,
 	}
 
-	if q.Payload != "" && !c.allows(r, mayReadPayloads) { // even the number of matches would reveal a payload, guess by guess
+	if q.Payload != "" && !c.allows(r, mayReadPayloads) {
+		// Even the number of matches would reveal a payload, guess by guess.
 		return nil, errForbidden
 	}
 
 	states := []inbox.State{"", inbox.StateDead, inbox.StateUnprocessed, inbox.StateProcessed, inbox.StateGivenUp}
 	if !slices.Contains(states, q.State) {
-		return nil, problem{http.StatusNotFound, "Unknown state", "A search covers all events, or those that are dead, unprocessed, processed or given up."}
+		return nil, problem{
+			http.StatusNotFound, "Unknown state",
+			"A search covers all events, or those that are dead, unprocessed, processed or given up.",
+		}
 	}
 
 	p := searchPage{MessageQuery: q, Failing: c.searchFailing(ctx, q)}

@@ -57,8 +57,8 @@ type conn struct {
 	taken *sql.Conn
 	inner innerConn
 
-	ranHandler      bool // in its transaction
-	begunForMessage bool // its transaction began with a message's context
+	ranHandler      bool // the handler has run in the current transaction
+	begunForMessage bool // the current transaction began with a message's context
 }
 
 func (c *conn) Close() error { return c.taken.Close() }
@@ -66,8 +66,8 @@ func (c *conn) Close() error { return c.taken.Close() }
 // Unwrap lets the inbox recognise the driver.
 func (c *conn) Unwrap() driver.Conn { return c.inner }
 
-// Raw is called by pgxinbox each time it uses the connection, which counts as a statement. To make that fail, it gets
-// nil.
+// Raw is called by pgxinbox each time it uses the connection, which counts as a statement. Raw returns nil to make that
+// statement fail.
 func (c *conn) Raw() driver.Conn {
 	if err := c.faults.onStatement(c, "a call of pgx"); err != nil {
 		return nil

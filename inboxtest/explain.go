@@ -19,7 +19,8 @@ func (r *requirement) checkEffect(when string, d delivery) {
 	r.checkFirstRun()
 
 	run := r.env.faults.latestRun()
-	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") { // the inbox rolls back if it cannot undo a savepoint
+	// A rollback after a failed savepoint statement is the inbox's own, not the handler's.
+	if run.endedTx && !strings.Contains(run.failed, "SAVEPOINT ") {
 		r.t.Fatalf("inboxtest: the handler committed or rolled back the transaction itself. Leave that to the inbox, "+
 			"which commits the writes with the event's record after the handler returns (%s).", when)
 	}

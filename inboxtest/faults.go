@@ -14,8 +14,8 @@ var (
 	errPanicked = errors.New("the handler panicked")
 )
 
-// conflict is a serialization failure for the dialect Postgres, a busy database for SQLite, and a deadlock for MySQL,
-// which is known by its Number.
+// conflict is an error that every dialect retries: PostgreSQL sees a serialization failure in its SQLState, SQLite a
+// busy database in its Code, and MySQL a deadlock in its Number.
 type conflict struct{ Number uint16 }
 
 const deadlock = 1213
@@ -27,7 +27,7 @@ func (conflict) Unwrap() error    { return errInjected }
 
 var errAnswerLost = errors.New("inboxtest: the commit succeeded but its response was lost")
 
-// plan is what should go wrong.
+// plan describes the faults to inject.
 type plan struct {
 	statement int     // number of the handler's statement that fails, from 1
 	commits   []error // errors of the next commits; with errAnswerLost, the commit succeeds
@@ -49,7 +49,7 @@ type faults struct {
 type handlerRun struct {
 	statements int    // sent in the transaction
 	failed     string // the statement that was made to fail
-	endedTx    bool   // it committed or rolled back
+	endedTx    bool   // the handler committed or rolled back
 
 	withoutContext string // a write that lacked the message's context
 	inTx           inTxUsage
@@ -61,7 +61,7 @@ type handlerRun struct {
 type inTxUsage struct {
 	open         bool
 	completed    int  // outermost calls that succeeded
-	wroteOutside bool // so the handler needs the middleware, which allows any number of calls
+	wroteOutside bool // the handler also wrote outside InTx, so it needs the middleware, which allows many calls
 }
 
 func (u *inTxUsage) observe(query string) {
@@ -88,7 +88,8 @@ func (f *faults) arm(p plan) {
 	f.plan = p
 }
 
-// startOfHandler is sent in a transaction to find out its connection, which does not pass it on.
+// startOfHandler is a fake statement that reveals the connection of the handler's transaction. It never reaches the
+// database.
 const startOfHandler = "inboxtest: the handler starts"
 
 func (f *faults) enter(c *conn) {
@@ -179,7 +180,7 @@ func (f *faults) onEnd(c *conn, commit bool) error {
 }
 
 // inspect lets the test look into a transaction before its commit is refused. It does so in a goroutine of its own:
-// t.Fatal would end the one that commits, and database/sql would never release the connection.
+// t.Fatal would end the committing goroutine, and database/sql would never release the connection.
 func (f *faults) inspect(c *conn) {
 	f.mu.Lock()
 	look := f.plan.inspect

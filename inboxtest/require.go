@@ -67,7 +67,7 @@ type requirement struct {
 
 	afterWork func() error // makes something go wrong after the handler has succeeded
 
-	endContext bool // before the handler gets the message
+	endContext bool // cancel the message's context before the handler gets it
 	runs       int
 	err        error              // of the handler's latest run
 	outputs    []*message.Message // of the handler's latest run
@@ -147,9 +147,9 @@ func (r *requirement) failStatements() {
 	}
 }
 
-// deliverFailing delivers the message once. It makes one statement fail, the first being 1, or none if it is 0, and
-// then refuses the commit, so that the next call can make another fail. If the handler succeeds all the same, its
-// effect must be in the transaction.
+// deliverFailing delivers the message once, and fails the handler's statement with the given number (from 1; 0 fails
+// none). It then refuses the commit, so that the event stays new for the next call. If the handler succeeds despite the
+// fault, its effect must be in the transaction.
 func (r *requirement) deliverFailing(statement int) (effect int, failed string) {
 	r.t.Helper()
 
@@ -208,7 +208,8 @@ func (r *requirement) deliverAtOnce() {
 		outcome = deliveries[i]
 	}
 
-	when := fmt.Sprintf("%d copies of the message were delivered at the same time and the response to a commit was lost",
+	when := fmt.Sprintf(
+		"%d copies of the message were delivered at the same time and the response to a commit was lost",
 		atTheSameTime)
 	r.checkEffect(when, outcome)
 
@@ -233,7 +234,8 @@ func (r *requirement) deliverAgain() {
 		r.checkEffect("the message was delivered again after it had been handled", d)
 
 		if d.err != nil {
-			r.t.Fatalf("inboxtest: the message was delivered again after it had been handled, but was not acked: %v", d.err)
+			r.t.Fatalf("inboxtest: the message was delivered again after it had been handled, but was not acked: %v",
+				d.err)
 		}
 
 		if i == 0 || len(d.outputs) > 0 {

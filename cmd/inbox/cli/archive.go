@@ -33,7 +33,7 @@ Credentials come from the provider's default environment variables and files.`,
 	return c
 }
 
-// openArchive opens a bucket as the services do that write to it.
+// openArchive opens a bucket with the same prefix as the services that write to it.
 func openArchive(ctx context.Context, bucket, prefix string) (*archive.Archive, error) {
 	var opts []archive.Option
 	if prefix != "" {
@@ -127,7 +127,7 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 			)
 
 			for e, err := range searchInAnyCase(c.Context(), store, q) {
-				if err != nil { // what is asked for may be in another object
+				if err != nil { // continue, because another object may have the event
 					unread = cmp.Or(unread, err)
 
 					failures++
@@ -160,7 +160,8 @@ func (a *app) archiveSearch(prefix *string) *cobra.Command {
 			case found:
 				return nil
 			case *prefix == "":
-				return answerNo("nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
+				return answerNo(
+					"nothing in the archive matches; if your services set archive.WithPrefix, pass it as --prefix")
 			default:
 				return answerNo("nothing in the archive matches")
 			}

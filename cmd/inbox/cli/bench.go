@@ -90,7 +90,10 @@ func (a *app) measure(ctx context.Context, duration time.Duration, flight int) (
 	known := uuid.Must(uuid.NewV7()).String()
 	contestants := []contestant{
 		{"without an inbox", func(ctx context.Context) error { return insertWithoutInbox(ctx, db, insert) }},
-		{"with an inbox", func(ctx context.Context) error { return handle(ctx, handler, uuid.Must(uuid.NewV7()).String()) }},
+		{
+			"with an inbox",
+			func(ctx context.Context) error { return handle(ctx, handler, uuid.Must(uuid.NewV7()).String()) },
+		},
 		{"duplicates", func(ctx context.Context) error { return handle(ctx, handler, known) }},
 	}
 
@@ -192,7 +195,10 @@ func dropAll(ctx context.Context, db *sql.DB, dsn, table string) error {
 
 	var errs []error
 
-	suffixes := []string{"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting", "_effects"}
+	suffixes := []string{
+		"", "_outputs", "_payloads", "_failures", "_steps", "_upkeep", "_migrations", "_fingerprints", "_waiting",
+		"_effects",
+	}
 	for _, suffix := range suffixes {
 		_, err := db.ExecContext(ctx, `DROP TABLE IF EXISTS `+quoteTable(dsn, table+suffix))
 		errs = append(errs, err)

@@ -22,7 +22,9 @@ func Main() {
 
 // Run runs the command that args name, and returns its exit code. The end of ctx interrupts the command. Several calls
 // may run at once.
-func Run(ctx context.Context, args []string, getenv func(name string) string, stdin io.Reader, stdout, stderr io.Writer) (code int) {
+func Run(
+	ctx context.Context, args []string, getenv func(name string) string, stdin io.Reader, stdout, stderr io.Writer,
+) (code int) {
 	a := &app{getenv: getenv, in: stdin, out: stdout, err: stderr}
 	defer a.close()
 

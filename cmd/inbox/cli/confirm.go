@@ -30,7 +30,9 @@ func (a *app) confirmPurge(ctx context.Context, ib *inbox.Inbox, age time.Durati
 		return nil
 	}
 
-	fmt.Fprintf(a.err, "warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n", spellDuration(age), limit)
+	fmt.Fprintf(a.err,
+		"warning: --older-than is %s, less than %s: a deleted event is handled again if it is redelivered\n",
+		spellDuration(age), limit)
 
 	if a.flags.yes || !isTerminal(a.in) || !isTerminal(a.err) {
 		return nil

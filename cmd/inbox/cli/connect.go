@@ -76,7 +76,9 @@ func (a *app) connect(ctx context.Context, opts ...inbox.Option) (ib *inbox.Inbo
 }
 
 // connectTo connects to a database and returns it with an inbox.
-func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Option) (db *sql.DB, ib *inbox.Inbox, err error) {
+func (a *app) connectTo(
+	ctx context.Context, dsn, table string, opts ...inbox.Option,
+) (db *sql.DB, ib *inbox.Inbox, err error) {
 	a.addSecrets(dsn)
 
 	driver := "pgx"
@@ -92,7 +94,8 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 	} else if isMySQL(dsn) {
 		c, err := mysqlConfig(dsn)
 		if err != nil {
-			return nil, nil, usage("--dsn: %w: want mysql://user:password@host/shop, or user:password@tcp(host)/shop", err)
+			return nil, nil, usage("--dsn: %w: want mysql://user:password@host/shop, or user:password@tcp(host)/shop",
+				err)
 		}
 
 		needed, err := adaptToServer(ctx, c, table)
@@ -135,7 +138,8 @@ func (a *app) connectTo(ctx context.Context, dsn, table string, opts ...inbox.Op
 
 // isMySQL recognises URLs, and the DSNs of the driver, which have the network before the address.
 func isMySQL(dsn string) bool {
-	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") || strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
+	return strings.HasPrefix(dsn, "mysql://") || strings.HasPrefix(dsn, "mariadb://") ||
+		strings.Contains(dsn, "@tcp(") || strings.Contains(dsn, "@unix(")
 }
 
 func mysqlConfig(dsn string) (*mysql.Config, error) {
@@ -150,7 +154,8 @@ func mysqlConfig(dsn string) (*mysql.Config, error) {
 		}
 
 		password, _ := u.User.Password()
-		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s", u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
+		dsn = fmt.Sprintf("%s:%s@tcp(%s)/%s?%s",
+			u.User.Username(), password, u.Host, strings.TrimPrefix(u.EscapedPath(), "/"), u.RawQuery)
 	}
 
 	return mysql.ParseDSN(dsn)
@@ -193,7 +198,9 @@ func (a *app) open(ctx context.Context, opts ...inbox.Option) (*inbox.Inbox, err
 }
 
 // withInbox returns a command's RunE, which opens the inbox and calls run.
-func (a *app) withInbox(run func(ctx context.Context, ib *inbox.Inbox, args []string) error) func(*cobra.Command, []string) error {
+func (a *app) withInbox(
+	run func(ctx context.Context, ib *inbox.Inbox, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(c *cobra.Command, args []string) error {
 		ib, err := a.open(c.Context())
 		if err != nil {
@@ -216,13 +223,14 @@ func checkMigrated(ctx context.Context, ib *inbox.Inbox, table string) error {
 	case m.Applied == 0:
 		return noInboxError(table, m.Others)
 	case m.Pending != "":
-		return fmt.Errorf("the tables of %s have version %d, and this program needs %d: run inbox migrate", table, m.Applied, m.Known)
+		return fmt.Errorf("the tables of %s have version %d, and this program needs %d: run inbox migrate",
+			table, m.Applied, m.Known)
 	}
 
 	return nil
 }
 
-// noInboxError names the inboxes that are there, since most often one of them was meant.
+// noInboxError names the database's other inboxes, because the user has probably meant one of them.
 func noInboxError(table string, others []string) error {
 	if len(others) == 0 {
 		return errors.New("there is no inbox in this database: check INBOX_DSN, or create one with inbox migrate")
@@ -233,7 +241,7 @@ func noInboxError(table string, others []string) error {
 		table, quoteFirstNames(others))
 }
 
-// quoteFirstNames lists names, the first of them if there are many.
+// quoteFirstNames returns up to five quoted names, separated by commas.
 func quoteFirstNames(names []string) string {
 	const most = 5
 

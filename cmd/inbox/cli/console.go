@@ -70,15 +70,17 @@ see docs/console.md.`,
 	}
 	c.Flags().StringVar(&listen, "listen", "localhost:8080", "the `address` to listen on; port 0 selects a free port")
 	c.Flags().BoolVar(&write, "write", false, "allow the browser to requeue and discard events, and to pause consumers")
-	c.Flags().StringSliceVar(&allowed, "allow", nil, "allow `actions` that --write does not include: edit, cancel, erase")
-	c.Flags().StringSliceVar(&origins, "trusted-origin", nil, "accept forms from this `origin` behind a proxy, such as http://ops.example.com")
+	c.Flags().StringSliceVar(&allowed, "allow", nil,
+		"allow `actions` that --write does not include: edit, cancel, erase")
+	c.Flags().StringSliceVar(&origins, "trusted-origin", nil,
+		"accept forms from this `origin` behind a proxy, such as http://ops.example.com")
 
 	return c
 }
 
 // describeLocation names the inbox's table and its database, without user and password.
 func (a *app) describeLocation() string {
-	dsn, _ := a.dsn() // it was used already
+	dsn, _ := a.dsn() // cannot fail: the command has already connected with this DSN
 	if file, ok := strings.CutPrefix(dsn, "sqlite:"); ok {
 		file, _, _ = strings.Cut(file, "?")
 
@@ -97,7 +99,7 @@ func (a *app) describeLocation() string {
 	return fmt.Sprintf("%s in %s at %s", a.flags.table, config.Database, config.Host)
 }
 
-// serve answers browsers until the context ends, which is how it is meant to end.
+// serve serves the pages under a secret path until ctx ends, which is not an error.
 func (a *app) serve(ctx context.Context, address string, pages http.Handler) error {
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
 	if err != nil {

@@ -81,7 +81,10 @@ func (a *app) printDead(ctx context.Context, ib *inbox.Inbox, entries []inbox.En
 			blockage = "blocks " + describeBlockage(e)
 		}
 
-		return []string{e.Key.String(), formatDuration(time.Since(e.DeadAt)), e.Event.ID, e.Event.Consumer + ": " + why + ": " + e.LastError, blockage}
+		return []string{
+			e.Key.String(), formatDuration(time.Since(e.DeadAt)), e.Event.ID,
+			e.Event.Consumer + ": " + why + ": " + e.LastError, blockage,
+		}
 	})
 }
 

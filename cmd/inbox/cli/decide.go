@@ -20,18 +20,27 @@ type decision struct {
 	kind       inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
 	hint       string               // follows the message that nothing was changed
 
-	unpublished bool // it also applies to named events whose messages wait to be published
+	unpublished bool // the decision also applies to named events whose messages wait to be published
 }
 
 var (
 	requeued  = decision{verb: "requeue", done: "requeued", noun: "dead letter", state: inbox.StateDead}
 	discarded = decision{
-		verb: "discard", done: "discarded", noun: "dead letter", state: inbox.StateDead, kind: inbox.ResolutionDiscarded,
-		hint: "; for a waiting event, use inbox cancel", unpublished: true,
+		verb:        "discard",
+		done:        "discarded",
+		noun:        "dead letter",
+		state:       inbox.StateDead,
+		kind:        inbox.ResolutionDiscarded,
+		hint:        "; for a waiting event, use inbox cancel",
+		unpublished: true,
 	}
 	cancelled = decision{
-		verb: "cancel", done: "cancelled", noun: "unprocessed event", state: inbox.StateUnprocessed, kind: inbox.ResolutionCancelled,
-		hint: "; an event cannot be cancelled while its handler runs, and a dead letter needs inbox discard",
+		verb:  "cancel",
+		done:  "cancelled",
+		noun:  "unprocessed event",
+		state: inbox.StateUnprocessed,
+		kind:  inbox.ResolutionCancelled,
+		hint:  "; an event cannot be cancelled while its handler runs, and a dead letter needs inbox discard",
 	}
 )
 
@@ -163,7 +172,9 @@ func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err er
 }
 
 // resolveAll is resolve for decisions that apply to all named events or to none.
-func (a *app) resolveAll(ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string) ([]inbox.Entry, error) {
+func (a *app) resolveAll(
+	ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string,
+) ([]inbox.Entry, error) {
 	s.unpublished = d.unpublished
 
 	events, missing, err := a.resolve(ctx, ib, s, names)
@@ -258,9 +269,11 @@ func (a *app) decideMatching(ctx context.Context, ib *inbox.Inbox, d decision, f
 	return a.printDone(d, done)
 }
 
-// inBatches passes on at most total events. It skips dead letters after newest, which were not counted or have failed
-// again.
-func inBatches(events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error) error {
+// inBatches calls apply for batches of events, up to total events in all. It skips the events that became dead letters
+// after newest, because they were not counted or have failed again.
+func inBatches(
+	events iter.Seq2[inbox.Entry, error], total int64, newest time.Time, apply func(batch []inbox.Entry) error,
+) error {
 	const batchSize = 200
 
 	var batch []inbox.Entry

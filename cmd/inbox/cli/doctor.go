@@ -53,7 +53,9 @@ The command changes nothing. Its exit code is 1 if it finds a problem.`,
 				}
 			}
 
-			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool { return slices.Contains(ignored, f.Name) })
+			findings = slices.DeleteFunc(findings, func(f inbox.Finding) bool {
+				return slices.Contains(ignored, f.Name)
+			})
 			for _, f := range findings {
 				text := bridge.EscapeLines(fmt.Sprintf("%s\n  Problem: %s\n  Fix:     %s\n", f.Name, f.Problem, f.Fix))
 				if err := a.printResult(finding(f), text); err != nil {

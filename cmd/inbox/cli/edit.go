@@ -58,7 +58,8 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 			case ed.old != "" && ed.file != "":
 				return usage("use either --replace or --file")
 			case ed.file != "" && ed.revision == "":
-				return usage("--file needs the --revision that inbox show printed, so that it cannot overwrite a newer edit")
+				return usage(
+					"--file needs the --revision that inbox show printed, so that it cannot overwrite a newer edit")
 			case ed.old == "" && ed.file == "" && !isTerminal(a.in):
 				return usage("an editor needs a terminal: use --replace or --file")
 			}
@@ -72,7 +73,8 @@ Without --replace or --file, the payload opens in $VISUAL or $EDITOR.`,
 	c.Flags().StringVar(&ed.replacement, "with", "", "the replacement `text`")
 	c.Flags().StringVar(&ed.file, "file", "", "read the new payload from this `file`; \"-\" is standard input")
 	c.Flags().StringVar(&ed.revision, "revision", "", "refuse the edit unless the dead letter has this `revision`")
-	c.Flags().BoolVar(&ed.force, "force", false, "accept a payload that is empty, no longer valid JSON, or in another encoding")
+	c.Flags().BoolVar(&ed.force, "force", false,
+		"accept a payload that is empty, no longer valid JSON, or in another encoding")
 
 	return c
 }

@@ -48,7 +48,7 @@ func (a *app) classify(ctx context.Context, command string, err error) (code int
 	case errors.As(err, new(no)):
 		return exitNo, err
 	case ctx.Err() != nil:
-		if !errors.As(err, new(partlyDone)) { // it may be any error of the database
+		if !errors.As(err, new(partlyDone)) { // an interruption can surface as any database error
 			err = errors.New("interrupted")
 		}
 

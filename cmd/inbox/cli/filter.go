@@ -44,7 +44,9 @@ func (f *filter) addTo(c *cobra.Command, state inbox.State) {
 // refuseEmpty refuses flags that were given without a value, for example from a variable that is not set. An empty
 // filter would match everything.
 func refuseEmpty(c *cobra.Command) error {
-	names := []string{"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision"}
+	names := []string{
+		"consumer", "source", "error", "payload", "older-than", "newer-than", "replace", "file", "revision",
+	}
 	for _, name := range names {
 		if flag := c.Flags().Lookup(name); flag != nil && flag.Changed && flag.Value.String() == "" {
 			return usage("--%s is empty", name)
@@ -67,7 +69,8 @@ func checkListFlags(c *cobra.Command, _ []string) error {
 	return refuseEmpty(c)
 }
 
-// hasSearchFlags reports whether a flag other than --consumer and --source was given. Those two may also qualify an event id.
+// hasSearchFlags reports whether a flag other than --consumer and --source was given. Those two may also qualify an
+// event id.
 func (f *filter) hasSearchFlags() bool {
 	return f.errorText != "" || f.payload != "" || f.olderThan > 0 || f.newerThan > 0 || f.blocking
 }
@@ -142,6 +145,7 @@ func (f *filter) candidates(ctx context.Context, ib *inbox.Inbox) iter.Seq2[inbo
 // because scripts delete what it selects.
 func (a *app) warnOfOtherCase(f *filter) {
 	if f.otherCase > 0 {
-		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n", plural(f.otherCase, "event"))
+		fmt.Fprintf(a.err, "warning: skipped %s whose error matches in another case: add --ignore-case\n",
+			plural(f.otherCase, "event"))
 	}
 }

@@ -45,7 +45,9 @@ func (a *app) forget() *cobra.Command {
 				return answerNo("the event is %s, and the inbox has the only copy of its message: use requeue, "+
 					"retry, cancel or discard, or subscribe to its topic %q", found[0].State, found[0].Topic)
 			case !a.flags.yes:
-				return answerNo("the event is %s: add --yes to delete its record, so that its next delivery is handled again", describeState(found[0]))
+				return answerNo(
+					"the event is %s: add --yes to delete its record, so that its next delivery is handled again",
+					describeState(found[0]))
 			}
 
 			if _, err := ib.Forget(c.Context(), ev); err != nil {

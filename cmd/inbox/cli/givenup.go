@@ -48,7 +48,9 @@ resolutions and step results, so it may take long.`,
 
 // latestGivenUp reads all matches, because no index orders them by the time of their resolutions. A limit of 0 keeps
 // all.
-func latestGivenUp(ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, limit int) (latest []inbox.Entry, more bool, err error) {
+func latestGivenUp(
+	ctx context.Context, ib *inbox.Inbox, q inbox.MessageQuery, limit int,
+) (latest []inbox.Entry, more bool, err error) {
 	trim := func() {
 		slices.SortStableFunc(latest, func(a, b inbox.Entry) int { return b.Resolution.At.Compare(a.Resolution.At) })
 
@@ -75,6 +77,8 @@ func (a *app) printGivenUp(entries []inbox.Entry) error {
 		r := e.Resolution
 		event := fmt.Sprintf("event %s of %s", e.Event.ID, e.Event.Consumer)
 
-		return []string{e.Key.String(), string(r.Kind), formatDuration(time.Since(r.At)), event + describeAuthor(r.By, r.Reason)}
+		return []string{
+			e.Key.String(), string(r.Kind), formatDuration(time.Since(r.At)), event + describeAuthor(r.By, r.Reason),
+		}
 	})
 }

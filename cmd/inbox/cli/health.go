@@ -94,7 +94,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 		n := counts[c.Consumer]
 		mark := ""
 		if c.Mark != inbox.MarkNone && !c.Alarm {
-			mark = fmt.Sprintf("marked as %s %s%s", c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
+			mark = fmt.Sprintf("marked as %s %s%s",
+				c.Mark, ago(c.Marked.At), describeAuthor(c.Marked.By, c.Marked.Reason))
 		}
 
 		rows = append(rows, []string{
@@ -111,7 +112,8 @@ func (a *app) writeHealth(b *strings.Builder, h inbox.Health, activity []inbox.A
 
 	i := slices.IndexFunc(h.Consumers, func(c inbox.ConsumerHealth) bool { return c.State == inbox.HealthDown })
 	if i >= 0 {
-		fmt.Fprintf(b, "If a consumer was removed on purpose: inbox mark %s retired\n", bridge.Escape(h.Consumers[i].Consumer))
+		fmt.Fprintf(b, "If a consumer was removed on purpose: inbox mark %s retired\n",
+			bridge.Escape(h.Consumers[i].Consumer))
 	}
 
 	b.WriteString("\n")

@@ -20,8 +20,8 @@ import (
 
 const (
 	delimiters = ",;\t|"
-	headBytes  = 64 << 10 // a header must be within these bytes
-	headLines  = 20       // and lines
+	headBytes  = 64 << 10 // a file's header must be within its first headBytes bytes
+	headLines  = 20       // and within its first headLines lines
 )
 
 // idReader reads the ids in one plain list, CSV file or JSON file.
@@ -29,7 +29,7 @@ type idReader struct {
 	findColumn func(header []string) (int, error) // returns -1 if no column has the ids
 	selects    func(cells []string) (bool, error) // optional
 	add        func(id string) error
-	noHeader   error // if set, it refuses a plain list
+	noHeader   error // if not nil, the error for a file without a header
 
 	header []string // nil for a plain list
 	column int
@@ -149,7 +149,8 @@ func (r *idReader) findHeader(lines []string) (int, rune, error) {
 	return 0, ',', r.noHeader
 }
 
-// skipTitles refuses a line above the header that has a single word where a row has its id.
+// skipTitles counts the lines of text above the header. It refuses a line with a single word in the id column, because
+// that word may be an id.
 func (r *idReader) skipTitles(lines []string) error {
 	for n, line := range lines {
 		if frame.MatchString(strings.Trim(strings.TrimSpace(line), `,;"`)) {
@@ -158,7 +159,8 @@ func (r *idReader) skipTitles(lines []string) error {
 
 		cells, _ := splitHeader(line)
 		if len(cells) > 0 && len(strings.Fields(cells[min(r.column, len(cells)-1)])) == 1 {
-			return fmt.Errorf("line %d may have an id, but the header is in line %d: make the header the first line", n+1, len(lines)+1)
+			return fmt.Errorf("line %d may have an id, but the header is in line %d: make the header the first line",
+				n+1, len(lines)+1)
 		}
 
 		r.titles++
@@ -229,9 +231,11 @@ func (r *idReader) readRow(cells []string) error {
 	return r.add(cells[r.column])
 }
 
-// isNull also knows how COPY, INTO OUTFILE and graphical clients write NULL.
+// isNull reports whether text stands for a missing value, including NULL as COPY, INTO OUTFILE and graphical clients
+// write it.
 func isNull(text string) bool {
-	return bridge.IsPlaceholder(text) || slices.Contains([]string{`\n`, "(null)", "[null]", "<null>"}, strings.ToLower(text))
+	return bridge.IsPlaceholder(text) ||
+		slices.Contains([]string{`\n`, "(null)", "[null]", "<null>"}, strings.ToLower(text))
 }
 
 func isBlank(text string) bool { return strings.TrimSpace(text) == "" }
@@ -264,7 +268,9 @@ func (r *idReader) checkRow(cells []string) error {
 	case decoration.MatchString(id):
 		return fmt.Errorf("%q is not an id: delete the line", bridge.Printable(id))
 	case mangled.MatchString(id):
-		return fmt.Errorf("%q looks like an id that a spreadsheet has reformatted: export the column as text, or use --query", bridge.Printable(id))
+		return fmt.Errorf(
+			"%q looks like an id that a spreadsheet has reformatted: export the column as text, or use --query",
+			bridge.Printable(id))
 	default:
 		return nil
 	}

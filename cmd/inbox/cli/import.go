@@ -52,7 +52,8 @@ WithEventTime must call Inbox.Import instead.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
 			case im.consumer == "" || !c.Flags().Changed("source"):
-				return usage("--consumer and --source are required; by default they are the handler's name and its topic")
+				return usage(
+					"--consumer and --source are required; by default they are the handler's name and its topic")
 			case (len(args) == 0) == (im.query == ""):
 				return usage("give either a file or --query")
 			case im.query != "" && (im.rows.column != "" || len(im.rows.where)+len(im.rows.ignore) > 0):
@@ -68,9 +69,12 @@ WithEventTime must call Inbox.Import instead.`,
 	c.Flags().StringVar(&im.source, "source", "", "the `name` of the events' source, usually the topic")
 	c.Flags().StringVar(&im.query, "query", "", "`SQL` that returns the ids from the same database")
 	c.Flags().StringVar(&im.rows.column, "column", "", "the `name` of the file's column with the ids")
-	c.Flags().StringArrayVar(&im.rows.where, "where", nil, "only rows of the file with this `COLUMN=VALUE`; may be repeated")
-	c.Flags().StringSliceVar(&im.rows.ignore, "ignore", nil, "the file's `COLUMNS` that do not matter, separated by commas")
-	c.Flags().BoolVar(&im.dryRun, "dry-run", false, "only check the ids, and show the first ids as they would be stored")
+	c.Flags().StringArrayVar(&im.rows.where, "where", nil,
+		"only rows of the file with this `COLUMN=VALUE`; may be repeated")
+	c.Flags().StringSliceVar(&im.rows.ignore, "ignore", nil,
+		"the file's `COLUMNS` that do not matter, separated by commas")
+	c.Flags().BoolVar(&im.dryRun, "dry-run", false,
+		"only check the ids, and show the first ids as they would be stored")
 	c.Flags().BoolVar(&im.force, "force", false, "import although the ids do not match what the service has recorded")
 
 	return c
@@ -103,7 +107,8 @@ func (im importer) run(ctx context.Context) error {
 	case in.Read == 0:
 		return answerNo("the input has no ids")
 	case im.rows.similar != "":
-		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n", im.rows.similar)
+		fmt.Fprintf(im.err, "warning: --where leaves out rows with the similar value %q; import them in another run\n",
+			im.rows.similar)
 	}
 
 	if len(im.rows.unnamed) > 0 {
@@ -185,7 +190,10 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 		text = file
 	}
 
-	r := idReader{add: add, findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) }}
+	r := idReader{
+		add:        add,
+		findColumn: func(header []string) (int, error) { return findIDColumn(header, im.rows.column) },
+	}
 	r.selects = func(cells []string) (bool, error) { return im.rows.selects(r.header, r.column, cells) }
 
 	if im.rows.column != "" {
@@ -204,7 +212,9 @@ func (im importer) readFile(add func(id string) error) (column string, err error
 }
 
 // check refuses mismatches unless forced, warns of the rest, and returns the first ids as they will be stored.
-func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error]) (first []string, err error) {
+func (im importer) check(
+	ctx context.Context, ib *inbox.Inbox, events iter.Seq2[inbox.Event, error],
+) (first []string, err error) {
 	found, err := ib.CheckImport(ctx, events)
 	if err != nil {
 		return nil, err
@@ -226,16 +236,17 @@ func (im importer) check(ctx context.Context, ib *inbox.Inbox, events iter.Seq2[
 // refuseMismatches returns an error for mismatches, and for a consumer that looks mistyped.
 func (im importer) refuseMismatches(ctx context.Context, ib *inbox.Inbox, mismatches []string) error {
 	known, err := ib.Consumers(ctx)
-
 	if err != nil {
 		return err
 	}
 
 	switch suggestion := suggest(im.consumer, known); {
 	case suggestion != "" && !slices.Contains(known, im.consumer):
-		return answerNo("no consumer %q is known%s Nothing was imported; add --force if the name is right", im.consumer, suggestion)
+		return answerNo("no consumer %q is known%s Nothing was imported; add --force if the name is right",
+			im.consumer, suggestion)
 	case len(mismatches) > 0:
-		return answerNo("%s. Nothing was imported; add --force if the input is right", strings.Join(mismatches, ". Also, "))
+		return answerNo("%s. Nothing was imported; add --force if the input is right",
+			strings.Join(mismatches, ". Also, "))
 	default:
 		return nil
 	}
@@ -352,7 +363,8 @@ func (im importer) report(r importResult) error {
 	}
 
 	if r.Skipped > 0 {
-		lines = append(lines, fmt.Sprintf("%d rows do not match --where; they have values such as %q", r.Skipped, im.rows.values))
+		lines = append(lines,
+			fmt.Sprintf("%d rows do not match --where; they have values such as %q", r.Skipped, im.rows.values))
 	}
 
 	return im.printResult(r, strings.Join(lines, "\n"))

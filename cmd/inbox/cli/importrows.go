@@ -80,8 +80,7 @@ var (
 )
 
 // checkOtherColumns refuses a row with a column that could change its meaning, unless the operator has decided with
-// --column or
-// --where. The error has no values, because a column may hold payloads.
+// --column or --where. The error has no values, because a column may hold payloads.
 func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []string) error {
 	var others []string
 
@@ -104,9 +103,11 @@ func (f *rowFilter) checkOtherColumns(header []string, decided []int, cells []st
 
 	return fmt.Errorf("the columns %q may mark events that are unfinished or of another consumer or source, "+
 		"which would be skipped for ever. Export only the ids of finished events, "+
-		"or select rows with --where COLUMN=VALUE, or import all rows with --column %q or --ignore COLUMN", others, header[decided[0]])
+		"or select rows with --where COLUMN=VALUE, or import all rows with --column %q or --ignore COLUMN",
+		others, header[decided[0]])
 }
 
 func isPlainTime(column, value string) bool {
-	return column != "" && timeColumn.MatchString(bridge.FoldName(column)) && date.MatchString(value) && !never.MatchString(value)
+	return column != "" && timeColumn.MatchString(bridge.FoldName(column)) && date.MatchString(value) &&
+		!never.MatchString(value)
 }

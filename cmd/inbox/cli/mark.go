@@ -7,7 +7,11 @@ import (
 )
 
 func (a *app) mark() *cobra.Command {
-	marks := map[string]inbox.ConsumerMark{"retired": inbox.MarkRetired, "scales-to-zero": inbox.MarkScalesToZero, "none": inbox.MarkNone}
+	marks := map[string]inbox.ConsumerMark{
+		"retired":        inbox.MarkRetired,
+		"scales-to-zero": inbox.MarkScalesToZero,
+		"none":           inbox.MarkNone,
+	}
 
 	c := &cobra.Command{
 		Use:   "mark CONSUMER retired|scales-to-zero|none",

@@ -266,12 +266,31 @@ type entry struct {
 
 func entryOf(e inbox.Entry, payload bool) entry {
 	j := entry{
-		Key: e.Key.String(), Consumer: e.Event.Consumer, Source: e.Event.Source, EventID: e.Event.ID, EventType: e.Event.Type,
-		State: string(e.State), Topic: e.Topic, ReceivedAt: orNull(e.ReceivedAt), ProcessedAt: orNull(e.ProcessedAt), Attempts: e.Attempts,
-		Rejected: e.Rejected, LastError: e.LastError, NextAttempt: orNull(e.NextAttemptAt), DeadAt: orNull(e.DeadAt), Outputs: len(e.Outputs), Steps: e.Steps,
-		Revision: e.Revision, Blocking: e.Blocking, History: convertAll(e.History, historyRecordOf),
-		Resolution: resolutionOf(e.Resolution), Erasure: resolutionOf(e.Erasure), OrderingKey: e.OrderingKey, Behind: e.Behind,
-		Unpublished: orNull(e.UnpublishedSince), Edits: convertAll(e.Edits, attributionOf),
+		Key:         e.Key.String(),
+		Consumer:    e.Event.Consumer,
+		Source:      e.Event.Source,
+		EventID:     e.Event.ID,
+		EventType:   e.Event.Type,
+		State:       string(e.State),
+		Topic:       e.Topic,
+		ReceivedAt:  orNull(e.ReceivedAt),
+		ProcessedAt: orNull(e.ProcessedAt),
+		Attempts:    e.Attempts,
+		Rejected:    e.Rejected,
+		LastError:   e.LastError,
+		NextAttempt: orNull(e.NextAttemptAt),
+		DeadAt:      orNull(e.DeadAt),
+		Outputs:     len(e.Outputs),
+		Steps:       e.Steps,
+		Revision:    e.Revision,
+		Blocking:    e.Blocking,
+		History:     convertAll(e.History, historyRecordOf),
+		Resolution:  resolutionOf(e.Resolution),
+		Erasure:     resolutionOf(e.Erasure),
+		OrderingKey: e.OrderingKey,
+		Behind:      e.Behind,
+		Unpublished: orNull(e.UnpublishedSince),
+		Edits:       convertAll(e.Edits, attributionOf),
 	}
 
 	if payload && e.Original != nil {
@@ -309,7 +328,7 @@ func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox
 			return err
 		}
 
-		e := incomplete[found.Key] // it keeps the state in which it was listed
+		e := incomplete[found.Key] // the entry keeps the state in which it was listed
 		e.Event = found.Event
 		e.Topic = found.Topic
 		e.Message = found.Message
@@ -317,14 +336,14 @@ func (a *app) completeList(ctx context.Context, ib *inbox.Inbox, entries []inbox
 		e.Behind = found.Behind
 
 		if found.Message == nil && found.State == e.State {
-			e.LastError = found.LastError // which says why the message is unreadable
+			e.LastError = found.LastError // this error says why the message is unreadable
 		}
 	}
 
 	return nil
 }
 
-// withoutPayload is for lists, which would otherwise keep up to 256 MB of each message.
+// withoutPayload drops an entry's payload, because a list would otherwise hold up to 256 MB for each message.
 func withoutPayload(e inbox.Entry) inbox.Entry {
 	if e.Message != nil {
 		e.Message.Payload = nil

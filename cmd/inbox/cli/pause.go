@@ -102,7 +102,8 @@ func (a *app) checkConsumer(ctx context.Context, ib *inbox.Inbox, consumer strin
 	}
 
 	if suggestion := suggest(consumer, known); suggestion != "" {
-		return answerNo("no consumer %q is known%s Nothing was paused; add --force if the name is right", consumer, suggestion)
+		return answerNo("no consumer %q is known%s Nothing was paused; add --force if the name is right",
+			consumer, suggestion)
 	}
 
 	fmt.Fprintf(a.err, "warning: no consumer %q is known; check the consumer name\n", consumer)
@@ -142,7 +143,7 @@ func (a *app) warnIfPauseIsIgnored(ctx context.Context, ib *inbox.Inbox, consume
 // suggest returns a question that offers the most similar known name, or "" if no name is similar.
 func suggest(name string, known []string) (question string) {
 	typed := []rune(bridge.FoldName(name))
-	limit := min(len(typed)/3, 2) // edits
+	limit := min(len(typed)/3, 2) // the largest edit distance that counts as similar
 
 	for _, candidate := range known {
 		if distance := editDistance(typed, []rune(bridge.FoldName(candidate))); distance <= limit {

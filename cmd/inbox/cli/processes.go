@@ -43,7 +43,8 @@ func (a *app) writeFailing(b *strings.Builder, p inbox.Process) {
 	for _, e := range p.Failing {
 		if e.Expected {
 			fmt.Fprintf(b, "\nfailing: event %q of %q, %s in %s, last %s, pid %d on %s\n%s\n", e.EventID, e.Consumer,
-				plural(e.Failures, "failure"), formatDuration(e.FailingFor), ago(e.LastFailure), p.PID, bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
+				plural(e.Failures, "failure"), formatDuration(e.FailingFor), ago(e.LastFailure), p.PID,
+				bridge.Escape(p.Host), a.indent(bridge.Escape(e.LastError)))
 		}
 	}
 }

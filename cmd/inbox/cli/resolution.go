@@ -55,7 +55,8 @@ func describeAuthor(by, reason string) (text string) {
 	return text
 }
 
-// shortState returns an event's state for people, to whom "processed" means handled.
+// shortState returns an event's state, or its resolution if it was given up, because readers would take "processed" to
+// mean handled.
 func shortState(e inbox.Entry) string {
 	if e.Resolution != nil {
 		return string(e.Resolution.Kind)

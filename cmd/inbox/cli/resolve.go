@@ -55,7 +55,9 @@ func (a *app) readNames(args []string) (names []string, err error) {
 // of an id.
 func splitNames(arg string) (names []string) {
 	for line := range strings.FieldsFuncSeq(trimLineEnd(arg), func(r rune) bool { return r == '\r' || r == '\n' }) {
-		words := strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`,;"'`, r) })
+		words := strings.FieldsFunc(line, func(r rune) bool {
+			return unicode.IsSpace(r) || strings.ContainsRune(`,;"'`, r)
+		})
 		if slices.ContainsFunc(words, func(word string) bool { return uuid.Validate(word) != nil }) {
 			words = []string{line}
 		}
@@ -94,7 +96,8 @@ func (s *scope) addTo(c *cobra.Command) {
 
 func (s *scope) contains(e inbox.Entry) bool {
 	unprocessed := e.State != inbox.StateDead && e.State != inbox.StateProcessed
-	inState := s.states == nil || slices.Contains(s.states, e.State) || (unprocessed && slices.Contains(s.states, inbox.StateUnprocessed))
+	inState := s.states == nil || slices.Contains(s.states, e.State) ||
+		(unprocessed && slices.Contains(s.states, inbox.StateUnprocessed))
 
 	isUnpublished := s.unpublished && !e.UnpublishedSince.IsZero()
 	ofConsumer := s.consumer == "" || e.Event.Consumer == s.consumer
@@ -118,7 +121,9 @@ func (s *scope) listings() (filters []inbox.Filter) {
 
 // resolve returns the distinct events that keys and event ids refer to, and the names without an event in the scope.
 // For an ambiguous id it lists the candidates and fails.
-func (a *app) resolve(ctx context.Context, ib *inbox.Inbox, s scope, names []string) (events []inbox.Entry, missing []string, err error) {
+func (a *app) resolve(
+	ctx context.Context, ib *inbox.Inbox, s scope, names []string,
+) (events []inbox.Entry, missing []string, err error) {
 	candidates, err := s.findCandidates(ctx, ib, names)
 	if err != nil {
 		return nil, nil, err
@@ -222,7 +227,8 @@ func hasID(e inbox.Entry, id string) bool {
 func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 	return slices.DeleteFunc(slices.Clone(events), func(e inbox.Entry) bool {
 		return e.Event.ID != id && slices.ContainsFunc(events, func(other inbox.Entry) bool {
-			return other.Event.ID == id && other.Event.Consumer == e.Event.Consumer && other.Event.Source == e.Event.Source
+			return other.Event.ID == id && other.Event.Consumer == e.Event.Consumer &&
+				other.Event.Source == e.Event.Source
 		})
 	})
 }
@@ -230,7 +236,8 @@ func preferGivenCase(events []inbox.Entry, id string) []inbox.Entry {
 // listOnStderr identifies events without changing the output that scripts read.
 func (a *app) listOnStderr(events []inbox.Entry) {
 	for _, e := range events {
-		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n", e.Key, describeState(e), e.Event.ID, e.Event.Consumer, e.Event.Source)
+		fmt.Fprintf(a.err, "%s  %s: event %q, consumer %q, source %q\n",
+			e.Key, describeState(e), e.Event.ID, e.Event.Consumer, e.Event.Source)
 	}
 }
 

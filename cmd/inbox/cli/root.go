@@ -31,7 +31,7 @@ type app struct {
 	closers []io.Closer
 }
 
-// root returns the root command with all others.
+// root returns the root command with its subcommands.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "inbox",
@@ -65,7 +65,8 @@ Durations take the units w, d, h, m (minutes) and s, as in 1w or 1d12h.
 	root.AddCommand(
 		a.schema(), a.migrate(), a.status(), a.stale(), a.dead(), a.givenUp(), a.unpublished(), a.search(), a.show(),
 		a.retry(), a.requeue(), a.discard(), a.forget(), a.pause(), a.resume(), a.mark(),
-		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(), a.console(), a.doctor(),
+		a.edit(), a.cancel(), a.erase(), a.purge(), a.partitions(), a.archive(), a.copy(), a.importIDs(), a.bench(),
+		a.console(), a.doctor(),
 	)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 80"))
 	root.SetHelpCommand(&cobra.Command{

@@ -23,7 +23,11 @@ func (a *app) schema() *cobra.Command {
 		Short: "Print the SQL that creates the tables, or write files for a migration tool",
 		Args:  cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			dialects := map[string]inbox.Dialect{"postgres": inbox.Postgres, "sqlite": inbox.SQLite, "mysql": inbox.MySQL}
+			dialects := map[string]inbox.Dialect{
+				"postgres": inbox.Postgres,
+				"sqlite":   inbox.SQLite,
+				"mysql":    inbox.MySQL,
+			}
 			d, ok := dialects[dialect]
 			if !ok {
 				return usage("--dialect %q: want postgres, mysql or sqlite", dialect)
@@ -52,7 +56,8 @@ func (a *app) schema() *cobra.Command {
 			if onlyVSchema {
 				ddl = vschema + "\n"
 			} else if sharded {
-				ddl = "-- First merge this into the keyspace's VSchema:\n-- " + strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
+				ddl = "-- First merge this into the keyspace's VSchema:\n-- " +
+					strings.ReplaceAll(vschema, "\n", "\n-- ") + "\n\n" + ddl
 			}
 
 			return a.print(ddl)
@@ -133,7 +138,8 @@ type tableFlags struct {
 
 func (t *tableFlags) addTo(c *cobra.Command) {
 	c.Flags().Var((*durationFlag)(&t.period), "partitioning", "partition the inbox table by this `period`, such as 24h")
-	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false, "enable row-level security on the tables (PostgreSQL)")
+	c.Flags().BoolVar(&t.rowSecurity, "row-level-security", false,
+		"enable row-level security on the tables (PostgreSQL)")
 	const shardKeyHelp = "give the tables a shard key of this `type`, for Vitess: integer or text"
 	c.Flags().Func("shard-key", shardKeyHelp, func(name string) error {
 		t.shardKey = shardKeyOptions[name]

@@ -49,7 +49,7 @@ func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.
 		return nil, err
 	}
 
-	// People quote names in the same way on all databases, but Vitess refuses that mode.
+	// ANSI_QUOTES lets users quote names in the same way on all databases. Vitess refuses that mode.
 	isVitess := db.QueryRowContext(ctx, "SELECT @@transaction_mode").Scan(new(string)) == nil
 	if !isVitess {
 		if err := c.Apply(mysql.AddParam("sql_mode", "CONCAT(@@sql_mode, ',ANSI_QUOTES')")); err != nil {
@@ -68,7 +68,8 @@ func adaptToServer(ctx context.Context, c *mysql.Config, table string) ([]inbox.
 func findShardKeyType(ctx context.Context, db *sql.DB, table string) string {
 	name := strings.NewReplacer("`", "``", ".", "`.`").Replace(table)
 
-	rows, err := db.QueryContext(ctx, "SELECT shard_key FROM `"+name+"` WHERE shard_key = '0' LIMIT 0") // asks only one shard
+	// The condition makes Vitess ask only one shard.
+	rows, err := db.QueryContext(ctx, "SELECT shard_key FROM `"+name+"` WHERE shard_key = '0' LIMIT 0")
 	if err != nil {
 		return ""
 	}

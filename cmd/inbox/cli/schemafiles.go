@@ -47,7 +47,8 @@ func (a *app) writeMigrationFiles(tool, dir string, versions []inbox.SchemaVersi
 			continue
 		}
 
-		text := fmt.Appendf(nil, "%s-- Version %d of the inbox's tables, written by inbox schema.\n", format.header, v.Version)
+		text := fmt.Appendf(nil, "%s-- Version %d of the inbox's tables, written by inbox schema.\n",
+			format.header, v.Version)
 		for _, statement := range v.Statements {
 			text = fmt.Appendf(text, format.statement, statement)
 		}

@@ -41,7 +41,7 @@ Check each match with inbox show KEY --payload before you change or erase it.`,
 			var matches []inbox.Match
 
 			if err := searchAll(c.Context(), ib, q, func(m inbox.Match) { matches = append(matches, m) }); err != nil {
-				return err // a part of the matches would pass for all of them in a pipe
+				return err // print nothing, because a pipe would take a partial list for the whole
 			}
 
 			if len(matches) == 0 {

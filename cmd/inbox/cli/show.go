@@ -25,7 +25,8 @@ type eventFlags struct {
 func (w *eventFlags) addTo(c *cobra.Command) {
 	c.Flags().StringVar(&w.consumer, "consumer", "", "name of the handler or subscriber")
 	c.Flags().StringVar(&w.source, "source", "", "the event's source, by default the topic")
-	c.Flags().StringVar(&w.at, "time", "", "the event's time as 2006-01-02T15:04:05.999Z, if it came from WithEventTime")
+	c.Flags().StringVar(&w.at, "time", "",
+		"the event's time as 2006-01-02T15:04:05.999Z, if it came from WithEventTime")
 }
 
 func (w *eventFlags) event(id string) (inbox.Event, error) {
@@ -157,7 +158,9 @@ func find(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, scan bool) ([]in
 
 	switch {
 	case err != nil && errors.Is(search.Err(), context.DeadlineExceeded):
-		return nil, answerNo("%q was not found within %s: add --consumer and --source, or --scan to read the whole table", ev.ID, scanTimeout)
+		return nil, answerNo(
+			"%q was not found within %s: add --consumer and --source, or --scan to read the whole table",
+			ev.ID, scanTimeout)
 	case err != nil:
 		return nil, err
 	}
@@ -187,7 +190,9 @@ func parseKey(text string) (inbox.Key, bool) {
 }
 
 // describeUnrecorded returns what the heartbeats know of an event, for the consumers that have no entry.
-func describeUnrecorded(ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry) (reports []string) {
+func describeUnrecorded(
+	ctx context.Context, ib *inbox.Inbox, ev inbox.Event, entries []inbox.Entry,
+) (reports []string) {
 	processes, _ := ib.Processes(ctx) // a role that cannot read heartbeats may still look up events
 
 	for _, p := range processes {

@@ -111,7 +111,8 @@ For cron jobs and probes, --fail-if-dead 5 sets the exit code to 1 if there are
 	}
 	c.Flags().Var((*durationFlag)(&watch), "watch", "repeat at this interval")
 	c.Flags().Lookup("watch").NoOptDefVal = "2s"
-	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale", "exit with 1 if a consumer has not been working for longer")
+	c.Flags().Var((*durationFlag)(&failIfStale), "fail-if-stale",
+		"exit with 1 if a consumer has not been working for longer")
 	c.Flags().Int64Var(&failIfDead, "fail-if-dead", 0, "exit with 1 if there are this many dead letters")
 
 	return c
@@ -167,7 +168,8 @@ func (a *app) writeBacklog(b *strings.Builder, consumers []inbox.ConsumerStats) 
 
 	for _, s := range consumers {
 		if s.BlockedKeys > 0 {
-			fmt.Fprintf(b, "%s has %s: inbox dead --blocking\n", bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
+			fmt.Fprintf(b, "%s has %s: inbox dead --blocking\n",
+				bridge.Escape(s.Consumer), plural(s.BlockedKeys, "blocked ordering key"))
 		}
 	}
 }
@@ -175,7 +177,8 @@ func (a *app) writeBacklog(b *strings.Builder, consumers []inbox.ConsumerStats) 
 func writePauses(b *strings.Builder, health inbox.Health) {
 	for _, consumer := range health.Stats.Paused {
 		if healthOf(health, consumer).IgnoresPause {
-			fmt.Fprintf(b, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n", bridge.Escape(consumer), pauseIsIgnored)
+			fmt.Fprintf(b, "%s keeps running: %s. To end the pause: inbox resume %[1]s\n",
+				bridge.Escape(consumer), pauseIsIgnored)
 
 			continue
 		}
@@ -193,7 +196,9 @@ func (a *app) writeUpkeep(b *strings.Builder, duties []inbox.UpkeepStats) {
 		b.WriteString("Upkeep has never run: add Inbox.Plugin to every router, or call Inbox.Run.\n")
 	}
 
-	rows := convertAll(duties, func(u inbox.UpkeepStats) []string { return []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)} })
+	rows := convertAll(duties, func(u inbox.UpkeepStats) []string {
+		return []string{u.Duty, ago(u.LastSuccess), ago(u.LastFailure)}
+	})
 	b.WriteString(a.formatTable("UPKEEP DONE FAILED", rows))
 
 	for _, u := range duties {

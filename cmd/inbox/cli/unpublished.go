@@ -52,7 +52,8 @@ To give up all of a consumer's waiting messages, for every topic:
 		}),
 	}
 	c.Flags().StringVar(&f.Consumer, "consumer", "", "only events of this consumer")
-	c.Flags().Var((*durationFlag)(&f.OlderThan), "older-than", "only events whose messages have waited for longer than this")
+	c.Flags().Var((*durationFlag)(&f.OlderThan), "older-than",
+		"only events whose messages have waited for longer than this")
 	c.Flags().IntVar(&limit, "limit", 50, "the maximum number to list, or 0 for all")
 
 	return c
@@ -77,7 +78,9 @@ func (a *app) listUnpublished(ctx context.Context, ib *inbox.Inbox, f inbox.Filt
 
 		if !a.flags.json {
 			why := e.Event.Consumer + ": " + whyUnpublished(e.LastError)
-			rows = append(rows, []string{e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, describePoisonCopy(e.Event), why})
+			rows = append(rows, []string{
+				e.Key.String(), ago(e.UnpublishedSince), e.Event.ID, describePoisonCopy(e.Event), why,
+			})
 		} else if err := a.printJSON(entryOf(e, false)); err != nil {
 			return err
 		}
@@ -110,7 +113,9 @@ func (a *app) writeUnpublished(b *strings.Builder, consumers []inbox.Unpublished
 	}
 
 	rows := convertAll(consumers, func(u inbox.UnpublishedStats) []string {
-		return []string{u.Consumer, formatCount(u.Events, u.AtLeast), formatDuration(u.Oldest), whyUnpublished(u.LastError)}
+		return []string{
+			u.Consumer, formatCount(u.Events, u.AtLeast), formatDuration(u.Oldest), whyUnpublished(u.LastError),
+		}
 	})
 
 	b.WriteString("\nHandled events have messages that wait to be published: inbox unpublished\n")
