@@ -76,13 +76,13 @@ const (
 )
 
 // Health judges each consumer that has run in a process with [Inbox.Plugin] or [Inbox.Run], is paused, or has
-// unfinished work. It costs as much as [Inbox.Stats] and [Inbox.Processes], and a search of the stored events for each
-// slow process.
+// unfinished work. It costs as much as [Inbox.Stats] and [Inbox.Processes].
 //
 // A problem raises an alarm once it has lasted longer than tolerance. If tolerance is 0, that is at once when no
-// process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt at a stored event,
-// and otherwise after a minute. The retries of a consumer's only stored event count only towards [HealthBehind]. An
-// alarm lasts until its cause is gone; for a consumer that you have removed, call [Inbox.MarkConsumer].
+// process is ready or a message is stuck, after ten minutes for [HealthBehind] and for an attempt while stored events
+// are being handled, and otherwise after a minute. The retries of a consumer's only stored event count only towards
+// [HealthBehind]. An alarm lasts until its cause is gone; for a consumer that you have removed, call
+// [Inbox.MarkConsumer].
 //
 // The heartbeat asks a subscriber whether it can receive messages if the subscriber comes from this library's broker
 // modules, or if it has a method Ready(context.Context) error and was passed to [Inbox.AddHandler] or
@@ -109,14 +109,6 @@ func (ib *Inbox) Health(ctx context.Context, tolerance time.Duration) (Health, e
 	names := slices.AppendSeq(slices.Clone(stats.Paused), maps.Keys(available))
 	for _, s := range stats.Consumers {
 		names = append(names, s.Consumer)
-		a := available[s.Consumer]
-
-		a.SlowStored, err = ib.findSlowStored(ctx, s, a.Ready)
-		if err != nil {
-			return Health{}, err
-		}
-
-		available[s.Consumer] = a
 	}
 
 	for _, u := range stats.Unpublished {
@@ -300,14 +292,17 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 		}
 
 		c := p.Consumers[i]
+		stored := h.storedOf(consumer)
+		othersWait := stored.Received+stored.Leased+stored.Waiting > 1 // perhaps behind the failing event's key
 		isRetrying := func(r heartbeat.Run) bool { return r.ID == p.ID && r.State.IsRetryingOneEvent() }
 
-		if slices.ContainsFunc(a.Ready, isRetrying) && !h.hasSeveralUnfinished(consumer) {
+		if slices.ContainsFunc(a.Ready, isRetrying) && !othersWait {
 			c.FailingFor = 0 // the event shows as a backlog, or as a dead letter
 		}
 
+		// Storing is meant for slow handlers, whereas any other attempt keeps the broker waiting.
 		normalAttempt := time.Minute
-		if slices.Contains(a.SlowStored, c.LongestEventID) {
+		if c.Subscribed && (stored.Leased > 0 || stored.AtLeast) {
 			normalAttempt = normalWait
 		}
 
@@ -350,43 +345,15 @@ func (h Health) stallsOf(consumer string, a heartbeat.Availability, now time.Tim
 	return stalls
 }
 
-// hasSeveralUnfinished reports whether other events may be waiting behind a failing event, which holds its ordering
-// key.
-func (h Health) hasSeveralUnfinished(consumer string) bool {
-	return slices.ContainsFunc(h.Stats.Consumers, func(c ConsumerStats) bool {
-		return c.Consumer == consumer && c.Received+c.Leased+c.Waiting > 1
-	})
-}
-
-// findSlowStored returns the ids of the stored events among a consumer's slow attempts. These attempts may take longer
-// before they raise an alarm: storing is meant for slow handlers, whereas other attempts keep the broker waiting.
-func (ib *Inbox) findSlowStored(ctx context.Context, stored ConsumerStats, runs []heartbeat.Run) ([]string, error) {
-	var ids []string
-
-	for _, r := range runs {
-		isSlow := r.State.LongestAttempt > time.Minute && r.State.LongestAttempt <= normalWait
-		if !isSlow || !r.State.Subscribed {
-			continue
-		}
-
-		id := r.State.LongestEventID
-		if stored.AtLeast { // the backlog is too long to search
-			ids = append(ids, id)
-
-			continue
-		}
-
-		filter := Filter{State: StateUnprocessed, Consumer: stored.Consumer, EventID: id, Limit: 1, Brief: true}
-		for _, err := range ib.Entries(ctx, filter) {
-			if err != nil {
-				return nil, err
-			}
-
-			ids = append(ids, id)
+// storedOf returns the counts of a consumer's stored messages.
+func (h Health) storedOf(consumer string) ConsumerStats {
+	for _, c := range h.Stats.Consumers {
+		if c.Consumer == consumer {
+			return c
 		}
 	}
 
-	return ids, nil
+	return ConsumerStats{}
 }
 
 // stalls returns a consumer's longest attempt and its current failures, however short they are.

@@ -64,16 +64,17 @@ func TestOnlyAttemptsAtStoredEventsMayBeSlow(t *testing.T) {
 
 	for name, test := range map[string]struct {
 		attempt time.Duration
-		stored  string
+		leased  int64
 		want    HealthState
 	}{
-		"stored and slow":   {slow, "e1", HealthOK},
-		"stored and hung":   {time.Hour, "e1", HealthStalled},
-		"another is stored": {slow, "e2", HealthStalled},
+		"stored and slow": {slow, 1, HealthOK},
+		"stored and hung": {time.Hour, 1, HealthStalled},
+		"none is stored":  {slow, 0, HealthStalled},
 	} {
-		running := ProcessConsumer{Consumer: "billing", LongestEventID: "e1", LongestAttempt: test.attempt}
+		running := ProcessConsumer{Consumer: "billing", Subscribed: true, LongestAttempt: test.attempt}
 		h := Health{Processes: []Process{{State: ProcessAlive, Consumers: []ProcessConsumer{running}}}}
-		evidence := heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}, SlowStored: []string{test.stored}}
+		evidence := heartbeat.Availability{Since: 1, Ready: []heartbeat.Run{{}}}
+		h.Stats.Consumers = []ConsumerStats{{Consumer: "billing", Leased: test.leased}}
 
 		got := h.judge("billing", evidence, time.Now(), 0)
 		if got.State != test.want {

@@ -21,8 +21,6 @@ type Availability struct {
 	Unnamed bool
 	// Middleware reports that the consumer has last run under the middleware alone.
 	Middleware bool
-	// SlowStored has the ids of the stored events among its slow attempts. Inbox.Health looks them up.
-	SlowStored []string
 
 	Restarts int        // the length of a restart loop, or 0
 	Since    store.Time // when that loop began, or else when a process was last ready
