@@ -50,10 +50,10 @@ func newDemo(ctx context.Context, shop service, publisher message.Publisher) dem
 
 func (d demo) run(ctx context.Context, env environment) {
 	accountant := must(env.subscriber("accountant"))
-	defer accountant.Close()
+	defer func() { check(accountant.Close()) }()
 
 	operator := must(env.subscriber("operator"))
-	defer operator.Close()
+	defer func() { check(operator.Close()) }()
 
 	bookings := must(accountant.Subscribe(ctx, topic("booked")))
 	poisoned := must(operator.Subscribe(ctx, topic("poison")))

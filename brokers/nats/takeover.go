@@ -87,7 +87,7 @@ func (s *Subscriber) lookUpOptional(stream, name string) (*nats.ConsumerInfo, er
 	hidden := isTimeout(err) && denialOf(s.conn, "CONSUMER.INFO."+stream+"."+name) != nil
 
 	if errors.Is(err, nats.ErrConsumerNotFound) || errors.Is(err, nats.ErrInvalidConsumerName) || hidden {
-		return nil, nil //nolint:nilerr // these errors mean that there is no consumer to use
+		return nil, nil // these errors mean that there is no consumer to use
 	}
 
 	return info, err

@@ -54,7 +54,7 @@ func TestDeadLetters(t *testing.T) {
 			"let `Retry`'s `ShouldRetry` refuse that error",
 			"reaches the handler when you publish it again",
 		},
-		run: func(t *testing.T, s *shop) string {
+		run: func(_ *testing.T, s *shop) string {
 			var calls atomic.Int32
 			var fixed atomic.Bool
 
