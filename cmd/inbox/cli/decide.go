@@ -15,7 +15,7 @@ import (
 // decision is a change that a command applies to events.
 type decision struct {
 	verb, done string
-	noun       string // describes the events in state
+	noun       string // what the output calls a matching event, such as "dead letter"
 	state      inbox.State
 	kind       inbox.ResolutionKind // "" for a decision that requeues events instead of giving them up
 	hint       string               // follows the message that nothing was changed
@@ -171,7 +171,7 @@ func collect(entries iter.Seq2[inbox.Entry, error]) (found []inbox.Entry, err er
 	return found, nil
 }
 
-// resolveAll is resolve for decisions that apply to all named events or to none.
+// resolveAll looks up the named events. It fails if a name has no match, before anything is changed.
 func (a *app) resolveAll(
 	ctx context.Context, ib *inbox.Inbox, d decision, s scope, names []string,
 ) ([]inbox.Entry, error) {

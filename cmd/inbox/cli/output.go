@@ -246,8 +246,8 @@ type entry struct {
 	LastError   string            `json:"last_error,omitempty"`
 	NextAttempt *time.Time        `json:"next_attempt_at,omitempty"`
 	DeadAt      *time.Time        `json:"dead_at,omitempty"`
-	Outputs     int               `json:"outputs,omitempty"` // that are still saved
-	Steps       []string          `json:"steps,omitempty"`   // whose results are kept
+	Outputs     int               `json:"outputs,omitempty"` // the number of outputs still saved
+	Steps       []string          `json:"steps,omitempty"`   // the steps whose results are kept
 	MessageUUID string            `json:"message_uuid,omitempty"`
 	Metadata    map[string]string `json:"metadata,omitempty"`
 	Payload     []byte            `json:"payload,omitempty"`          // in base64
@@ -255,8 +255,8 @@ type entry struct {
 	Edits       []attribution     `json:"edits,omitempty"`
 	Revision    string            `json:"revision,omitempty"`
 	Blocking    bool              `json:"blocking,omitempty"`
-	OrderingKey string            `json:"ordering_key,omitempty"` // that a dead letter blocks
-	Behind      int64             `json:"behind,omitempty"`       // messages that wait for it
+	OrderingKey string            `json:"ordering_key,omitempty"` // the key that this dead letter blocks
+	Behind      int64             `json:"behind,omitempty"`       // how many messages wait behind it
 	FoundIn     string            `json:"found_in,omitempty"`     // by inbox search
 	History     []historyRecord   `json:"history,omitempty"`
 	Resolution  *resolution       `json:"resolution,omitempty"` // of a processed event that was not handled

@@ -17,8 +17,9 @@ const (
 // ErrExited describes a function that called [runtime.Goexit].
 var ErrExited = errors.New("handler ended its goroutine")
 
-// Observe calls fn, and then ended, however fn ends. ended gets fn's error, or an error that describes the panic or the
-// exit. A panic continues afterwards on the same stack, so its trace still begins in fn.
+// Observe calls fn. Whether fn returns, panics or exits, Observe then calls the callback ended. ended gets fn's error,
+// or an error that describes the panic or the exit. A panic continues afterwards on the same stack, so its trace still
+// begins in fn.
 func Observe(fn func() error, ended func(how Ending, err error)) error {
 	returned := false
 	defer IfAborted(&returned, ended)
@@ -42,8 +43,9 @@ func Recover(fn func() error) (err error) {
 	return fn()
 }
 
-// IfAborted is the part of [Observe] that needs no frame on the stack. Defer it, and set *returned before the function
-// returns. It calls aborted if the function panics or exits instead. A panic continues afterwards.
+// IfAborted detects a panic or an exit as [Observe] does, without wrapping the function in another call. Defer it, and
+// set *returned before the function returns. It calls aborted if the function panics or exits instead. A panic
+// continues afterwards.
 func IfAborted(returned *bool, aborted func(how Ending, err error)) {
 	if *returned {
 		return

@@ -8,11 +8,11 @@
 //	has failed         is nacked without being handled
 //
 // After a nack, the subscriber dispatches no more messages of that key until all dispatched messages are acked or
-// nacked. It then starts again with the first remaining message. Unhandled messages return without a pause, and without
-// the broker knowing.
+// nacked. It then starts again with the first remaining message. Messages that were nacked only because of a
+// predecessor are dispatched again from memory, without a pause.
 //
-// A message only waits for predecessors that are already in the inbox. So they cannot need a resource that it holds,
-// such as a slot in an outer middleware that limits concurrency.
+// A message only waits for predecessors that are already in the inbox. A predecessor therefore never needs a resource
+// that the waiting message holds, such as a slot in an outer middleware that limits concurrency.
 package ordering
 
 import (

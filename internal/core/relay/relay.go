@@ -196,7 +196,7 @@ func (r *Relay) publishKept(
 
 // beginCall notes that a publisher gets messages, and returns when their contexts are to end: after Timing.Send and a
 // thirtieth of it for each further message, but not before the handler's deadline. It returns 0 for the first attempt
-// blockedFor a handler without a deadline, whose publisher may be waiting for a slow receiver.
+// of a handler without a deadline, whose publisher may be waiting for a slow receiver.
 func (r *Relay) beginCall(p *progress, d Delivery, messages []*message.Message) time.Duration {
 	const share = 30
 

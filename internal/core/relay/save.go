@@ -19,8 +19,8 @@ const (
 	// shortMemory is how long a saved success is remembered, for a duplicate that has read the row before it was
 	// deleted.
 	shortMemory = time.Second
-	// longMemory is how long other progress is remembered: unpublished messages with their contexts, a handover without
-	// an answer, and changes that the database has not accepted.
+	// longMemory is how long other progress is remembered: unpublished messages with their contexts, returned messages
+	// whose event the router has not yet acked or nacked, and changes that the database has not accepted.
 	longMemory = 5 * time.Minute
 	// maxRemembered is the number of events above which all progress has the short memory.
 	maxRemembered = 50_000
@@ -118,11 +118,11 @@ func (r *Relay) unsavedChanges() (changes []change) {
 
 	for _, p := range r.events {
 		p.readAnswer()
-		if p.leased && p.left.IsEmpty() {
+		if p.leased && p.left.IsEmpty() { // the subscriber deletes this row together with the stored message
 			p.saved = p.changes
 		}
 
-		// Returned messages usually follow in a moment, and then one deletion replaces a write for each event.
+		// Wait while publishing is under way: the row can probably be deleted soon, which saves rewriting it now.
 		isEarly := p.lastError == "" && (p.turn != nil || p.handover != nil) && time.Since(p.usedAt) < shortMemory
 		if p.saved != p.changes && !isEarly {
 			changes = append(changes, change{p, p.changes, p.event, p.shard, p.left, p.lastError})
@@ -174,8 +174,8 @@ func (r *Relay) groupByShard(ctx context.Context, changes []change) (byShard map
 	return byShard, err
 }
 
-// write deletes the finished rows with one statement, and replaces the other rows in a second transaction, whose
-// failure may be due to one row.
+// write deletes the finished rows with one statement, and replaces the other rows in a second transaction, so that one
+// bad row cannot undo the deletions.
 func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) error {
 	var finished, partial []change
 
@@ -193,7 +193,7 @@ func (r *Relay) write(ctx context.Context, shard *store.DB, changes []change) er
 
 	replaceErr := r.commit(ctx, shard, partial, func(tx *store.Tx) error {
 		for _, c := range partial {
-			if !r.failingSince.IsZero() { // the database's encoding may lack a character
+			if !r.failingSince.IsZero() { // the last save may have failed on a character that cannot be encoded
 				c.lastError = identity.ASCII(c.lastError)
 			}
 

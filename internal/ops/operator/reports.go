@@ -27,7 +27,7 @@ type Entry struct {
 	Rejected    bool // a dead letter that was not out of attempts
 	LastError   string
 	Blocking    bool // a dead letter that blocks its ordering key
-	IsStored    bool // it has a message, which may not have been read
+	IsStored    bool // the database has its message, even if the entry lacks it
 
 	Resolution, Erasure *wire.Resolution
 
@@ -80,7 +80,7 @@ func (e *Entry) deriveState(leased, attempted, processed bool) string {
 		return stateDead
 	case leased:
 		return stateLeased
-	case attempted, processed && e.IsStored:
+	case attempted, processed && e.IsStored: // a processed event stays stored until its outputs are published
 		return stateWaiting
 	case processed:
 		return stateProcessed
@@ -209,8 +209,8 @@ func ScanConsumer(rows *sql.Rows, c *ConsumerStats) error {
 	return err
 }
 
-// Limits for counting messages of one kind: overall, and the least for each queue. Counting four times as many takes 35
-// ms on one core from around 2020.
+// For each kind of message, the queues share the limit maxCounted, but each gets at least maxCountedOfQueue. Counting
+// four times as many takes 35 ms on one core from around 2020.
 const (
 	maxCounted        = 25_000
 	maxCountedOfQueue = 1_000
@@ -368,7 +368,7 @@ const (
 	Unpublished                        // processed, with a stored message for unpublished outputs; by key
 	DeadLetters                        // the oldest first
 	NewestDeadLetters                  // the newest first
-	BlockingDeadLetters                // by ordering key, which is the Seq of a position
+	BlockingDeadLetters                // by ordering key, which this listing puts in Position.Seq
 	WaitingOutputs                     // with waiting outputs, the oldest first; not for [Statements.Page]
 )
 

@@ -65,17 +65,16 @@ type Pool struct {
 	Size    int // 0 means no limit
 	Connect func(ctx context.Context) error
 
-	// IsExhausted reports whether all connections have stayed in use since its previous call. A pool needs it if it may
-	// not be the source of the handlers' transactions, because the number of handlers then proves nothing. It may be
-	// nil.
+	// IsExhausted reports whether all connections have stayed in use since its previous call. Set it if the handlers'
+	// transactions might use another pool, as with pgx. If it is nil, Borrow assumes that they use this pool.
 	IsExhausted func() bool
 }
 
 // Borrow takes a connection from a pool. The caller calls giveBack when it has returned the connection.
 //
 // Borrow fails if handlers keep holding the whole pool. If the pool is stuck for another reason, its other users may be
-// waiting for the handlers, as a subscriber of watermill-sql does. The handler then gives way, unless it is the only
-// handler.
+// waiting for the handlers, as a subscriber of watermill-sql does. The handler is then rolled back and repeated, unless
+// it is the only handler, the pool is too small to share, or part of its work may be committed.
 func (s *Statement) Borrow(ctx context.Context, pool Pool) (giveBack func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
