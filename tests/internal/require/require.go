@@ -46,12 +46,12 @@ func ErrorNames(t testing.TB, err error, words ...string) {
 	}
 }
 
-// Equal fails the test unless got and want are deeply equal.
+// Equal fails the test unless got and want are deeply equal. It prints a diff of long or composite values.
 func Equal[T any](t testing.TB, what string, got, want T) {
 	t.Helper()
 
 	if !reflect.DeepEqual(got, want) {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
+		t.Fatalf("%s: %s", what, mismatch(got, want))
 	}
 }
 
